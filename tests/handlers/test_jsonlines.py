@@ -242,6 +242,13 @@ class TestTheFile:
         assert kept == list(range(100))[-len(kept) :]
         assert len(kept) > 15
 
+    def test_that_another_program_reads_keeps_its_lines_when_it_is_full(self, path: Path) -> None:
+        with JsonLines(path, max_line=256, max_bytes=1000, backups=20) as lines:
+            emit(lines, 0)
+            with path.open():  # Windows renames no file that Python has opened so
+                emit(lines, *range(1, 50))
+        assert sorted(n for file in path.parent.iterdir() for n in numbers(file)) == [*range(50)]
+
     def test_without_backups_begins_anew(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=300, backups=0) as lines:
             emit(lines, *range(10))

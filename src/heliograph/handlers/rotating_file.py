@@ -13,7 +13,9 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shutil
 import stat
+import sys
 from contextlib import suppress
 from typing import Final
 
@@ -34,7 +36,7 @@ class RotatingFile:
     shares with its parent would share its lock, too.
 
     A line that would exceed `max_bytes` goes into a new file, and so many `backups` of full ones
-    are kept. If a full one can't be renamed, because its folder takes no changes, it is emptied.
+    are kept. A full one that can't be renamed is copied, if its folder allows that, and emptied.
     """
 
     __slots__ = ("_backups", "_identity", "_max_bytes", "_path", "_target", "_torn", "descriptor")
@@ -141,8 +143,11 @@ class RotatingFile:
             except FileNotFoundError:
                 pass  # another program has just moved it, and keeps it
             except OSError:
-                # The folder is closed, or the file is mounted. The newest events count most.
+                # The folder is closed, the file is mounted, or a program on Windows reads it.
                 if present.st_size + length > self._max_bytes:
+                    if self._backups:
+                        with suppress(OSError):  # the newest events count most
+                            shutil.copyfile(self._target, f"{self._target}.1")
                     os.truncate(self._target, 0)
                     self._torn = False
         self.close()  # which unlocks it
@@ -192,4 +197,5 @@ def _status(path: str) -> os.stat_result | None:
 
 
 def _identity(status: os.stat_result) -> tuple[int, int]:
-    return status.st_dev, status.st_ino
+    # Wine gives an open file another device once it is renamed; the handler would never close it.
+    return 0 if sys.platform == "win32" else status.st_dev, status.st_ino
