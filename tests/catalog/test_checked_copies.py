@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -86,3 +88,11 @@ def test_a_package_without_copies_reads_its_catalogs(folder: Path) -> None:
 def test_names_that_are_imported_late_are_listed_and_others_are_not_there() -> None:
     assert {*catalog.__all__} <= {*dir(catalog)}
     assert not hasattr(catalog, "load_documents")
+
+
+def test_the_export_is_imported_without_the_code_that_checks_catalogs():
+    program = "import sys, heliograph.otel.bridge, heliograph.otel.setup; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+
+    assert "heliograph.otel.module_catalogs" in loaded
+    assert "heliograph.catalog.loading.loader" not in loaded
