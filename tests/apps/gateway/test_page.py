@@ -20,7 +20,6 @@ import pytest
 
 from heliograph.apps.free_ports import kept_ports
 from heliograph.apps.gateway import Gateway
-from heliograph.apps.gateway.command_socket import command, command_path
 from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.page.curves import POINTS, Curves
 from heliograph.apps.gateway.page.gateway_page import files
@@ -256,22 +255,6 @@ def test_a_broker_is_away_while_it_hangs_and_no_longer(
     finally:
         broker._process.send_signal(signal.SIGCONT)
         broker.stop()
-
-
-def test_a_program_of_this_machine_tells_a_story_above_the_plant(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, bool)
-                path = command_path(tmp_path / "gateway.yaml")
-                async with asyncio.timeout(PATIENCE):
-                    while not path.exists():  # noqa: ASYNC110 - as users see it
-                        await asyncio.sleep(0.05)
-                story = {"text": "g2 was killed.", "done": 0.5}
-                assert await asyncio.to_thread(command, path, {"story": story}, PATIENCE) == {}
-                assert (await shown(run.gateway, bool))["story"] == story
-
-    asyncio.run(main())
 
 
 def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:

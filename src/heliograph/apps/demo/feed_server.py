@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 import json
+import sys
 from typing import TYPE_CHECKING, Final, Self
 
 from heliograph.apps.asgi_server import HttpServer
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
     from heliograph.apps.collect.receiver import Address
     from heliograph.apps.demo.feed import Feed
-    from heliograph.web.routes import Route, WebRequest
+    from heliograph.web.routes import Route, Routes, WebRequest
 
 STREAMS: Final = 16
 """Connections that carry the feed at a time. These limits are our choice."""
@@ -32,26 +33,40 @@ BEAT: Final = 2.0
 """Seconds without data after which the server sends a sign of life."""
 
 _PART: Final = 65536
-_INDEX: Final = b"The data are at feed and catalogs.json. For a page, run: heliograph demo --web\n"
+_INDEX: Final = "The feed at present. `feed` sends its changes; `catalogs.json` has the catalogs."
 
 
 class WebServer:
     """Serves `feed` and `catalogs.json` in the event loop, from entering it until it is left.
 
+    Its own address shows the items of the feed as text.
+
     Args:
         feed: What pages show.
         catalogs: What the browser of catalogs shows, as `declared` makes it.
         listen: Where to listen; port 0 means any free one.
+        more: Other routes, which may replace these.
+
+    Attributes:
+        followed: Whether a client has asked for `feed`.
     """
 
-    def __init__(self, feed: Feed, catalogs: Mapping[str, object], listen: Address) -> None:
+    def __init__(
+        self,
+        feed: Feed,
+        catalogs: Mapping[str, object],
+        listen: Address,
+        more: Routes | None = None,
+    ) -> None:
+        self.followed: bool = False
         self._feed = feed
         self._listen = listen
         declared = File.of("application/json", json.dumps(catalogs).encode())
         routes: dict[str, Route] = {
-            "": lambda _: Response(_INDEX, headers=HEADERS),
+            "": lambda _: Response(headers=HEADERS, stream=self._index),
             "catalogs.json": file_route(declared),
             "feed": self._follow,
+            **(more or {}),
         }
         guarded = {name: _by_own_name(route, listen.host) for name, route in routes.items()}
         self._server = HttpServer(application(guarded), listen.host, listen.port)
@@ -86,7 +101,14 @@ class WebServer:
         self._news.set()
         self._news = asyncio.Event()
 
+    async def _index(self) -> AsyncIterator[bytes]:
+        # A stream, because the feed changes in the event loop, and routes run in threads.
+        items = sorted(self._feed.since(0, sys.maxsize), key=lambda item: item.topic)
+        lines = [f"{item.topic} {item.key}: {item.data}\n" for item in items]
+        yield f"{_INDEX}\n\n{''.join(lines)}".encode(errors="replace")
+
     def _follow(self, request: WebRequest) -> Response:
+        self.followed = True
         if self._streams >= STREAMS:
             return _refusal(503, f"{STREAMS} pages are open already")
         seen = request.headers.get("last-event-id") or request.query.get("since", "")

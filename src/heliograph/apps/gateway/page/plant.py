@@ -84,8 +84,6 @@ class Plant:
         self._troubles = troubles
         self._sending = sending
         self._set_points = set_points
-        self.story: dict[str, Any] | None = None
-        """What a program has to say above the plant, as the demo does."""
         self._began = time.time()
         self._curves = Curves()
         self._curve_due = 0.0
@@ -188,7 +186,6 @@ class Plant:
             "writes": self._writes(),
             "sending": self._sending.state(),
             "problems": self._problems(),
-            **({} if self.story is None else {"story": self.story}),
         }
 
     def read_here(self, whole: Collection[str] = ()) -> list[dict[str, Any]]:

@@ -27,7 +27,7 @@ export function asking() {
 
   return async (opened) => {
     const state = await ask("state");
-    if (state.story?.ended) return state;
+    if (!state.devices) return state;
     const known = state.devices.some((each) => each.name === opened);
     const [whole] = await Promise.all([known ? ask(`device?name=${encodeURIComponent(opened)}`) : null, askForCurves(state)]);
     for (const device of state.devices) for (const value of device.values) value.curve = curves[device.name]?.[value.name] ?? [];

@@ -17,15 +17,15 @@ import { clock, count } from "./words.js";
 // What the user has chosen.
 const view = { text: "", opened: new Set(), all: false, redraw: draw };
 let plant = null;
-// The demo's strip. Its last text comes without a plant, since the gateways have stopped by then.
+// The demo's strip. Its first and last texts come without a plant, since no gateway runs then.
 let story = null;
 // Milliseconds: a story goes fast, and its end is served for a moment only.
 const STORY_PAUSE = 1000;
-const STORY_PATIENCE = 30_000;
 let hurry = 0;
-// Milliseconds after which a question counts as unanswered. A pulled cable gives no error for long.
+// Milliseconds after which a question is late, and after which it counts as unanswered. A pulled cable gives no error for long.
+const LATE = 1000;
 const OVERDUE = 8000;
-let overdue = 0;
+const timers = [];
 const isLost = () => document.body.className === "lost";
 const ask = asking();
 
@@ -146,6 +146,7 @@ function parts() {
 }
 
 function title() {
+  if (document.hidden) return plant.name; // a hidden page does not ask, so its counts would grow old
   if (isLost()) return `no answer · ${plant.name}`;
   const silent = plant.count("failing");
   const alarms = plant.alarms.length;
@@ -162,10 +163,11 @@ function draw() {
 }
 
 async function turn() {
-  overdue ||= setTimeout(() => show("lost"), OVERDUE);
+  if (!timers.length) timers.push(setTimeout(() => isLost() || show("waiting"), LATE), setTimeout(() => show("lost"), OVERDUE));
   const state = await ask(chosen());
   story = state.story;
-  if (!story?.ended) plant = new Plant(state);
+  if (state.devices) plant = new Plant(state);
+  return { found: story?.ended ? "ended" : state.devices ? "live" : "waiting" };
 }
 
 function show(state, error) {
@@ -208,14 +210,13 @@ addEventListener("keydown", (event) => {
 });
 
 // Ages go on counting while no answer comes.
-setInterval(() => isLost() && !document.hidden && draw(), 1000);
+setInterval(() => ["waiting", "lost"].includes(document.body.className) && !document.hidden && draw(), 1000);
+document.addEventListener("visibilitychange", draw);
 
-const again = poll(turn, ({ state, error }) => {
-  show(story?.ended ? "ended" : state, error);
-  clearTimeout(overdue);
-  overdue = 0;
-  clearTimeout(hurry);
-  if (story && !story.ended && Date.now() - plant.heard < STORY_PATIENCE) hurry = setTimeout(again, STORY_PAUSE);
+const again = poll(turn, ({ found = "lost", error }) => {
+  show(found, error);
+  for (const each of [...timers.splice(0), hurry]) clearTimeout(each);
+  if (story && !story.ended && !error) hurry = setTimeout(again, STORY_PAUSE);
   if (plant && !at("main").hasChildNodes()) go();
   else if (!story?.ended) draw();
 });
