@@ -21,7 +21,7 @@ from prometheus_client.parser import text_string_to_metric_families as plain
 from heliograph.metrics import Aggregate
 from heliograph.metrics.points import NumberPoint
 from heliograph.metrics.shared.workers import Workers
-from heliograph.otel.libraries import prometheus_families
+from heliograph.otel.libraries import prometheus_families, prometheus_metrics
 from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
 from tests.metrics.shared.service import ORDERS
 from tests.otel.process.test_service import run_in_child
@@ -270,6 +270,17 @@ def test_a_histogram_begins_anew_with_all_of_its_buckets(register, exported):
         collector.families = [HistogramMetricFamily("waits", "Waits", buckets, total)]
         (point,) = next(each.points for each in programs.collect() if each.name == "waits")
         assert (point.counts, point.sum) == ((small, count - small), total)
+
+
+def test_totals_of_vanished_series_are_kept_up_to_a_limit(register, exported, monkeypatch):
+    monkeypatch.setattr(prometheus_metrics, "_MOST_ABSENT", 1)
+    collector, programs = register(Saying()), exported("delta")
+    for names in (["old"], ["recent"], []):
+        collector.families = [CounterMetricFamily(name, "Paid", 5) for name in names]
+        programs.collect()
+    collector.families = [CounterMetricFamily(name, "Paid", 7) for name in ("old", "recent")]
+
+    assert totals(programs.collect()) == {"old": 7, "recent": 2}
 
 
 def test_quantiles_are_named_and_make_no_series(register, exported, caplog):

@@ -57,6 +57,8 @@ if TYPE_CHECKING:
 _log: Final = logging.getLogger("heliograph.otel")
 _TOTALS: Final = frozenset({"counter", "histogram", "summary"})
 _NOTHING: Final[Mapping[object, float]] = MappingProxyType({})
+_MOST_ABSENT: Final = 100_000
+"""Of so many samples that are no longer there, the exported total is kept."""
 _MODES: Final[Mapping[str, str]] = {"all": "each", "mostrecent": "last"}
 """Modes of gauges that are called otherwise in heliograph."""
 
@@ -136,10 +138,13 @@ class PrometheusMetrics:
         """Return points without what was exported before; with `keep`, all of it is from now on."""
         points = self._points(families, self._before)
         if keep:
-            # A collector that is slow this time says it the next time.
+            present: _Values = {}
             for each in families:
                 with suppress(Exception):  # `_points` has logged why it cannot be read
-                    self._before.update(_values([each]))
+                    present.update(_values([each]))
+            # A collector that is slow this time says it the next time.
+            absent = [item for item in self._before.items() if item[0] not in present]
+            self._before = dict(absent[-_MOST_ABSENT:]) | present
             self._start = time.time_ns()
         return points
 
