@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import DIFFERENT, MOST
-from heliograph.web.history.packing import unpack_spans
+from heliograph.web.history.packing import outline_spans, whole_span
 
 if TYPE_CHECKING:
     import sqlite3
@@ -78,9 +78,9 @@ def _values(connection: sqlite3.Connection, traces: Iterable[str]) -> Counter[tu
             "SELECT data FROM spans WHERE trace = ? AND length(data) < ? ORDER BY id DESC LIMIT 1",
             (trace_id, _LARGEST),
         ):
-            spans = unpack_spans(data)
+            spans = list(outline_spans(data))
             known = {each["id"] for each in spans}
-            heads = [each for each in spans if each["parent"] not in known]
+            heads = [whole_span(each) for each in spans if each["parent"] not in known]
             values = {("process", each["from"]) for each in heads}
             for each in heads:
                 values |= {

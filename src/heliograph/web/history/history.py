@@ -23,10 +23,11 @@ from heliograph.web.history.deploys import changes, count_requests
 from heliograph.web.history.failure_overview import overview, routes
 from heliograph.web.history.packing import (
     as_json,
+    outline_spans,
     pack_log,
     pack_spans,
     unpack_log,
-    unpack_spans,
+    whole_span,
 )
 from heliograph.web.history.pruning import prune
 from heliograph.web.history.request_fields import choices, fields_of, narrow
@@ -275,11 +276,11 @@ class History:
             listed = connection.execute(
                 "SELECT about, failure FROM trace WHERE id = ?", (trace_id,)
             ).fetchone()
-        spans = {span["id"]: span for (data,) in parts for span in unpack_spans(data)}
+        spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
         if not spans:
             return None
         return {
-            **shapes.trace(trace_id, spans.values()),
+            **shapes.trace(trace_id, spans.values(), whole_span),
             **dict(zip(("about", "failure"), listed or ("", ""), strict=True)),
             # Log records come in batches, a logger after the other.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 _ABOUT_SPAN: Final = ("id", "parent", "from", "start", "took", "retry", "links")
@@ -18,6 +18,7 @@ _SAID_BY_SPAN: Final = ("name", "kind", "status", "message", "attributes")
 _OF_SPAN: Final = _ABOUT_SPAN + _SAID_BY_SPAN
 _ABOUT_LOG: Final = ("at", "severity", "from", "trace", "span")
 _SAID_BY_LOG: Final = ("name", "body", "attributes")
+_decode: Final = json.JSONDecoder().raw_decode
 
 
 def as_json(data: object) -> str:
@@ -41,19 +42,46 @@ def pack_spans(spans: Sequence[Mapping[str, Any]]) -> bytes:
     return zlib.compress(f"{as_json(about)}\n{as_json(said_)}".encode(), 1)
 
 
-def unpack_spans(data: bytes) -> list[dict[str, Any]]:
-    """Return the spans that `pack_spans` has packed."""
-    lines = map(json.loads, zlib.decompress(data).split(b"\n"))
-    found = []
-    for about, told in zip(*lines, strict=True):
-        times, events = about.pop(), told.pop()
-        span: dict[str, Any] = dict(zip(_OF_SPAN, about + told, strict=True))
-        span["events"] = events and [
-            {"at": at, "name": name, "attributes": attributes}
-            for at, (name, attributes) in zip(times, events, strict=True)
-        ]
-        found.append(span)
-    return found
+def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
+    """Yield the spans that `pack_spans` has packed, as far as is needed to choose among them.
+
+    An outline holds only texts and numbers, so Python's garbage collector does not track it.
+    Thousands of whole spans would start a collection of the whole service, which stops its threads.
+    """
+    lines = map(_items, zlib.decompress(data).decode().split("\n"))
+    for (about, about_text), (told, told_text) in zip(*lines, strict=True):
+        yield {
+            "id": about[0],
+            "parent": about[1],
+            "from": about[2],
+            "start": about[3],
+            "took": about[4],
+            "retry": about[5],
+            "name": told[0],
+            "status": told[2],
+            "about": about_text,
+            "told": told_text,
+        }
+
+
+def _items(array: str) -> Iterator[tuple[Any, str]]:
+    """Yield each item of an array that `as_json` has written, with its text."""
+    begin, last = 1, len(array) - 1
+    while begin < last:
+        item, end = _decode(array, begin)
+        yield item, array[begin:end]
+        begin = end + 1
+
+
+def whole_span(outline: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the span of an outline, with its attributes and events."""
+    (*about, times), (*told, events) = json.loads(outline["about"]), json.loads(outline["told"])
+    span: dict[str, Any] = dict(zip(_OF_SPAN, about + told, strict=True))
+    span["events"] = [
+        {"at": at, "name": name, "attributes": attributes}
+        for at, (name, attributes) in zip(times, events, strict=True)
+    ]
+    return span
 
 
 def pack_log(log: Mapping[str, Any]) -> str:

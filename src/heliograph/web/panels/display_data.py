@@ -11,7 +11,7 @@ from heliograph.plain import Limits, pairs, plain, rendered
 from heliograph.web.panels.stack_traces import failed_line_first, folded
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
     from heliograph.plain import Plain
 
@@ -66,10 +66,14 @@ def span(
     }
 
 
-def trace(trace_id: str, spans: Collection[Mapping[str, Any]]) -> dict[str, Any]:
+def trace(
+    trace_id: str,
+    spans: Collection[Mapping[str, Any]],
+    whole: Callable[[Mapping[str, Any]], Mapping[str, Any]] = dict,
+) -> dict[str, Any]:
     """Return a trace with its spans, the earliest first; times are nanoseconds since its start.
 
-    A failed span counts as an error.
+    A failed span counts as an error. If the spans are outlines, `whole` completes the shown ones.
     """
     ordered = sorted(spans, key=lambda each: (each["start"], -each["took"]))
     begin = ordered[0]["start"]
@@ -90,19 +94,21 @@ def trace(trace_id: str, spans: Collection[Mapping[str, Any]]) -> dict[str, Any]
                 "start": each["start"] - begin,
                 "events": [{**event, "at": event["at"] - begin} for event in each["events"]],
             }
-            for each in _most_telling(ordered)
+            for each in _most_telling(ordered, whole)
         ],
     }
 
 
-def _most_telling(ordered: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
+def _most_telling(
+    ordered: Sequence[Mapping[str, Any]], whole: Callable[[Mapping[str, Any]], Mapping[str, Any]]
+) -> Sequence[Mapping[str, Any]]:
     """Return as many spans as the page shows: failed ones with their parents, then the earliest.
 
     Equal neighbours give way to other spans. The last one that is shown of them has `more`: how
     many follow it, and the time that these took.
     """
     if len(ordered) <= _SPANS:
-        return ordered
+        return [whole(each) for each in ordered]
     by_id = {each["id"]: each for each in ordered}
     chosen: set[str] = set()
     for failed in (each for each in ordered if each["status"] == "error"):
@@ -124,12 +130,14 @@ def _most_telling(ordered: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str,
         rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))  # none without its parent
         run.append(each)
     chosen.update(sorted(rank, key=rank.__getitem__)[: _SPANS - len(chosen)])
+    found = {each["id"]: whole(each) for each in ordered if each["id"] in chosen}
     for run in runs:
         shown = sum(each["id"] in chosen for each in run)
         if 0 < shown < len(run):
             more = {"count": len(run) - shown, "took": sum(each["took"] for each in run[shown:])}
-            by_id[run[shown - 1]["id"]] = {**run[shown - 1], "more": more}
-    return [by_id[each["id"]] for each in ordered if each["id"] in chosen]
+            last = run[shown - 1]["id"]
+            found[last] = {**found[last], "more": more}
+    return list(found.values())
 
 
 def failed_code(found: Mapping[str, Any]) -> list[tuple[str, str]]:
