@@ -25,7 +25,11 @@ from tests.web.page.samples import log, span
 
 MINUTE = 60 * 10**9
 DICE = random.Random(7)
-WORKERS = [Worker(f"{number}", f"shop:{4711 + number}", 0) for number in range(4)]
+# Without numbers: the page would look for processes that have them.
+WORKERS = {
+    version: [Worker(f"{version}{each}", f"shop:web-{each}", 0, version=version) for each in "abcd"]
+    for version in ("2.13.0", "2.14.0")
+}
 LIBRARIES = """\
 Traceback (most recent call last):
   File "/srv/shop/.venv/lib/python3.12/site-packages/starlette/routing.py", line 73, in app
@@ -97,7 +101,7 @@ def fill(history: History) -> None:
     for minute in range(58, -1, -1):
         at = now - minute * MINUTE - 10**9
         with mock.patch("time.time_ns", return_value=at):
-            for worker in WORKERS:
+            for worker in WORKERS["2.13.0" if minute > 15 else "2.14.0"]:
                 spans, logs = [], []
                 for _ in range(DICE.randrange(3, 9) + (6 if 20 < minute < 32 else 0)):
                     number += 1

@@ -69,6 +69,7 @@ def test_a_full_disk_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_path: Path) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received, chromium.page(received.url) as page:
         page.wait(in_sight("#overview-title", "Waiting for a request"))
+        assert "Send data to the address" in page.text("#checklist")
         received.history.write([("t1", span("a", status="error"))], [], worker())
         page.wait("document.querySelector('#trouble-list button')")
         page.do("document.querySelector('#trouble-list button').focus()")
@@ -76,11 +77,17 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         file, received.history._file = received.history._file, tmp_path  # a folder is no database
         page.wait(in_sight("#trouble-said", "The live page is off: "))
         assert page.text("#stream").startswith("off since ")
+        assert "nothing dropped" not in page.text("header")
         assert_fits(page)
 
         received.history._file = file
         received.history.write([("t2", span("a", status="error"))], [], worker())
         page.wait("document.querySelector('#trouble-list').innerText.includes('2×')")
         assert page.do("document.querySelector('#trouble-said').hidden")
+        assert "nothing dropped" in page.text("header")
         # Though its line is a new one, a user of the keyboard goes on from the same place.
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
+
+        received.history.trouble = "the disk is full"  # it can be read, but not written
+        page.wait(in_sight("#trouble-said", "The page misses new requests: the disk is full"))
+        page.wait("!document.querySelector('header').innerText.includes('nothing dropped')")

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import gc
 import re
 import sqlite3
 import threading
@@ -20,6 +21,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from heliograph.otel.libraries.statement_spans import see_shortcuts_of_sqlite
 from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
+from heliograph.web.history.packing import outline_spans, pack_spans, whole_span
 from heliograph.web.history.pruning import DAY, HOUR, prune
 from tests.web.page.samples import NOW, log, span, worker
 
@@ -416,6 +418,31 @@ def test_a_large_trace_shows_its_failed_span_and_the_parents_of_that(history: Hi
     assert shown[:3] == ["job", "s0", "s1"]
 
 
+def test_a_large_failed_request_is_folded_when_it_ends(history: History) -> None:
+    steps = [span(f"s{number}", "job", name="put", start=NOW + number) for number in range(300)]
+    history.write([("t1", each) for each in steps], [], worker())
+    history.write([("t1", span("job", status="error"))], [], worker())
+    with connected(history.file) as connection:
+        assert connection.execute("SELECT trace, count FROM folded").fetchall() == [("t1", 301)]
+    folded = history.trace("t1")
+
+    history.write([("t1", span("late", "job", status="error"))], [], worker())
+    assert (history.trace("t1") or {})["errors"] == 2
+    with connected(history.file) as connection:
+        connection.execute("DELETE FROM spans WHERE id = 3")
+        assert history.trace("t1") == folded
+        connection.execute("DELETE FROM trace")
+        assert connection.execute("SELECT * FROM folded").fetchall() == []
+
+
+def test_a_large_trace_is_read_without_work_for_the_garbage_collector() -> None:
+    """Thousands of objects that it tracks start a collection, which stops the whole service."""
+    packed = pack_spans([span("a", attributes={"n": [1]}, events=[(NOW, "late", {})])])
+    (outline,) = outline_spans(packed)
+    assert not any(map(gc.is_tracked, outline.values()))
+    assert whole_span(outline)["events"] == [{"at": NOW, "name": "late", "attributes": {}}]
+
+
 def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: History) -> None:
     spans = [span(f"s{n}", "job", name="put", start=NOW + n, end=NOW + n + 2) for n in range(900)]
     spans += [span(f"q{n}", f"s{n}", name="query", start=NOW + n + 1) for n in range(500, 900)]
@@ -452,3 +479,22 @@ def test_an_unknown_address_is_no_route(history: History) -> None:
         "GET /orders/{id}": 1,
         "POST": 2,
     }
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner", "whole"),
+    [
+        ("", "orders/<id>", "/orders/<id>"),
+        ("/shop", "orders/<id>", "/shop/orders/<id>"),
+        ("/shop/{path}", "/orders", "/shop/orders"),
+        ("/shop", "/shop/orders", "/shop/orders"),
+        ("/shop/orders", "/orders", "/shop/orders"),
+    ],
+)
+def test_a_mounted_application_has_its_own_routes(
+    history: History, outer: str, inner: str, whole: str
+) -> None:
+    history.write([("t1", span("b", "a", attributes={"http.route": inner}))], [], worker())
+    request = span("a", name=f"GET {outer}", kind="server", attributes={"http.route": outer})
+    history.write([("t1", request)], [], worker())
+    assert names(history) == [f"GET {whole}"]

@@ -34,6 +34,8 @@ def test_nothing_is_wider_than_the_window(chromium: Browser) -> None:
         with chromium.page(received.url) as page:
             page.wait("document.querySelector('#waterfall .span')")
             page.wait("document.querySelectorAll('#entry-list button').length > 50")
+            # The parts of all pages at once.
+            page.do("document.querySelectorAll('.elsewhere').forEach((e) => { e.className = ''; })")
             page.do("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
             page.wait("document.querySelector('#metric-list tbody tr')")
             page.do("document.querySelector('#entry-list button').click()")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Log events and the catalog on the live page: they are filtered, and lead to each other."""
+"""Log events and the catalog on the live page: pages of their own that lead to each other."""
 
 from __future__ import annotations
 
@@ -38,7 +38,19 @@ def names(page: Page, panel: str) -> list[str]:
     return list(page.do(script))
 
 
+def shown(page: Page) -> list[str]:
+    sections = "[...document.querySelectorAll('section')].filter((e) => e.checkVisibility())"
+    return list(page.do(f"{sections}.map((e) => e.id)"))
+
+
+def go(page: Page, name: str) -> None:
+    page.click(f"nav [href='#{name}']")
+    page.wait(f"document.querySelector('nav [aria-current]').hash === '#{name}'")
+    assert shown(page) == [name]
+
+
 def test_an_event_is_found_and_leads_to_its_entry_in_the_catalog(page: Page) -> None:
+    go(page, "events")
     page.choose("#event-severity", "13")
     assert names(page, "event") == ["partisan.socket.close", "gateway.alarm.raised"]
     page.choose("#event-severity", "0")
@@ -50,9 +62,18 @@ def test_an_event_is_found_and_leads_to_its_entry_in_the_catalog(page: Page) -> 
     assert str(2**60) in page.text("#event-list .about")
     page.do("document.querySelector('#event-list .about button').click()")
     page.wait("document.querySelector('#entry h3').textContent === 'gateway.device.taken'")
+    assert shown(page) == ["catalog"]
+    page.do("history.back()")
+    page.wait("document.querySelector('#events').checkVisibility()")
+
+    go(page, "metrics")
+    page.write("#search-text", "alarm")
+    page.wait("document.querySelectorAll('#event-list details').length === 0")
+    assert shown(page) == ["overview", "routes", "traces", "events"]
 
 
 def test_the_catalog_is_searched_and_a_metric_leads_to_its_event(page: Page) -> None:
+    go(page, "catalog")
     page.write("#catalog-search", "modbus.client.retries")
     page.do("document.querySelector('#entry-list button').click()")
     page.wait("document.querySelector('#entry h3').textContent === 'modbus.client.retries'")

@@ -110,6 +110,8 @@ def test_all_texts_can_be_read_and_fit_each_window(page: Page) -> None:
     page.wait("document.querySelectorAll('#entry-list button').length > 50")
     page.wait("document.querySelector('#route-list button')")
     page.do("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
+    # The parts of all pages at once.
+    page.do("document.querySelectorAll('.elsewhere').forEach((each) => { each.className = ''; })")
     assert_fits(page)
     assert_readable(page)
 

@@ -10,8 +10,10 @@ import pytest
 
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
+from heliograph.web import Page
 from heliograph.web.history import History
 from heliograph.web.history.database import connected
+from heliograph.web.page.live_page import _recorders, live_page
 from tests.apps.demo.browser import Browser
 from tests.web.page.samples import log, span, worker
 
@@ -65,16 +67,34 @@ def test_a_field_with_countless_values_is_no_choice(tmp_path: Path) -> None:
     assert [each["name"] for each in history.choices()] == ["country"]
 
 
+def test_a_page_names_further_fields(tmp_path: Path) -> None:
+    live_page(Page(folder=tmp_path, fields=["http.route", "row", "absent"]))
+    history, _ = _recorders[tmp_path.resolve()]
+    fill(history)
+    names = {each["name"] for each in history.choices()}
+    assert names == {"service", "process", "tenant", "http.route", "row"}
+    assert asked(history, row="2") == ["t2"]
+
+
+@pytest.mark.parametrize("fields", ["tenant", None, [7]])
+def test_fields_are_a_list_of_names(fields: Any) -> None:
+    with pytest.raises(TypeError, match=r'fields must be a list of names, such as \["tenant"\]'):
+        Page(fields=fields)
+
+
 def test_a_file_of_an_earlier_release_opens(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
     with connected(history.file) as connection:  # as 0.1.0 has written it
         connection.executescript(
             "DROP TRIGGER forget_fields; DROP TABLE request_field;"
-            "DROP TABLE deploy; DROP TABLE member; DROP TABLE outcome"
+            "DROP TABLE deploy; DROP TABLE member; DROP TABLE tally;"
+            "DROP TRIGGER forget_failure; DROP TABLE cause; DROP TABLE folded"
         )
     assert asked(history) == ["t0", "t1", "t2", "t3"]
     assert asked(history, service="bank") == ["t3"]
+    assert (history.trace("t1") or {})["errors"] == (history.among_equal("t1") or {})["count"] == 1
+    assert history.changes() == []
     fill(history)
     assert asked(history, tenant="kranz") == ["t3"]
 

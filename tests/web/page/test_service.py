@@ -78,6 +78,8 @@ def test_both_workers_are_on_one_page(service: Service, chromium: Browser, width
 
         # What the framework's instrumentation measures is there as well.
         page.wait("document.querySelectorAll('#metric-list details').length > 2")
+        page.click("nav [href='#metrics']")
+        page.wait("document.querySelector('#metrics').checkVisibility()")
         page.write("#metric-name", "http.server.duration")
         page.wait("document.querySelectorAll('#metric-list summary').length === 1")
         page.click("#metric-list summary")
@@ -181,6 +183,21 @@ def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
             page.wait("document.querySelector('#waterfall .span.failed')")
             assert "LookupError: order 7 has no customer" in page.text("#trouble-list")
             page.wait(in_sight("#waterfall .stack .code", "raise LookupError"))
+
+
+@pytest.mark.slow
+def test_django_under_asgi_has_its_routes(tmp_path: Path, chromium: Browser) -> None:
+    command = ["uvicorn", "tests.web.page.mounted_django:app", "--workers", "2", "--port", "0"]
+    with (
+        Service(tmp_path, command, "Application startup complete", "/telemetry/") as service,
+        chromium.page(service.url) as page,
+    ):
+        page.wait(in_sight("#checklist li", "heliograph records the spans of libraries"))
+        service.get("/orders/7")
+        service.get("/observed/orders/1")
+        page.wait(in_sight("#waterfall .stack .code", "raise LookupError"))
+        for name in ("GET orders/<int:number>", "GET /orders/<int:number>"):
+            page.wait(in_sight("#trace-list .what", name))
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.failure_overview import DIFFERENT, MOST
+from heliograph.web.history.failure_overview import equal_failures
 from heliograph.web.history.packing import outline_spans, whole_span
 
 if TYPE_CHECKING:
@@ -20,6 +20,8 @@ _FEWEST: Final = 3
 _MORE_OFTEN: Final = 0.4
 _SHOWN: Final = 3
 _LARGEST: Final = 65_536  # bytes of a request's last spans, compressed
+# Spans that are read of each kind; beyond them, no further request is compared.
+_SPANS: Final = 5000
 # They say that a request failed, and not why.
 _OUTCOMES: Final = frozenset({"error.type", "http.response.status_code", "http.status_code"})
 
@@ -29,29 +31,20 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
 
     `failed` says how many of `all_failed` have it, and `others` how many of `all_others`.
     """
-    newest = "ORDER BY changed DESC LIMIT"
-    ((name, failure),) = connection.execute(
-        "SELECT name, failure FROM trace WHERE id = ?", (trace_id,)
-    ).fetchall() or [("", "")]
-    alike = [
-        each
-        for each, other in connection.execute(
-            f"SELECT id, failure FROM trace WHERE kept AND errors > 0 AND name = ? {newest} {MOST}",
-            (name,),
-        )
-        if DIFFERENT.sub("#", other) == DIFFERENT.sub("#", failure)
-    ][:_COMPARED]
-    well = [
-        each
-        for (each,) in connection.execute(
-            f"SELECT id FROM trace WHERE errors = 0 AND name = ? {newest} {_COMPARED}", (name,)
-        )
-    ]
-    if min(len(alike), len(well)) < _FEWEST:
+    names = connection.execute("SELECT name FROM trace WHERE id = ?", (trace_id,)).fetchone() or ()
+    alike = [each for each, name, _ in equal_failures(connection, trace_id) if name in names]
+    if len(alike) < _FEWEST:
         return []
-    failed, others = _values(connection, alike), _values(connection, well)
+    well = connection.execute(
+        "SELECT id FROM trace WHERE errors = 0 AND name = ? ORDER BY changed DESC LIMIT ?",
+        (*names, _COMPARED),
+    ).fetchall()
+    failed, all_failed = _values(connection, alike[:_COMPARED])
+    others, all_others = _values(connection, (each for (each,) in well))
+    if min(all_failed, all_others) < _FEWEST:
+        return []
     more = {
-        each: count / len(alike) - others[each] / len(well)
+        each: count / all_failed - others[each] / all_others
         for each, count in failed.items()
         if count >= _FEWEST
     }
@@ -60,19 +53,24 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
             "name": each[0],
             "value": each[1],
             "failed": failed[each],
-            "all_failed": len(alike),
+            "all_failed": all_failed,
             "others": others[each],
-            "all_others": len(well),
+            "all_others": all_others,
         }
         for each in sorted(more, key=lambda each: -more[each])[:_SHOWN]
         if more[each] >= _MORE_OFTEN
     ]
 
 
-def _values(connection: sqlite3.Connection, traces: Iterable[str]) -> Counter[tuple[str, Any]]:
-    """Count the attributes of requests, and the processes that answered them."""
+def _values(
+    connection: sqlite3.Connection, traces: Iterable[str]
+) -> tuple[Counter[tuple[str, Any]], int]:
+    """Count the attributes of requests and the processes that answered them; and the requests."""
     found: Counter[tuple[str, Any]] = Counter()
+    requests = read = 0
     for trace_id in traces:
+        if read >= _SPANS and requests >= _FEWEST:
+            break
         # A request's own span ends last, so it is in the last part.
         for (data,) in connection.execute(
             "SELECT data FROM spans WHERE trace = ? AND length(data) < ? ORDER BY id DESC LIMIT 1",
@@ -89,4 +87,5 @@ def _values(connection: sqlite3.Connection, traces: Iterable[str]) -> Counter[tu
                     if key not in _OUTCOMES and isinstance(value, str | int | float)
                 }
             found.update(values)
-    return found
+            requests, read = requests + 1, read + len(spans)
+    return found, requests

@@ -78,12 +78,21 @@ CREATE TABLE IF NOT EXISTS deploy (
     id INTEGER PRIMARY KEY, service TEXT NOT NULL, version TEXT NOT NULL, at INTEGER NOT NULL
 );
 CREATE TABLE IF NOT EXISTS member (worker TEXT PRIMARY KEY, deploy INTEGER NOT NULL) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS outcome (
-    deploy INTEGER NOT NULL, name TEXT NOT NULL, failure TEXT NOT NULL, times TEXT NOT NULL,
-    trace TEXT NOT NULL, PRIMARY KEY (deploy, name, failure)
+CREATE TABLE IF NOT EXISTS tally (
+    deploy INTEGER NOT NULL, hour INTEGER NOT NULL, name TEXT NOT NULL, failure TEXT NOT NULL,
+    times TEXT NOT NULL, trace TEXT NOT NULL, first INTEGER NOT NULL,
+    PRIMARY KEY (deploy, hour, name, failure)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS cause (
+    trace TEXT PRIMARY KEY, reason TEXT NOT NULL, place TEXT NOT NULL
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS folded (
+    trace TEXT PRIMARY KEY, count INTEGER NOT NULL, data TEXT NOT NULL
+);
+CREATE TRIGGER IF NOT EXISTS forget_failure AFTER DELETE ON trace WHEN old.failure != '' OR old.kept
+    BEGIN DELETE FROM cause WHERE trace = old.id; DELETE FROM folded WHERE trace = old.id; END;
 """
-_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'outcome'"
+_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'folded'"
 
 
 @contextmanager

@@ -2,7 +2,8 @@
 """What is new since a service was deployed or started: failures, and routes that are worse.
 
 What became of requests is counted by deploy, so it outlives the requests. While new workers replace
-old ones, each counts for its own deploy.
+old ones, each counts for its own deploy. It is also counted by hour: a deploy that is older than a
+day is compared with itself, yesterday at this time.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import json
 import math
 import os
 from collections import Counter
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import DIFFERENT, is_unknown_address
@@ -18,7 +20,7 @@ from heliograph.web.history.request_fields import is_request
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Container, Mapping, Sequence
 
     from heliograph.web.history.worker import Worker
 
@@ -34,7 +36,13 @@ _SLOWER: Final = 1.5
 _NOTICED: Final = 20_000_000
 _MORE_OFTEN: Final = 2
 _SHARE: Final = 0.02
+# A failure is gone if the present requests would have had it so many times.
+_EXPECTED: Final = 3
 _LINES: Final = 20
+_HOUR: Final = 3_600_000
+_DAY: Final = 24
+# In place of an hour's number since 1970: the whole time of a deploy.
+_WHOLE: Final = 0
 # Times are counted in steps of 9 %.
 _STEPS: Final = 8
 
@@ -64,36 +72,40 @@ def count_requests(
     for trace_id, spans in traces.items():
         if not any(map(is_request, spans)):
             continue
-        about, failure = connection.execute(
-            "SELECT about, failure FROM trace WHERE id = ?", (trace_id,)
+        about, failure, cause = connection.execute(
+            "SELECT about, failure, reason FROM trace LEFT JOIN cause ON cause.trace = id"
+            " WHERE id = ?",
+            (trace_id,),
         ).fetchone()
         for each in filter(is_request, spans):
             if not is_unknown_address(each["name"], about):
                 failed = each["status"] == "error"
-                reason = DIFFERENT.sub("#", failure) or "failed" if failed else ""
+                reason = cause or DIFFERENT.sub("#", failure) or "failed" if failed else ""
                 times, _ = counted.get((each["name"], reason), (Counter(), ""))
                 times[str(round(_STEPS * math.log2(max(1, each["took"]))))] += 1
                 counted[each["name"], reason] = times, trace_id
     if not counted:
         return
     deploy = _deploy_of(connection, worker, now)
-    for (name, reason), (times, trace_id) in counted.items():
-        key = (deploy, name, reason)
+    for hour, (key, (times, trace_id)) in product((_WHOLE, now // _HOUR), counted.items()):
         known = connection.execute(
-            "SELECT times FROM outcome WHERE deploy = ? AND name = ? AND failure = ?", key
+            "SELECT times, first FROM tally"
+            " WHERE deploy = ? AND hour = ? AND name = ? AND failure = ?",
+            (deploy, hour, *key),
         ).fetchone()
-        if known is not None:
-            times.update(json.loads(known[0]))
-        elif _has_too_many(connection, deploy):
-            continue
-        connection.execute(
-            "INSERT OR REPLACE INTO outcome VALUES (?, ?, ?, ?, ?)",
-            (*key, json.dumps(times), trace_id),
-        )
+        if known is not None or not _has_too_many(connection, deploy, hour):
+            earlier, first = known or ("{}", now)
+            together = json.dumps(times + Counter(json.loads(earlier)))
+            connection.execute(
+                "INSERT OR REPLACE INTO tally VALUES (?, ?, ?, ?, ?, ?, ?)",
+                (deploy, hour, *key, together, trace_id, first),
+            )
 
 
-def _has_too_many(connection: sqlite3.Connection, deploy: int) -> bool:
-    rows = connection.execute("SELECT count(*) FROM outcome WHERE deploy = ?", (deploy,))
+def _has_too_many(connection: sqlite3.Connection, deploy: int, hour: int) -> bool:
+    rows = connection.execute(
+        "SELECT count(*) FROM tally WHERE deploy = ? AND hour = ?", (deploy, hour)
+    )
     return int(rows.fetchone()[0]) >= _REASONS
 
 
@@ -120,60 +132,102 @@ def _deploy_of(connection: sqlite3.Connection, worker: Worker, now: int) -> int:
     return int(found or 0)
 
 
-def forget_deploys(connection: sqlite3.Connection) -> None:
-    """Delete all but the latest deploys of each service."""
+def forget_deploys(connection: sqlite3.Connection, now: int) -> None:
+    """Delete all but the latest deploys of each service, and hours that are compared no more."""
     connection.execute(
         "DELETE FROM deploy WHERE id NOT IN (SELECT id FROM deploy AS other"
         f" WHERE other.service = deploy.service ORDER BY id DESC LIMIT {_KEPT})"
     )
-    connection.execute("DELETE FROM outcome WHERE deploy NOT IN (SELECT id FROM deploy)")
+    connection.execute(
+        "DELETE FROM tally WHERE deploy NOT IN (SELECT id FROM deploy) OR hour != ? AND hour < ?",
+        (_WHOLE, now // _HOUR - _DAY - 1),
+    )
     connection.execute("DELETE FROM member WHERE worker NOT IN (SELECT id FROM worker)")
 
 
-def changes(connection: sqlite3.Connection) -> list[dict[str, Any]]:
-    """Return for each service since when its latest deploy runs, and what is worse than before.
+def changes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
+    """Return for each service since when its latest deploy runs, and what differs from before.
 
-    A service without an earlier deploy is left out. `changes` has failures that none of the earlier
-    ones had, and routes that are slower or fail more often than the last time that they were used.
+    `changes` has failures that no earlier deploy had, routes that are slower or fail more often
+    than the last time that they were used, and failures that are gone. A service without an earlier
+    deploy is left out. After a day, `at` is None: the failures of the last 24 hours are new, and
+    this hour and the one before are compared with those of yesterday.
     """
     found = []
     deploys: dict[str, list[tuple[int, str, int]]] = {}
-    for number, service, version, at in connection.execute("SELECT * FROM deploy ORDER BY id DESC"):
+    for number, service, version, at in connection.execute(
+        "SELECT * FROM deploy WHERE id IN (SELECT deploy FROM tally) ORDER BY id DESC"
+    ):
         deploys.setdefault(service, []).append((number, version, at))
-    for service, (present, *earlier) in deploys.items():
-        if earlier:
-            before = [_outcomes(connection, number) for number, _, _ in earlier]
-            version = present[1] if present[1] != earlier[0][1] else ""
-            worse = _worse(_outcomes(connection, present[0]), before)
-            found.append(
-                {"service": service, "version": version, "at": present[2], "changes": worse}
+    hour, yesterday = now // _HOUR, now - _DAY * _HOUR
+    for service, ((deploy, version, at), *earlier) in deploys.items():
+        whole = _outcomes(connection, deploy)
+        before = [_outcomes(connection, number) for number, _, _ in earlier]
+        known = {failure for each in before for route in each.values() for failure in route}
+        if at < yesterday:
+            old = connection.execute(
+                "SELECT failure FROM tally WHERE deploy = ? AND hour = ? AND first < ?",
+                (deploy, _WHOLE, yesterday),
             )
+            known.update(failure for (failure,) in old)
+            present = _outcomes(connection, deploy, hour - 1, hour)
+            before = [_outcomes(connection, deploy, hour - _DAY - 1, hour - _DAY)]
+            since: dict[str, Any] = {"version": "", "at": None}
+        elif earlier:
+            present = whole
+            since = {"version": version if version != earlier[0][1] else "", "at": at}
+        else:
+            continue
+        lines = _new(whole, known) + _worse(present, before) + _gone(present, before[0])
+        found.append({"service": service, **since, "changes": lines[:_LINES]})
     return found
 
 
 _Outcomes = dict[str, dict[str, tuple[Counter[int], str]]]
 
 
-def _outcomes(connection: sqlite3.Connection, deploy: int) -> _Outcomes:
-    """Return the times of each route's requests, and the latest one, by what went wrong."""
+def _outcomes(
+    connection: sqlite3.Connection, deploy: int, first: int = _WHOLE, last: int = _WHOLE
+) -> _Outcomes:
+    """Return the times of each route's requests in some hours, and the latest one, by failure."""
     found: _Outcomes = {}
     for name, failure, times, trace_id in connection.execute(
-        "SELECT name, failure, times, trace FROM outcome WHERE deploy = ?", (deploy,)
+        "SELECT name, failure, times, trace FROM tally"
+        " WHERE deploy = ? AND hour BETWEEN ? AND ? ORDER BY hour",
+        (deploy, first, last),
     ):
-        counted = Counter({int(step): count for step, count in json.loads(times).items()})
-        found.setdefault(name, {})[failure] = counted, trace_id
+        route = found.setdefault(name, {})
+        counted, _ = route.get(failure, (Counter(), ""))
+        counted.update({int(step): count for step, count in json.loads(times).items()})
+        route[failure] = counted, trace_id
     return found
 
 
-def _worse(present: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[str, Any]]:
-    known = {failure for each in before for route in each.values() for failure in route}
+def _new(present: _Outcomes, known: Container[str]) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = [
         {"kind": "new", "name": name, "trace": trace_id, "text": failure, "now": times.total()}
         for name, route in present.items()
         for failure, (times, trace_id) in route.items()
         if failure and failure not in known
     ]
-    found.sort(key=lambda each: -each["now"])
+    return sorted(found, key=lambda each: -each["now"])
+
+
+def _gone(present: _Outcomes, before: _Outcomes) -> list[dict[str, Any]]:
+    left = {failure for route in present.values() for failure in route}
+    return [
+        {"kind": "gone", "name": name, "trace": trace_id, "text": failure, "before": times.total()}
+        for name, route in before.items()
+        for failure, (times, trace_id) in route.items()
+        if failure
+        and failure not in left
+        and (count := _count(present.get(name, {}))) >= _FEWEST
+        and count * times.total() / _count(route) >= _EXPECTED
+    ]
+
+
+def _worse(present: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = []
     for name, route in present.items():
         earlier = next(
             (each[name] for each in before if _count(each.get(name, {})) >= _FEWEST), None
@@ -193,7 +247,7 @@ def _worse(present: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[str, An
                 found.append(
                     {"kind": kind, "name": name, "trace": trace_id, "before": then, "now": now}
                 )
-    return found[:_LINES]
+    return found
 
 
 def _count(route: Mapping[str, tuple[Counter[int], str]]) -> int:

@@ -6,8 +6,11 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.web.panels.stack_traces import failed_place
+
 if TYPE_CHECKING:
     import sqlite3
+    from collections.abc import Iterable, Mapping
 
 _HOUR: Final = 3_600_000
 _MINUTE: Final = 60_000
@@ -16,38 +19,80 @@ MOST: Final = 3000
 _LINES: Final = 20
 DIFFERENT: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
 """Numbers and ids, which differ between equal failures."""
+_KEPT: Final = f"""
+SELECT id, name, failure, errors > 0, end - start, start / 1000000, reason, place
+FROM (SELECT * FROM trace WHERE kept AND changed > ? ORDER BY changed DESC LIMIT {MOST}) AS latest
+LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
+
+
+def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str] | None:
+    """Return what equal failures share, and the failed line's place; None without a stack trace.
+
+    Equal failures have one exception and one innermost own function, whatever their message.
+    """
+    for raised in (event["attributes"] for each in spans for event in each["events"]):
+        kind = raised.get("exception.type")
+        if failure.startswith(f"{kind}: ") and (
+            found := failed_place(str(raised.get("exception.stacktrace", "")))
+        ):
+            file, line, function = found
+            folder, slash, name = file.rpartition("/")  # the folder may be that of a release
+            reason = f"{kind} in {function} ({DIFFERENT.sub('#', folder)}{slash}{name})"
+            return reason[:200], f"{file}:{line} in {function}"[:200]
+    return None
+
+
+def _key(name: str, failure: str, failed: int, reason: str | None) -> tuple[object, ...]:
+    """Return what equal troubles share: without a stack trace, the route and the message."""
+    return (reason,) if failed and reason else (name, DIFFERENT.sub("#", failure), failed)
+
+
+def equal_failures(connection: sqlite3.Connection, trace_id: str) -> list[tuple[str, str, int]]:
+    """Return id, name and time of the kept requests that failed as this one, the newest first."""
+    own = connection.execute(
+        "SELECT name, failure, errors > 0, reason FROM trace LEFT JOIN cause ON cause.trace = id"
+        " WHERE id = ?",
+        (trace_id,),
+    ).fetchone()
+    key = own and _key(*own)
+    return [
+        (other, name, at)
+        for other, name, failure, failed, _, at, reason, _ in connection.execute(_KEPT, (0,))
+        if _key(name, failure, failed, reason) == key
+    ]
 
 
 def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     """Count the traces of each minute, and group the failed and slow ones.
 
     `minutes` has the minute's number since 1970, its traces, and how many of them failed.
-    `troubles` has the most frequent ones first, each with its latest trace.
+    `troubles` has the most frequent ones first, each with its latest trace and its number of
+    routes.
     """
     minutes = connection.execute(
         f"SELECT changed / {_MINUTE}, count(*), sum(errors > 0) FROM trace"
         " WHERE changed > ? GROUP BY 1 ORDER BY 1",
         (now - _HOUR,),
     ).fetchall()
-    rows = connection.execute(
-        "SELECT id, name, failure, errors > 0, end - start, changed FROM trace"
-        " WHERE kept AND changed > ? ORDER BY changed DESC, start DESC LIMIT ?",
-        (now - _HOUR, MOST),
-    )
-    troubles: dict[tuple[str, str, bool], dict[str, Any]] = {}
-    for trace_id, name, failure, failed, took, changed in rows:
+    rows = connection.execute(_KEPT, (now - _HOUR,))
+    troubles: dict[tuple[object, ...], dict[str, Any]] = {}
+    names: dict[str, set[str]] = {}
+    for trace_id, name, failure, failed, took, at, reason, place in rows:
         known = troubles.setdefault(
-            (name, DIFFERENT.sub("#", failure), bool(failed)),
+            _key(name, failure, failed, reason),
             {
                 "trace": trace_id,
                 "name": name,
                 "failure": failure,
+                "place": place or "",
                 "failed": bool(failed),
                 "count": 0,
-                "at": changed,
+                "at": at,
                 "took": 0,
             },
         )
+        names.setdefault(known["trace"], set()).add(name)
+        known["routes"] = len(names[known["trace"]])
         known["count"] += 1
         known["took"] = max(known["took"], took)
     ordered = sorted(troubles.values(), key=lambda each: (not each["failed"], -each["count"]))

@@ -12,6 +12,7 @@ import json
 import sqlite3
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,7 +21,8 @@ from heliograph.metrics.shared.folder import FolderError
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover
 from heliograph.web.history.deploys import changes, count_requests
-from heliograph.web.history.failure_overview import overview, routes
+from heliograph.web.history.failure_overview import cause_of, equal_failures, overview, routes
+from heliograph.web.history.mounted_routes import MountedRoutes
 from heliograph.web.history.packing import (
     as_json,
     outline_spans,
@@ -30,12 +32,12 @@ from heliograph.web.history.packing import (
     whole_span,
 )
 from heliograph.web.history.pruning import prune
-from heliograph.web.history.request_fields import choices, fields_of, narrow
+from heliograph.web.history.request_fields import choices, fields_of, is_request, narrow
 from heliograph.web.history.search import search
 from heliograph.web.panels import display_data as shapes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Sequence
     from pathlib import Path
 
     from heliograph.web.history.worker import Worker
@@ -64,6 +66,15 @@ ON CONFLICT (id) DO UPDATE SET
     count = count + excluded.count,
     kept = kept OR excluded.kept OR max(end, excluded.end) - min(start, excluded.start) >= :slow
 """
+# A trace shows one of its failures, and has the cause of that one.
+_PUT_CAUSE: Final = (
+    "INSERT OR REPLACE INTO cause SELECT id, ?, ? FROM trace WHERE id = ? AND failure = ?"
+)
+# Failed traces that have more spans than the page shows. Our choice: one of more than 50,000 takes
+# its memory only if it is opened.
+_LARGE: Final = (
+    "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
+)
 _REQUEST: Final = (
     ("url.path", "http.target"),
     ("http.response.status_code", "http.status_code"),
@@ -105,6 +116,7 @@ class History:
         secrets: What is left out.
         slow: Seconds from which a trace counts as slow.
         size: Bytes that it may have.
+        fields: Further attributes by which requests can be chosen.
 
     Attributes:
         trouble: Why this process could not write its latest batch; empty if it could.
@@ -121,7 +133,10 @@ class History:
         *,
         slow: float = 1.0,
         size: int = 256 * 2**20,
+        fields: Collection[str] = (),
     ) -> None:
+        self._fields = fields
+        self._routes = MountedRoutes()
         self._file = file
         self._secrets = secrets or Secrets()
         self.slow = slow
@@ -166,12 +181,18 @@ class History:
         clean = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in spans:
-            by_trace.setdefault(trace_id, []).append(clean(span))
+            by_trace.setdefault(trace_id, []).append(self._routes.named(clean(span)))
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
         fields = [
             (trace_id, *field)
             for trace_id, found in by_trace.items()
-            for field in fields_of(found).items()
+            for field in fields_of(found, self._fields).items()
+        ]
+        summaries = [_summary(*each) for each in by_trace.items()]
+        causes = [
+            (*cause, each["id"], each["failure"])
+            for each in summaries
+            if each["failure"] and (cause := cause_of(by_trace[each["id"]], each["failure"]))
         ]
         lines = [(each["severity"], each["trace"], pack_log(each)) for each in map(clean, logs)]
         curves = [(clean(each.data), each.value) for each in numbers]
@@ -180,9 +201,8 @@ class History:
             connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
             ((changed,),) = connection.execute("SELECT number FROM state")
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
-            connection.executemany(
-                _PUT_TRACE, [{**_summary(*each), **common} for each in by_trace.items()]
-            )
+            connection.executemany(_PUT_TRACE, [each | common for each in summaries])
+            connection.executemany(_PUT_CAUSE, causes)
             connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
             connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
             connection.executemany(
@@ -206,6 +226,20 @@ class History:
                 ),
             )
             count_requests(connection, worker, by_trace, now)
+            large = connection.execute(_LARGE, (changed,)).fetchall()
+        for trace_id, count in large:
+            if any(map(is_request, by_trace[trace_id])):
+                self._fold(trace_id, count)
+
+    def _fold(self, trace_id: str, count: int) -> None:
+        """Keep what the page shows of a large request that has ended, so that it opens at once."""
+        # If that fails, `trace` reads all spans.
+        with suppress(sqlite3.Error), connected(self.file, self.pages) as connection:
+            connection.execute(
+                "INSERT OR REPLACE INTO folded SELECT id, count, ? FROM trace"
+                " WHERE id = ? AND count = ?",
+                (as_json(_shown(connection, trace_id)), trace_id, count),
+            )
 
     def prune(self, every: float = 0.0) -> None:
         """Forget what is too old or too much, unless a worker has done so a moment ago.
@@ -267,20 +301,17 @@ class History:
     def trace(self, trace_id: str) -> dict[str, Any] | None:
         """Return a trace with its spans and its log records; None if there is none."""
         with connected(self.file) as connection:
-            parts = connection.execute(
-                "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
-            ).fetchall()
+            shown = _shown(connection, trace_id)
             logs = connection.execute(
                 "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
             ).fetchall()
             listed = connection.execute(
                 "SELECT about, failure FROM trace WHERE id = ?", (trace_id,)
             ).fetchone()
-        spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
-        if not spans:
+        if shown is None:
             return None
         return {
-            **shapes.trace(trace_id, spans.values(), whole_span),
+            **shown,
             **dict(zip(("about", "failure"), listed or ("", ""), strict=True)),
             # Log records come in batches, a logger after the other.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
@@ -291,10 +322,30 @@ class History:
         with connected(self.file) as connection:
             return in_common(connection, trace_id)
 
-    def changes(self) -> list[dict[str, Any]]:
-        """Return what is worse since each service was deployed or started."""
+    def among_equal(self, trace_id: str, only: Mapping[str, str] = _ALL) -> dict[str, Any] | None:
+        """Return how many kept requests failed as this one, since when, and its two neighbours.
+
+        Returns None if it is not among the latest failures that have the values of `only`.
+        """
         with connected(self.file) as connection:
-            return changes(connection)
+            narrow(connection, only)
+            equal = equal_failures(connection, trace_id)
+        ids = [None, *(each for each, _, _ in equal), None]
+        if trace_id not in ids:
+            return None
+        at = ids.index(trace_id)
+        return {
+            "number": len(equal) + 1 - at,
+            "count": len(equal),
+            "since": equal[-1][2],
+            "newer": ids[at - 1],
+            "older": ids[at + 1],
+        }
+
+    def changes(self) -> list[dict[str, Any]]:
+        """Return what is worse since each service was deployed or started, or since yesterday."""
+        with connected(self.file) as connection:
+            return changes(connection, time.time_ns() // 1_000_000)
 
     def choices(self) -> list[dict[str, Any]]:
         """Return the values by which `latest`, `routes` and `search` can choose requests."""
@@ -373,6 +424,22 @@ class _Writing:
     def __exit__(self, kind: object, *_: object) -> None:
         if self._connection.in_transaction:  # a full disk has ended it already
             self._connection.execute("COMMIT" if kind is None else "ROLLBACK")
+
+
+def _shown(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
+    """Return a trace with the spans that the page shows; None if there is none."""
+    folded = connection.execute(
+        "SELECT data FROM folded JOIN trace ON id = folded.trace"
+        " WHERE id = ? AND folded.count = trace.count",
+        (trace_id,),
+    ).fetchone()
+    if folded is not None:
+        return dict(json.loads(folded[0]))
+    parts = connection.execute(
+        "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
+    ).fetchall()
+    spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
+    return shapes.trace(trace_id, spans.values(), whole_span) if spans else None
 
 
 def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:

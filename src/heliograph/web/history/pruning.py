@@ -38,7 +38,7 @@ def prune(connection: sqlite3.Connection, now: int, pages: int) -> None:
     connection.execute("DELETE FROM sample WHERE at < ?", (now - HOUR,))
     connection.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM sample)")
     connection.execute("DELETE FROM worker WHERE seen < ?", (now - HOUR,))
-    forget_deploys(connection)
+    forget_deploys(connection, now)
     while _used(connection) > _FULL * pages:
         ((old, all_),) = connection.execute(
             "SELECT total(count * (kept AND changed < ?)), total(count) FROM trace",

@@ -12,7 +12,7 @@ from heliograph.catalog import semconv
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
 SERVICE: Final = "service"
 PROCESS: Final = "process"
@@ -31,16 +31,22 @@ def is_request(span: Mapping[str, Any]) -> bool:
     return span["parent"] is None or span["kind"] in _RECEIVING
 
 
-def fields_of(spans: Iterable[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the fields that a program has put on the requests among these spans, as texts."""
-    found = {
-        name: str(value)[:_LONGEST]
+def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -> dict[str, str]:
+    """Return the fields that a program has put on the requests among these spans, as texts.
+
+    The `named` attributes are added, whichever span has them.
+    """
+    own = {
+        name: value
         for each in spans
         if is_request(each)
         for name, value in each["attributes"].items()
         if isinstance(value, str | int | float) and _is_own(name)
     }
-    return dict(list(found.items())[:_MOST])
+    found = dict(list(own.items())[:_MOST])
+    for told in (each["attributes"] for each in spans):
+        found |= {name: told[name] for name in named if name in told}
+    return {name: str(value)[:_LONGEST] for name, value in found.items()}
 
 
 def _is_own(name: str) -> bool:

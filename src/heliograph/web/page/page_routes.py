@@ -48,6 +48,7 @@ def page_routes(
     missing_packages: Callable[[], Sequence[str]] = tuple,
     *,
     received: bool = False,
+    observed: Callable[[], str] = lambda: "received",
 ) -> Routes:
     """Make the table of the page's addresses.
 
@@ -56,6 +57,9 @@ def page_routes(
         catalogs: Returns those of its browser of catalogs.
         missing_packages: Returns the packages without which libraries are not shown.
         received: Whether the processes may be on other machines, and write when they like.
+        observed: Returns whose spans come, which a page without requests explains: those of the
+            `libraries`, of `heliograph` alone, of the `application`'s provider, `nothing`, or those
+            that are `received`.
     """
     routes = lasting_file_routes("heliograph.web.page", "static")
 
@@ -67,6 +71,7 @@ def page_routes(
         if anew and number:
             found = history.latest(0, _MOST, _only(request))
         lacks = {"missing_packages": missing_packages(), "trouble": history.trouble}
+        lacks["observed"] = observed()
         return _json(_news(found, lacks, anew=anew, received=received))
 
     def trace(request: WebRequest) -> Response:
@@ -75,6 +80,7 @@ def page_routes(
             return _text(_GONE, 404)
         if found["errors"]:
             found |= {"common": history.in_common(found["id"]), "code": failed_code(found)}
+            found["equal"] = history.among_equal(found["id"], _only(request))
         return _json(found)
 
     def search(request: WebRequest) -> Response:

@@ -9,6 +9,7 @@ from typing import Final
 
 # Of Python's stack traces: the line that names a frame's file. Its code follows, further indented.
 _FRAME: Final = re.compile(r'\s*(?:[+|] +)*File "(.*)", line \d+')
+_PLACE: Final = re.compile(r'File "(.*)", line (\d+), in (.+)')
 # The package that a file belongs to, if it is not the application's.
 _LIBRARY: Final = re.compile(r"[/\\](?:site|dist)-packages[/\\]([^/\\]+?)(?:\.py)?(?:[/\\]|$)")
 _PYTHON: Final = re.compile(r"<frozen |[/\\]lib[/\\]python3\.\d+t?[/\\]|[/\\]Lib[/\\]")
@@ -67,6 +68,16 @@ def failed_line_first(text: str) -> list[tuple[str, str]]:
             found.append(("cause", next(chain, "") + words[0]))
         found += frames + libraries
     return found or [("place", line.strip()) for line in text.splitlines()]
+
+
+def failed_place(text: str) -> tuple[str, str, str] | None:
+    """Return file, line and function of the application's innermost frame; None without one.
+
+    The file has one folder: many are called `views.py`, and the others may change with a deploy.
+    """
+    places = (_PLACE.match(line) for kind, line in failed_line_first(text) if kind == "place")
+    found = next(filter(None, places), None)
+    return found and ("/".join(re.split(r"[/\\]", found[1])[-2:]), found[2], found[3])
 
 
 def _parts(lines: list[str]) -> list[tuple[str | None, list[str]]]:

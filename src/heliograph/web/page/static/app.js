@@ -9,10 +9,14 @@ import { filtersPanel } from "./filters.js";
 import { clock, plural } from "./format.js";
 import { metricsPanel } from "./metrics.js";
 import { changesPanel, overviewPanel, routesPanel } from "./overview.js";
+import { goTo, showPage } from "./pages.js";
 import { ask, poll } from "./poll.js";
 import { searchPanel } from "./search.js";
 import { Store } from "./store.js";
 import { tracesPanel } from "./traces.js";
+
+showPage();
+addEventListener("hashchange", showPage);
 
 const store = new Store();
 let search = null;
@@ -23,10 +27,20 @@ const traces = tracesPanel(store, {
 // The request of a link comes first: the other parts would take the time of the service and of the browser from it.
 await traces.chooseLinked();
 
-const catalog = catalogPanel(store);
+const entries = catalogPanel(store);
+const catalog = {
+  has: entries.has,
+  open(name) {
+    goTo("#catalog");
+    entries.open(name);
+  },
+};
 search = searchPanel(ask, () => {
   const first = search.found?.traces[0];
-  if (first !== undefined) traces.choose(first.id);
+  const inLogs = location.hash === "#events";
+  if (search.found && !inLogs) goTo("#requests");
+  if (first !== undefined && !inLogs) traces.choose(first.id);
+  showPage();
   traces.draw(true);
   events.draw(true);
 });
@@ -57,19 +71,21 @@ function loadMetric(name) {
 }
 
 function showTrace(id) {
+  goTo("#requests");
   traces.choose(id);
   at("traces").scrollIntoView({ block: "start" });
   at("waterfall").scrollIntoView({ block: "nearest" }); // on a phone, it is below the list
 }
 
 function drawHead() {
-  const { workers, oldest, dropped, missing_packages: missing } = store.one("head");
+  const { workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
   const living = workers.filter((each) => !each.ended);
   const silent = living.filter((each) => each.silent);
   const parts = [plural(living.length - silent.length, "worker")];
   if (silent.length) parts.push(`silent: ${silent.map((each) => each.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
-  parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
+  // While the workers can't write, they can't write how much they drop either.
+  if (!trouble) parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
   say(at("kept-said"), parts.join(" · "));
   at("kept-said").classList.toggle("bad", silent.length + dropped > 0);
   at("missing-said").hidden = !missing.length;
@@ -88,6 +104,7 @@ function show({ state, error }) {
   say(at("stream"), lostAt === null ? state : `${off ? "off" : "no answer"} since ${clock(lostAt).slice(0, 5)}, trying again`);
   at("stream").className = `stream ${state}`;
   document.body.className = state;
+  at("kept-said").hidden = state === "lost"; // the page no longer knows which workers live, or what they drop
   const trouble = store.one("head")?.trouble;
   const cause = off ? error.message : trouble && `The page misses new requests: ${trouble}`;
   at("trouble-said").hidden = !cause;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The last hour at a glance: how many requests each minute had, what went wrong, and how each route did.
 
-import { arrange, at, h, s, say, walkable } from "./dom.js";
+import { arrange, at, h, prose, s, say, walkable } from "./dom.js";
 import { clock, duration, number, plural } from "./format.js";
 import { seldom } from "./poll.js";
 
@@ -45,28 +45,47 @@ function chart(minutes, now) {
   );
 }
 
+const TURN_ON = 'call `otel.configure("none", everything=True)` before you make the application.';
+// What a page without requests says, by whose spans it gets.
+const OBSERVED = {
+  libraries: "✓ heliograph records the spans of libraries that have an instrumentation.",
+  application: "✓ heliograph gets the spans of the application's own tracer provider.",
+  heliograph: `! Only heliograph's own spans are recorded. To see the requests of a framework, ${TURN_ON}`,
+  nothing: `! No spans are recorded. To see requests, ${TURN_ON}`,
+};
+
+function checklist(observed) {
+  if (observed === "received") return ["→ Send data to the address that `heliograph collect` has printed."];
+  return [OBSERVED[observed], "✓ This page's own requests do not count.", `→ Ask the service for something, such as \`curl ${location.origin}/\``];
+}
+
 /** `inTrace(id)` shows a trace. */
 export function overviewPanel(store, { inTrace }) {
   const list = traceLinks("trouble-list", inTrace);
 
   function line(trouble) {
+    const others = trouble.routes > 1 ? ` and ${plural(trouble.routes - 1, "more route")}` : "";
     return h(
       "button",
       { type: "button", value: trouble.trace },
       h("span", { class: "count" }, `${number(trouble.count)}×`),
-      h("span", { class: "what" }, trouble.name),
+      h("span", { class: "what" }, trouble.failed ? h("b", {}, trouble.failure || "failed") : `slow, up to ${duration(trouble.took)}`),
       h("span", { class: "at" }, clock(trouble.at).slice(0, 8)),
-      h("span", { class: "more" }, trouble.failed ? h("b", {}, trouble.failure || "failed") : `slow, up to ${duration(trouble.took)}`),
+      h("span", { class: "more" }, [trouble.failed && trouble.place, trouble.name + others].filter(Boolean).join(" · ")),
     );
   }
 
   return {
     draw() {
       const { minutes, troubles } = store.one("overview");
-      const { now } = store.one("head");
+      const { now, observed } = store.one("head");
       const sum = (index) => minutes.reduce((total, minute) => total + minute[index], 0);
       const all = plural(number(sum(1)), "request");
-      const none = location.search.includes("only.") ? "No request has these values" : "Waiting for a request";
+      const filtered = location.search.includes("only.");
+      const none = filtered ? "No request has these values" : "Waiting for a request";
+      at("checklist").hidden = filtered || minutes.length > 0;
+      // Made once, so that a selected command stays selected.
+      if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
       say(at("overview-title"), sum(2) ? `${number(sum(2))} of ${all} failed` : sum(1) ? `Nothing failed in ${all}` : none);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
       const empty = h("p", { class: "empty" }, minutes.length ? "Nothing failed, and nothing was slow." : "Nothing has been recorded yet.");
@@ -75,31 +94,34 @@ export function overviewPanel(store, { inTrace }) {
   };
 }
 
-/** What is worse since the last deploy. `ask(address)` returns the promise of an answer; `inTrace(id)` shows a trace. */
+/** What has changed since the last deploy, or since yesterday. `ask(address)` returns the promise of an answer; `inTrace(id)` shows a trace. */
 export function changesPanel(ask, { inTrace }) {
   const list = traceLinks("change-list", inTrace);
   const share = (value) => `${number(100 * value, 2)} %`;
   const words = {
     new: (change) => ["new", h("b", {}, change.text), `${number(change.now)}×`],
+    gone: (change) => ["gone", change.text, `${number(change.before)}× before`],
     slower: (change) => ["slower", "95 % under", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
     failing: (change) => ["fails more", "of its requests", `${share(change.before)} → ${share(change.now)}`],
   };
 
   function line(change) {
     const [kind, text, amount] = words[change.kind](change);
-    const chip = h("span", { class: `chip ${change.kind === "slower" ? "warn" : "bad"}` }, kind);
+    const chip = h("span", { class: `chip ${{ slower: "warn", gone: "quiet" }[change.kind] ?? "bad"}` }, kind);
     const name = h("span", { class: "what" }, change.name);
     return h("button", { type: "button", value: change.trace }, chip, name, h("span", { class: "number" }, amount), h("span", { class: "more" }, text));
   }
 
   function show(services) {
-    const since = ({ service, version, at: time }) =>
-      `${services.length > 1 ? `${service}, since` : "Since"} ${version ? `${version} was deployed` : "the restart"} at ${clock(time).slice(0, 5)}`;
+    const when = ({ version, at: time }) =>
+      time === null ? "yesterday at this time" : `${version ? `${version} was deployed` : "the restart"} at ${clock(time).slice(0, 5)}`;
+    const since = (each) => `${services.length > 1 ? `${each.service}, since` : "Since"} ${when(each)}`;
     at("changes").hidden = !services.length;
     const parts = services.map((each) => [
       // Requests are counted by deploy alone, so no filter applies.
       h("h3", {}, since(each), location.search.includes("only.") ? ", of all requests" : ""),
-      each.changes.length ? each.changes.map(line) : h("p", { class: "quiet" }, "No new failure, and no route is slower."),
+      each.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failure, and no route is slower.")] : [],
+      each.changes.map(line),
     ]);
     list(parts.flat(2));
   }

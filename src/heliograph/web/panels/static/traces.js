@@ -186,7 +186,16 @@ function common(each) {
   return h("p", {}, h("b", {}, `${each.name} = ${plain(each.value)}`), `: ${each.failed} of ${each.all_failed} such failures, ${others} of those that went well`);
 }
 
-function drawWaterfall(trace) {
+/** Buttons that lead to the requests that failed in the same way before and after this one. */
+function amongEqual(equal, go) {
+  if (!(equal?.count > 1)) return [];
+  const button = (label, id) => h("button", { type: "button", name: label, disabled: id === null, onclick: () => go(id, label) }, label);
+  const day = new Date(equal.since).toDateString() === new Date().toDateString() ? "" : "yesterday, ";
+  const words = `number ${equal.number} of ${equal.count} equal failures since ${day}${clock(equal.since).slice(0, 5)}`;
+  return h("p", { class: "links" }, button("Older", equal.older), button("Newer", equal.newer), h("span", { class: "quiet" }, words));
+}
+
+function drawWaterfall(trace, go) {
   const logs = Map.groupBy(trace.logs ?? [], (log) => log.span);
   const shown = new Set(trace.spans.map((span) => span.id));
   const apart = (trace.logs ?? []).filter((log) => !shown.has(log.span));
@@ -218,6 +227,7 @@ function drawWaterfall(trace) {
       trace.failure ? h("p", { class: "message" }, trace.failure) : null,
       trace.common?.length ? h("div", { class: "common" }, trace.common.map(common)) : null,
       sharing(trace, groups),
+      amongEqual(trace.equal, go),
     ),
     trace.code?.length ? failedCode(trace.code) : null,
     h("div", { class: "axis", "aria-hidden": "true" }, h("div", {}, ticks)),
@@ -270,11 +280,17 @@ export function tracesPanel(store, { load, found }) {
     try {
       const whole = await load(id);
       own.count = Math.max(count, whole.count);
-      if (loaded === own) waterfall.replaceChildren(...drawWaterfall(whole));
+      if (loaded === own) waterfall.replaceChildren(...drawWaterfall(whole, step));
     } catch (error) {
       own.count = 0; // it is asked for again if the list has it
       if (loaded === own) waterfall.replaceChildren(h("p", { class: "empty" }, error.message));
     }
+  }
+
+  /** Shows an equal failure, and leaves the focus on the button that has led there, or on the other one at the end. */
+  async function step(id, label) {
+    await choose(id, true);
+    (waterfall.querySelector(`[name=${label}]:enabled`) ?? waterfall.querySelector("[name]:enabled"))?.focus({ preventScroll: true });
   }
 
   async function chooseLinked() {

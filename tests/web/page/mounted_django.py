@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Django under ASGI, mounted beside a live page in an application of Starlette."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.http import HttpResponse
+from django.urls import path
+from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware
+from starlette.applications import Starlette
+from starlette.routing import Mount
+
+from heliograph import otel, web
+
+
+def order(_: Any, number: int) -> HttpResponse:
+    """Fail for each seventh order."""
+    if number % 7 == 0:
+        raise LookupError(f"order {number} has no customer")
+    return HttpResponse(b"")
+
+
+urlpatterns = [path("orders/<int:number>", order)]
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
+otel.configure("none", service_name="shop", everything=True)
+page = web.asgi(page=web.Page(folder=os.environ["FOLDER"]))
+django = get_asgi_application()
+app = Starlette(
+    routes=[
+        Mount("/telemetry", page),
+        # With a span around Django's, as Starlette's instrumentation makes one.
+        Mount(
+            "/observed", OpenTelemetryMiddleware(django, default_span_details=lambda _: ("GET", {}))
+        ),
+        Mount("", django),
+    ]
+)

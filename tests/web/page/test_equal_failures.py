@@ -1,0 +1,103 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Equal failures have one exception and one innermost own function, and lead to each other."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+import pytest
+
+from heliograph.apps.collect.receiver import Address
+from heliograph.apps.page import ReceivedPage
+from heliograph.web.history import History, Worker
+from tests.apps.demo.browser import Browser
+from tests.web.page.samples import NOW, span, worker
+from tests.web.page_looks import assert_fits, assert_readable
+
+MOST = {"traces": 0, "kept": 0, "logs": 0, "series": 0}
+
+
+def fail(
+    history: History,
+    trace_id: str,
+    failure: str,
+    place: str = '"/srv/shop/orders.py", line 58, in describe',
+    *,
+    route: str = "GET /a",
+    by: Worker | None = None,
+) -> None:
+    kind, _, message = failure.partition(": ")
+    stack = f"""Traceback (most recent call last):
+  File "/srv/shop/main.py", line 3, in read
+    return describe(order)
+  File {place}
+    customer = find(name)
+  File "/srv/lib/python3.11/site-packages/sqlalchemy/orm.py", line 301, in one
+    raise error
+{failure}
+"""
+    raised = {"exception.type": kind, "exception.message": message, "exception.stacktrace": stack}
+    made = span("a", name=route, status="error", events=[(NOW, "exception", raised)],
+                attributes={"tenant": message})  # fmt: skip
+    history.write([(trace_id, made)], [], by or worker())
+
+
+def fill(history: History) -> None:
+    fail(history, "t1", "KeyError: ann")
+    fail(history, "t2", "KeyError: bob", route="GET /b")
+    fail(history, "other exception", "ValueError: ann")
+    fail(history, "other function", "KeyError: ann", '"/srv/shop/orders.py", line 70, in pay')
+    fail(history, "other file", "KeyError: ann", '"/srv/bank/orders.py", line 58, in describe')
+    fail(history, "t3", "KeyError: ann", '"/srv/shop/orders.py", line 60, in describe')
+
+
+def test_they_are_one_line_whatever_their_message_and_route(tmp_path: Path) -> None:
+    history = History(tmp_path / "page.sqlite")
+    fill(history)
+    first, *others = history.latest(0, MOST)["overview"]["troubles"]
+    assert (first["trace"], first["count"], first["routes"]) == ("t3", 3, 2)
+    assert first["place"] == "shop/orders.py:60 in describe"
+    assert [each["count"] for each in others] == [1, 1, 1]
+
+    def around(trace_id: str, **only: str) -> list[object]:
+        found = history.among_equal(trace_id, only) or {}
+        return [found.get(key) for key in ("older", "number", "count", "newer")]
+
+    assert around("t1") == [None, 1, 3, "t2"]
+    assert around("t2") == ["t1", 2, 3, "t3"]
+    assert around("t3", tenant="ann") == ["t1", 2, 2, None]
+    assert history.among_equal("t2", {"tenant": "ann"}) is None
+
+
+def test_a_deploy_that_moves_the_line_makes_no_failure_new(tmp_path: Path) -> None:
+    history = History(tmp_path / "page.sqlite")
+    old, new = (Worker(n, f"shop:{n}", time.time_ns() // 10**6, version=n) for n in "ab")
+    fail(history, "t1", "KeyError: ann", '"/releases/41/app.py", line 5, in pay', by=old)
+    fail(history, "t2", "KeyError: bob", '"/releases/42/app.py", line 9, in pay', by=new)
+    fail(history, "t3", "KeyError: ann", by=new)
+    (found,) = history.changes()[0]["changes"]
+    assert found["text"] == "KeyError in describe (shop/orders.py)"
+
+
+@pytest.mark.slow
+def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
+    def shows(number: int) -> str:
+        return f"document.querySelector('#waterfall').innerText.includes('{number} of 3 equal')"
+
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        fill(received.history)
+        with chromium.page(f"{received.url}#trace=t3") as page:
+            page.wait(shows(3))
+            page.wait("document.querySelector('#trouble-list button')")
+            said = page.text("#trouble-list button")
+            assert "shop/orders.py:60 in describe · GET /a and 1 more route" in said
+            page.click("[name=Older]")
+            page.wait(shows(2))
+            for number, trace_id in ((1, "t1"), (2, "t2")):  # at the end, Newer gets the focus
+                page.press("Enter")
+                page.wait(shows(number))
+                assert page.do("location.hash") == f"#trace={trace_id}"
+            assert_fits(page)
+            assert_readable(page)
+            assert page.errors == []

@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The list of traces: it is filtered, it holds still, and what services say stays text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from heliograph.apps.collect.receiver import Address
+from heliograph.apps.page import ReceivedPage
+from tests.apps.demo.browser import Browser, Page
+from tests.web.page.samples import NOW, span, worker
+
+MARKUP = "<img src=x>"
+
+
+@pytest.fixture
+def received() -> Iterator[ReceivedPage]:
+    with ReceivedPage(Address("127.0.0.1", 0)) as made:
+        spans = [
+            span("again", start=NOW + 3 * 10**6, attributes={"http.request.resend_count": 1}),
+            span("slow", start=NOW + 2 * 10**6, end=NOW + 10**10),
+            span(MARKUP, status="error", message=MARKUP),
+        ]
+        made.history.write([(f"t{n}", each) for n, each in enumerate(spans)], [], worker())
+        yield made
+
+
+@pytest.fixture
+def page(received: ReceivedPage, chromium: Browser) -> Iterator[Page]:
+    with chromium.page(received.url) as made:
+        made.wait("document.querySelector('#waterfall .span.failed')")
+        yield made
+
+
+def listed(page: Page) -> list[str]:
+    script = "[...document.querySelectorAll('#trace-list .what')].map((e) => e.textContent)"
+    return list(page.do(script))
+
+
+@pytest.mark.slow
+def test_it_is_filtered_and_holds_still_for_the_user(page: Page, received: ReceivedPage) -> None:
+    kinds = {"errors": [MARKUP], "retries": ["again"], "kept": ["slow", MARKUP]}
+    for kind, names in (kinds | {"": ["again", "slow", MARKUP]}).items():
+        page.choose("#trace-kind", kind)
+        assert listed(page) == names
+
+    page.do("document.querySelector('#trace-name').focus()")
+    page.press("Tab")
+    page.wait("document.querySelector('#trace-list :focus-visible')")
+    received.history.write([("t9", span("new", start=NOW + 10**9))], [], worker())
+    page.wait("document.querySelector('#traces-said').textContent === '4 of 4 traces, held still'")
+    assert listed(page)[0] == "again"
+    page.do("document.activeElement.blur()")
+    page.wait("document.querySelector('#trace-list .what').textContent === 'new'")
+    assert page.errors == []
+
+
+@pytest.mark.thorough
+def test_the_browser_lets_no_text_become_markup(page: Page) -> None:
+    assert MARKUP in page.text("#waterfall")
+    assert page.count("main img") == 0
+    with pytest.raises(AssertionError, match="TrustedHTML"):
+        page.do("document.body.innerHTML = '<p>text</p>'")
+    added = "Object.assign(document.createElement('style'), {textContent: 'main {opacity: 0}'})"
+    page.do(f"void document.head.append({added})")
+    assert page.do("getComputedStyle(document.querySelector('main')).opacity") == "1"
