@@ -3,16 +3,30 @@
 
 from __future__ import annotations
 
+import sys
 from functools import wraps
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from heliograph._argument_checks import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
     from contextlib import AbstractContextManager
 
 _F = TypeVar("_F", bound="Callable[..., Any]")
+
+
+def _first_step(inner: AsyncIterator[Any]) -> Awaitable[Any]:
+    """Begin a generator that its wrapper alone closes.
+
+    An event loop that knew both would close both at once, and one of them would fail.
+    """
+    hooks = sys.get_asyncgen_hooks()
+    try:
+        sys.set_asyncgen_hooks(None, lambda _: None)
+        return inner.__anext__()
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
 
 
 def decorate(
@@ -46,7 +60,7 @@ def decorate(
             with span(metadata):
                 inner = call(*args, **kwargs)
                 try:
-                    step = inner.__anext__()
+                    step = _first_step(inner)
                     while True:
                         try:
                             value = await step

@@ -367,6 +367,25 @@ class TestAsyncGenerators:
         asyncio.run(main())
         assert ends(seen) == ["start", "stop"]
 
+    def test_left_to_the_end_of_the_loop_it_stops(self, decorator: Decorator, seen: Seen) -> None:
+        complaints: list[object] = []
+
+        @decorator
+        async def tidy() -> AsyncGenerator[int]:
+            try:
+                yield 1
+            finally:
+                await asyncio.sleep(0)
+
+        async def main(steps: AsyncGenerator[int]) -> None:
+            loop = asyncio.get_running_loop()
+            loop.set_exception_handler(lambda _, said: complaints.append(said))
+            await anext(steps)
+
+        steps = tidy()
+        asyncio.run(main(steps))
+        assert (ends(seen), complaints) == (["start", "stop"], [])
+
     def test_cancelled_it_is_left_by_cancellation(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         async def waiting() -> AsyncGenerator[int]:
