@@ -29,6 +29,7 @@ from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.modboss.serving import LONG, in_loop
+from tests.ports import free_port
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -129,6 +130,82 @@ async def test_a_server_reports_each_request_with_what_its_client_does() -> None
     results = [each.metadata["result"] for each in served]
     assert results == [Ok(None), Ok(None), Error("illegal_data_address")]
     assert {each.metadata["client_address"] for each in served} == {"127.0.0.1"}
+
+
+SERVERS = """
+import asyncio, sys
+sys.modules["opentelemetry.instrumentation"] = None
+from heliograph import otel
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from pymodbus.client import AsyncModbusTcpClient
+from pymodbus.server import ModbusTcpServer
+from pymodbus.simulator import DataType, SimData, SimDevice
+
+async def ask(port):
+    async with AsyncModbusTcpClient("127.0.0.1", port=port, timeout=30) as client:
+        await client.read_holding_registers(10, count=2)
+        await client.write_registers(10, [1, 2])
+        await client.read_holding_registers(500, count=5)
+
+async def main(kind, port):
+    if kind == "own":
+        device = VirtualDevice(raw={"holding_register": {10: [20, 21]}})
+        async with VirtualServer(device, port=port, events=True):
+            return await ask(port)
+    unit = SimDevice(1, [SimData(10, values=[20, 21], datatype=DataType.REGISTERS)])
+    server = ModbusTcpServer(unit, address=("127.0.0.1", port))
+    await server.serve_forever(background=True)
+    await ask(port)
+    await server.shutdown()
+
+otel.configure(service_name="plant", endpoint=sys.argv[3], everything=True)
+asyncio.run(main(sys.argv[1], int(sys.argv[2])))
+"""
+
+
+@pytest.mark.slow
+def test_a_collector_gets_the_same_of_both_kinds_of_server() -> None:
+    env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
+    port, found = str(free_port()), []
+    for kind in ("pymodbus", "own"):
+        batches: list[Any] = []
+        with Receiver(batches.append) as receiver:
+            command = [sys.executable, "-c", SERVERS, kind, port, f"http://{receiver.http}"]
+            subprocess.run(command, env=env, check=True, timeout=300)
+        spans = [
+            (each.kind, each.status, each.attributes)
+            for batch in batches
+            for each in batch.spans
+            if each.name == "modboss.serve"
+        ]
+        metrics = {
+            each.name: [
+                (point.attributes, getattr(point, "count", None) or point.value)
+                for point in each.points
+            ]
+            for batch in batches
+            for each in batch.metrics
+            if each.name.startswith("modbus.server.")
+        }
+        found.append((spans, metrics))
+
+    assert found[0] == found[1]
+    assert len(spans) == 3
+    assert [count for _, count in metrics["modbus.server.requests"]] == [3]
+    assert [count for _, count in metrics["modbus.server.operation.duration"]] == [2, 1]
+
+
+@pytest.mark.parametrize("over", ["tcp", "udp", "rtu"])
+def test_a_simulator_reports_requests_only_if_it_is_asked_to(over: Any) -> None:
+    for events in (False, True):
+        with (
+            capture("modboss.serve.stop") as seen,
+            VirtualServer(VirtualDevice(Boiler), over=over, events=events) as server,
+            Device(Boiler, server.transport, timeout=LONG) as device,
+        ):
+            device.read("setpoint")
+        assert [each.metadata["result"] for each in seen] == [Ok(None)] * events
+    assert seen[0].metadata.get("client_address") == (None if over == "rtu" else "127.0.0.1")
 
 
 @pytest.mark.usefixtures("observed")

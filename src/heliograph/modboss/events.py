@@ -677,5 +677,6 @@ WRITE_CALLBACK: Final = cast("WriteCallbackHandle", Span("modboss.write_callback
 """One invocation of the write function, that is one request for one batch. object_type is
 documented with four values; only holding_register and coil can be written."""
 SERVE: Final = cast("ServeHandle", Span("modboss.serve"))
-"""One request that a server of pymodbus answers. The result is `Ok(None)`, or an error: the word
-of the refusal, or `unanswered` for a unit that the server ignores."""
+"""One request that a server answers: one of pymodbus, a simulator, or a gateway. The result is
+`Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server
+ignores."""

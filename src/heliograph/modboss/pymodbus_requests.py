@@ -14,25 +14,13 @@ from contextvars import ContextVar
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.links.client_interface import FUNCTIONS
+from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
-# Function code -> object type, for the requests that devices make, too.
-_OBJECTS: Final = {
-    1: "coil",
-    2: "discrete_input",
-    3: "holding_register",
-    4: "input_register",
-    5: "coil",
-    6: "holding_register",
-    15: "coil",
-    16: "holding_register",
-    22: "holding_register",
-}
 SCHEMA: Final = "pymodbus"
 """What events have in place of a schema."""
 
@@ -133,7 +121,7 @@ def _about(request: Any) -> dict[str, Any]:
         "network_protocol": "modbus",
         # The attribute was renamed in 3.8.
         "unit_id": request.dev_id if hasattr(request, "dev_id") else request.slave_id,
-        "object_type": _OBJECTS[function],
+        "object_type": OBJECTS[function],
         "starting_address": request.address,
         "address_count": count,
         "function_code": function,
@@ -171,7 +159,7 @@ def _serving(handle: Callable[..., Any]) -> Callable[..., Any]:
             getattr(self, "last_pdu", None),
             getattr(self, "last_addr", None),
         )
-        if not has_handlers(span) or getattr(request, "function_code", 0) not in _OBJECTS:
+        if not has_handlers(span) or getattr(request, "function_code", 0) not in OBJECTS:
             return await handle(self, *args, **options)
         given = {**server_of(self), **_about(request)}
         if given["network_transport"] == "tcp" and self.transport is not None:
@@ -215,7 +203,7 @@ def _observed(execute: Callable[..., Any], *, waits: bool) -> Callable[..., Any]
     def observed(self: Any, *args: Any, **options: Any) -> Any:
         function = getattr(_request(args, options), "function_code", 0)
         span: Any = READ_CALLBACK if function <= 4 else WRITE_CALLBACK
-        if not has_handlers(span) or function not in _OBJECTS or reported.get():
+        if not has_handlers(span) or function not in OBJECTS or reported.get():
             return execute(self, *args, **options)
         if waits:
             return awaited(span, self, *args, **options)

@@ -208,7 +208,7 @@ events:
     heliograph:
       severity: error
 - name: modboss.serve.exception
-  brief: 'One request that a server of pymodbus answers: exception'
+  brief: 'One request that a server answers: one of pymodbus, a simulator, or a gateway: exception'
   stability: development
   note: 'The result is `Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server ignores'
   attributes:

@@ -236,7 +236,7 @@ metrics:
 - name: modbus.server.operation.duration
   instrument: histogram
   unit: s
-  brief: Time a server of pymodbus took for one request
+  brief: Time a server took for one request
   stability: development
   attributes:
   - ref: modbus.object.type
@@ -255,7 +255,7 @@ metrics:
 - name: modbus.server.requests
   instrument: counter
   unit: '{request}'
-  brief: Requests that a server of pymodbus got
+  brief: Requests that a server got
   stability: development
   attributes:
   - ref: modbus.object.type

@@ -240,7 +240,7 @@ spans:
   kind: server
   name:
     note: modboss.serve
-  brief: One request that a server of pymodbus answers
+  brief: 'One request that a server answers: one of pymodbus, a simulator, or a gateway'
   stability: development
   note: 'The result is `Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server ignores'
   attributes:

@@ -86,7 +86,9 @@ def serve(
         raise click.UsageError("TLS needs a certificate, and only TLS: give --cert", ctx)
     context = _context(cert, key, ca) if cert is not None else None
     try:
-        server = VirtualServer(device, over=over, host=host, port=port, context=context, line=line)
+        server = VirtualServer(
+            device, over=over, host=host, port=port, context=context, line=line, events=True
+        )
     except ValueError as error:
         raise click.UsageError(str(error), ctx) from None
     asyncio.run(_ServingSession(output, server).run(duration))

@@ -25,6 +25,18 @@ FUNCTIONS: Final[dict[int, str]] = {
     43: "read_identification",
 }
 """The requests that a client makes, by their function codes."""
+OBJECTS: Final = {
+    1: "coil",
+    2: "discrete_input",
+    3: "holding_register",
+    4: "input_register",
+    5: "coil",
+    6: "holding_register",
+    15: "coil",
+    16: "holding_register",
+    22: "holding_register",
+}
+"""What those of them read or write that name addresses."""
 
 
 class Client(Protocol):

@@ -56,6 +56,7 @@ class VirtualServer:
         context: ssl.SSLContext | None = None,
         line: str | None = None,
         baudrate: int = 19200,
+        events: bool = False,
     ) -> None:
         """Nothing is opened yet.
 
@@ -68,6 +69,8 @@ class VirtualServer:
             line: The path of a serial line to be at; None makes one without hardware, whose other
                 end is `transport`.
             baudrate: The speed of such a line.
+            events: Whether each request is a span `modboss.serve`. Without them, a test sees the
+                events of its program alone.
 
         Raises:
             ValueError: There is no device, two have the same unit, or the transport is unknown, or
@@ -98,6 +101,7 @@ class VirtualServer:
         self._context = context
         self._path = line
         self._baudrate = baudrate
+        self._events = events
         self._line: Line | None = None
         self._server: Any = None
         self._served: Any = None
@@ -249,6 +253,10 @@ class VirtualServer:
             listening = self._server
             sock = listening.get_extra_info("socket") if network == "udp" else listening.sockets[0]
             self._port = sock.getsockname()[1]
+        if self._events:
+            port = {} if network == "serial" else {"server_port": self._port}
+            address = path or self._host
+            served.place = {"server_address": address, **port, "network_transport": network}
 
     async def stop(self) -> None:
         """End it, and all its connections."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.modboss.links.frames import frames
 from heliograph.modboss.links.ports_and_sockets import open_serial
 from heliograph.modboss.links.request_pdus import ON, Asked, answer_read, parse, refuse
+from heliograph.modboss.links.served_requests import reported
 from heliograph.modboss.virtual.injected_faults import (
     Close,
     Corrupt,
@@ -70,6 +71,8 @@ class Served:
         self.serial: bool = network == "serial"
         self.connected: bool = network == "tcp"
         self.handlers: set[_ClientConnection] = set()
+        self.place: dict[str, Any] | None = None
+        """What events say about the server; None if it emits none."""
         self.ended = False
         """Whether connections are taken no more, those included that are being made."""
 
@@ -107,6 +110,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         self._transport: Any = None
         self._frames: Frames = frames(served.framing, _request_size)
         self._rest = b""  # what has come of the next request
+        self._answers: list[bytes] = []  # what was sent for the present request
         self._since = 0.0  # when the connection was made
         self._waiting: asyncio.Queue[tuple[Frame, Any]] = asyncio.Queue(_WAITING)
         self._worker = asyncio.create_task(self._work(), name="modbus-connection")
@@ -175,8 +179,12 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     async def _work(self) -> None:
         while True:
             frame, addr = await self._waiting.get()
+            place = self._served.place
+            if place and (peer := addr or self._transport.get_extra_info("peername")):
+                place = {**place, "client_address": peer[0]}
             try:
-                await self._answer(frame, addr)
+                with reported(place, frame.unit, frame.pdu) as self._answers:
+                    await self._answer(frame, addr)
             except Exception as error:  # noqa: BLE001 - the next request is another matter
                 _log.error("a request could not be answered: %r", error)
                 if (device := self._served.devices.get(frame.unit)) is not None:
@@ -258,6 +266,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             frame = frame[: cut.keep]
         if not frame:
             return
+        self._answers.append(answer)
         if addr is not None:
             self._transport.sendto(bytes(frame), addr)
         else:

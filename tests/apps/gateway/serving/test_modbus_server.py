@@ -14,6 +14,7 @@ from pymodbus.client import AsyncModbusTcpClient
 from pymodbus.server import ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
+from heliograph.apps.collect import Receiver
 from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.apps.gateway.inside import running
@@ -40,7 +41,7 @@ def plant():
 
 
 @asynccontextmanager
-async def serving(folder, plant, *, every=3600, more=None, **serve):
+async def serving(folder, plant, *, every=3600, more=None, otlp=None, **serve):
     """Run a gateway that reads the input registers 0 to 3, and give the port for clients."""
     (folder / "inverter.yaml").write_text(DEVICE_FILE)
     port = free_port()
@@ -52,7 +53,8 @@ async def serving(folder, plant, *, every=3600, more=None, **serve):
         "serve": [{"listen": f"127.0.0.1:{port}", "fresh": 60, **serve}],
         **(more or {}),
     }
-    async with running(folder, {"devices": {"inverter": device}}) as gateway:
+    exported = {"otlp": otlp} if otlp else {}
+    async with running(folder, {"devices": {"inverter": device}, **exported}) as gateway:
         await until(lambda: plant.device.requests)
         yield port, gateway
 
@@ -227,6 +229,24 @@ def test_who_asks_and_what_it_costs_is_seen(tmp_path, plant):
         asyncio.run(main())
     names = [each.event.rpartition(".")[2] for each in seen]
     assert names == ["connected", *["served"] * 3, "disconnected"]
+
+
+def test_requests_of_clients_count_at_the_collector_and_are_no_spans(tmp_path, plant):
+    async def main(endpoint):
+        otlp = {"endpoint": endpoint}
+        async with serving(tmp_path, plant, otlp=otlp) as (port, _), connected(port) as client:
+            for _ in range(3):
+                await client.read_holding_registers(7)
+
+    batches = []
+    with Receiver(batches.append) as receiver:
+        asyncio.run(main(f"http://{receiver.http}"))
+    metrics = {each.name: each for batch in batches for each in batch.metrics}
+    assert [each.value for each in metrics["modbus.server.requests"].points] == [3]
+    assert "modbus.server.operation.duration" in metrics
+    spans = {each.name for batch in batches for each in batch.spans}
+    assert "modboss.read" in spans
+    assert "modboss.serve" not in spans
 
 
 def test_a_file_may_change_what_is_served_while_clients_are_connected(tmp_path, plant):

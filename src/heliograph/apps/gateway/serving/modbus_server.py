@@ -18,6 +18,7 @@ from heliograph.apps.gateway.events import (
 )
 from heliograph.apps.gateway.exception_codes import NO_ANSWER, RefusedError
 from heliograph.modboss.links.request_pdus import refuse
+from heliograph.modboss.links.served_requests import reported
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -151,6 +152,13 @@ class ModbusServer:
         task: asyncio.Task[None],
     ) -> None:
         """Answer a client's requests in turn; a ValueError says what is wrong with them."""
+        host, port, *_ = writer.get_extra_info("sockname")
+        place = {
+            "server_address": host,
+            "server_port": port,
+            "client_address": client,
+            "network_transport": "tcp",
+        }
         while True:
             head = await reader.readexactly(1)
             try:
@@ -164,7 +172,8 @@ class ModbusServer:
             except (TimeoutError, EOFError):
                 raise ValueError("it sent a part of a request only") from None
             self._clients[task] = self._clients.pop(task)  # the last one to make room for another
-            answer = await self._answer(unit, pdu, client)
+            with reported(place, unit, pdu) as answers:
+                answers.append(answer := await self._answer(unit, pdu, client))
             writer.write(_HEADER.pack(number, 0, len(answer) + 1, unit) + answer)
             async with asyncio.timeout(_PATIENCE):
                 await writer.drain()
