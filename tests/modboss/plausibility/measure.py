@@ -3,11 +3,12 @@
 
 `python -m tests.modboss.plausibility.measure table` prints the table of
 docs/explanation/wrong-values.md, and `... week` the readings and doubts of each profile.
+With `--unsaid W`, `kW` or `kWh`, the profiles have no units, and count as `plant.UNSAID` says.
 """
 
 from __future__ import annotations
 
-import sys
+import argparse
 import tempfile
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from tests.modboss.plausibility.plant import (
     DAY,
     MISTAKES,
     SITES,
+    UNSAID,
     Plant,
     Registers,
     mistaken,
@@ -47,9 +49,9 @@ def is_right(changes: set[str], mistake: str) -> bool:
     return any(changes) and all(right in each.split(" or ") for each in changes if each)
 
 
-def cell(profile: Profile, mistake: str, folder: Path) -> str:
+def cell(profile: Profile, mistake: str, folder: Path, unsaid: str | None = None) -> str:
     """Say how soon a mistake is named with its correction."""
-    schema = mistaken(profile, mistake, folder)
+    schema = mistaken(profile, mistake, folder, unsaid)
     minutes = [named(profile, schema, hour, 60, 10) for hour in HOURS]
     if all(is_right(each, mistake) for each in minutes):
         return "minute"
@@ -65,31 +67,32 @@ def sites(profile: Profile) -> list[str]:
     return [name for name, site in SITES.items() if large or site.load <= 3]
 
 
-def week(profile: Profile, site: str, every: int) -> tuple[int, list[str]]:
+def week(profile: Profile, schema: type[Schema], site: str, every: int) -> tuple[int, list[str]]:
     """Count the readings of a week, and return the doubts about any one and about all of them."""
-    rules, watch = Plausibility(profile.schema.mappings), Watch(profile.schema.mappings)
+    rules, watch = Plausibility(schema.mappings), Watch(schema.mappings)
     plant, registers = Plant(site_of(profile, site)), Registers(profile)
     readings, found = 0, []
     while plant.at < 7 * DAY:
         registers.show(plant)
-        values = registers.read(profile.schema)
+        values = registers.read(schema)
         found += [*rules.doubts(values), *watch.take(values, plant.at)]
         readings += 1
         plant.pass_time(every)
     return readings, [f"{site}: {each}" for each in found]
 
 
-def main(what: str, *names: str) -> None:
+def main(what: str, names: list[str], unsaid: str | None) -> None:
     with tempfile.TemporaryDirectory() as folder:
         for each in profiles():
             if names and each.name not in names:
                 continue
             if what == "table":
-                cells = [cell(each, mistake, Path(folder)) for mistake in MISTAKES]
+                cells = [cell(each, mistake, Path(folder), unsaid) for mistake in MISTAKES]
                 print(f"| `{each.name}` | {' | '.join(cells)} |", flush=True)
             else:
                 steps = {site: 120 if site == "a failed phase" else 1800 for site in sites(each)}
-                weeks = [week(each, site, every) for site, every in steps.items()]
+                schema = mistaken(each, None, Path(folder), unsaid)
+                weeks = [week(each, schema, site, every) for site, every in steps.items()]
                 found = [text for _, texts in weeks for text in texts]
                 readings = sum(count for count, _ in weeks)
                 print(
@@ -98,4 +101,8 @@ def main(what: str, *names: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    parser = argparse.ArgumentParser()
+    parser.add_argument("what", choices=["table", "week"])
+    parser.add_argument("names", nargs="*")
+    parser.add_argument("--unsaid", choices=[*UNSAID])
+    main(**vars(parser.parse_args()))

@@ -256,16 +256,31 @@ MISTAKES: dict[str, tuple[Callable[[dict[str, Any]], None], str]] = {
 }
 
 
-def mistaken(profile: Profile, mistake: str, folder: Path) -> type[Schema]:
-    """Return the schema of a profile that was written down with a mistake."""
+# How a device file without units may count: unit -> what its values are multiplied by.
+UNSAID: dict[str, dict[str, float]] = {
+    "W": {},
+    "kW": {"W": 1e-3, "W.h": 1e-3, "1": 100},
+    "kWh": {"W.h": 1e-3, "A": 1e3},
+}
+
+
+def mistaken(
+    profile: Profile, mistake: str | None, folder: Path, unsaid: str | None = None
+) -> type[Schema]:
+    """Return the schema of a profile that was written down with a mistake, or without units."""
     found = yaml.safe_load(profile.path.read_text("utf-8"))
-    change, _ = MISTAKES[mistake]
     for kind in ("holding_registers", "input_registers"):
         for mapping in found.get(kind, {}).values():
-            if "address" in mapping:
-                if isinstance(mapping.get("unit"), int):
-                    mapping["unit"] = str(mapping["unit"])
-                change(mapping)
+            if isinstance(mapping.get("unit"), int):
+                mapping["unit"] = str(mapping["unit"])
+            if mistake and "address" in mapping:
+                MISTAKES[mistake][0](mapping)
+            if (
+                unsaid
+                and (unit := mapping.pop("unit", None)) in UNSAID[unsaid]
+                and "codec" in mapping
+            ):
+                _scaled(mapping, UNSAID[unsaid][unit])
     path = folder / f"{profile.name.replace('/', '-')}.yaml"
     path.write_text(yaml.safe_dump(found, sort_keys=False), "utf-8")
     return Schema.from_file(path)

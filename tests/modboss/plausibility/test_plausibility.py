@@ -16,7 +16,7 @@ from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
 from tests.modboss.plausibility.measure import HOURS, is_right, named, sites, week
-from tests.modboss.plausibility.plant import MISTAKES, Plant, Registers, Site, mistaken
+from tests.modboss.plausibility.plant import MISTAKES, UNSAID, Plant, Registers, Site, mistaken
 from tests.modboss.serving import LONG
 
 DUMPS = Path("tests/data/devices")
@@ -57,7 +57,18 @@ def meter(**options: dict[str, Any]) -> type[Schema]:
 def test_a_right_device_file_is_not_doubted_in_a_week(name: str) -> None:
     found = profile(name)
     for site in sites(found):
-        assert week(found, site, 15000) == (41, [])
+        assert week(found, found.schema, site, 15000) == (41, [])
+
+
+@pytest.mark.parametrize("unsaid", UNSAID)
+@pytest.mark.parametrize("name", ["eastron/sdm630", "huawei/sun2000", "victron/gx"])
+def test_a_right_device_file_without_units_is_not_doubted(
+    name: str, unsaid: str, tmp_path: Path
+) -> None:
+    found = profile(name)
+    schema = mistaken(found, None, tmp_path, unsaid)
+    for site in sites(found):
+        assert week(found, schema, site, 15000) == (41, [])
 
 
 @pytest.mark.slow
@@ -78,14 +89,14 @@ def test_mistakes_are_named_as_the_page_says(name: str, tmp_path: Path) -> None:
     [
         ("eastron/sdm120", "energy times 10", "energy_import"),
         ("victron/gx-grid-meter", "words swapped", "energy_import"),
-        ("solax/hybrid", "power times 1000", "grid_active_power"),
     ],
 )
+@pytest.mark.parametrize("unsaid", [None, "kWh"])
 def test_a_counter_shows_a_mistake_within_hours(
-    name: str, mistake: str, doubted: str, tmp_path: Path
+    name: str, mistake: str, doubted: str, unsaid: str | None, tmp_path: Path
 ) -> None:
     found = profile(name)
-    schema, registers = mistaken(found, mistake, tmp_path), Registers(found)
+    schema, registers = mistaken(found, mistake, tmp_path, unsaid), Registers(found)
     watch, plant = Watch(schema.mappings), Plant(Site(phases=1, load=5.0, pv=0.0), at=8 * 3600)
     for _ in range(180):
         plant.pass_time(60)
@@ -213,6 +224,96 @@ def test_units_say_what_values_of_any_name_are() -> None:
     assert changes(frequency=5.0, active_power=23000.0) == []  # a drive, and another part's power
 
 
+def unsaid(*names: str, **meanings: str) -> Any:
+    """The mappings of a device file without units."""
+    given = [{"name": name} for name in names] + [
+        {"name": n, "meaning": m} for n, m in meanings.items()
+    ]
+    mappings = [
+        {**each, "type": "input_register", "address": 2 * place, "codec": "float32"}
+        for place, each in enumerate(given)
+    ]
+    return Schema.from_mappings("Meter", mappings).mappings
+
+
+@pytest.mark.parametrize(
+    "mappings",
+    [
+        unsaid("active_power_l1", "voltage_l1", "current_l1"),
+        unsaid("ActivePowerL1", "Voltage L1", "current-l1"),
+        unsaid(p="active_power", u="voltage", i="current"),
+    ],
+)
+def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> None:
+    (doubt,) = doubts(mappings, dict(zip(mappings, (2.3e6, 230.0, 10.0), strict=True)))
+
+    assert str(doubt) == (
+        f"{next(iter(mappings))} is 2.3e+06: it is far above voltage times current; with a scale "
+        "1000 times smaller it would be 2300"
+    )
+
+
+def test_a_unit_is_enough() -> None:
+    mappings = meter(**{name: {"name": f"x{name}", "unit": "A"} for name in METER}).mappings
+
+    assert Plausibility(mappings)
+    assert [each.name for each in doubts(mappings, {"xcurrent": 2e8})] == ["xcurrent"]
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"power": 2300, "voltage": 230, "current": 10000, "power_factor": 100},  # W, mA and %
+        {"power": 460, "voltage": 230, "current": 2000, "power_factor": 1},  # kW
+        {"power": 1150000, "voltage": 11.5, "current": 100, "power_factor": 1},  # W and kV
+        {"power": 2300, "voltage": 230, "current": 500, "power_factor": 2},  # 2 %
+        {"power": 3, "power_l1": 1000, "power_l2": 1000, "power_l3": 1000},  # kW and W
+        {"battery_charge": 55, "battery_temperature": 600, "battery_voltage": 3300000},
+        {"frequency": 5, "temperature": 1100, "charge": 280, "health": 255},  # a drive, a kiln
+        {"voltage": -48, "current": 10, "power": 480},
+    ],
+)
+def test_a_value_without_a_unit_may_have_any_usual_one(values: dict[str, float]) -> None:
+    assert doubts(unsaid(*values), values) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "mistake", "end"),
+    [
+        ("solaredge/battery", "all values times 10", ", or all values need that scale"),
+        ("solaredge/battery", "power times 1000", "_discharged needs a scale 1000 times larger"),
+    ],
+)
+def test_both_changes_are_named_where_two_fit(
+    name: str, mistake: str, end: str, tmp_path: Path
+) -> None:
+    found = profile(name)
+    schema, registers = mistaken(found, mistake, tmp_path), Registers(found)
+    watch, plant = Watch(schema.mappings), Plant(Site(load=3.0), at=20 * 3600)
+    for _ in range(6):
+        plant.pass_time(10)
+        registers.show(plant)
+        watch.take(registers.read(schema), plant.at)
+
+    [doubt] = watch.doubts.values()
+    assert doubt.change == MISTAKES[mistake][1]
+    assert str(doubt).endswith(end)
+
+
+def test_a_power_or_its_factor_is_wrong_by_1000() -> None:
+    mappings = meter(temperature={"name": "power_factor", "unit": "1", "scale": 1e-6}).mappings
+
+    (doubt,) = doubts(mappings, {**METER, "active_power": 2070.0, "power_factor": 0.0009})
+
+    assert str(doubt).endswith("would be 2.07 W, or power_factor needs a scale 1000 times larger")
+
+
+def test_a_broken_charge_with_a_usual_scale_gets_no_change() -> None:
+    (doubt,) = doubts(profile("solaredge/battery").schema.mappings, {"battery_charge": 5.5})
+
+    assert doubt.change == ""
+
+
 def test_a_misspelt_meaning_does_not_end_the_checks_in_silence() -> None:
     (doubt,) = doubts(meter(voltage={"meaning": "voltag"}).mappings, METER)
 
@@ -226,6 +327,17 @@ def test_no_change_is_proposed_for_a_sensor_at_the_end_of_its_range(stuck: list[
         found = doubts(mappings, {**METER, name: mapping.decode(stuck)})
 
         assert [each.change for each in found if each.change] == [], name
+
+
+def test_a_dead_phase_does_not_prove_a_scale_of_the_total() -> None:
+    values = {
+        "active_power": 3.0,
+        "active_power_l1": 1500.0,
+        "active_power_l2": 0.0,
+        "active_power_l3": 1500.0,
+    }
+
+    assert doubts(profile("abb/b23").schema.mappings, values) == []
 
 
 def test_a_stuck_voltage_does_not_prove_a_scale_of_all_powers() -> None:

@@ -31,11 +31,17 @@ _GAP: Final = 600.0
 """Seconds without a reading that end a window."""
 _LEAST: Final = 100.0
 """Watts that flow at least on average; less may be what devices take themselves."""
+HUGE: Final = 1e5
+"""Watts from which on a device without voltages and currents more likely has a wrong scale."""
 _BACK: Final = 0.02
 """The share that may flow the other way."""
 _NEAR: Final = 1.3
 """By how much the ratio may differ from that of a change."""
-_RATIOS: Final = {**{1 / each.factor: each for each in SCALES}, float(1 << 16): ORDERS[0]}
+_RATIOS: Final[dict[float, Change | None]] = {
+    1: None,
+    **{1 / each.factor: each for each in SCALES},
+    1 << 16: ORDERS[0],
+}
 """How many times too fast a counter grows -> what it needs."""
 
 
@@ -45,6 +51,8 @@ class Flow(NamedTuple):
     power: str
     sign: int
     """-1 if the counter grows while the power is negative."""
+    units: tuple[float, ...]
+    """By what the counter may have to be multiplied, since it or the power has no unit."""
     phases: tuple[str, ...] = ()
     """The powers of the phases, of which a meter may add up each for itself."""
 
@@ -86,16 +94,26 @@ class Growth:
             self._begin(now, amount)
             return None
         seconds = now - self._begun[0]
-        if self._steps < _STEPS or seconds < _SECONDS or self._samples < _SAMPLES:
+        watts = self._forth * 3600 / seconds
+        counts = watts >= _LEAST and self._back <= _BACK * self._forth
+        change = self._needed((amount - self._begun[1]) / self._forth) if counts else None
+        # No unlucky moment of reading makes a huge power a thousand times what the counter says.
+        plain = watts >= HUGE and change is not None and change.factor == 1e3
+        if not plain and (self._steps < _STEPS or seconds < _SECONDS or self._samples < _SAMPLES):
             return None
-        if self._forth >= _LEAST * seconds / 3600 and self._back <= _BACK * self._forth:
-            self.watts = self._forth * 3600 / seconds
-            ratio = (amount - self._begun[1]) / self._forth
-            near = [each for fast, each in _RATIOS.items() if 1 / _NEAR < ratio / fast < _NEAR]
-            self._ratios = [*self._ratios, near[0] if near else None][-_WINDOWS:]
+        if counts:
+            self.watts = watts
+            self._ratios = [*self._ratios, change][-_WINDOWS:]
         self._begin(now, amount)
         agreed = len(self._ratios) == _WINDOWS and len({*map(id, self._ratios)}) == 1
         return self._ratios[0] if agreed else None
+
+    def _needed(self, ratio: float) -> Change | None:
+        """Give the change for a counter that grows so many times too fast."""
+        for fast, change in _RATIOS.items():
+            if any(1 / _NEAR < ratio * each / fast < _NEAR for each in self.flow.units):
+                return change
+        return None
 
     def _begin(self, now: float, amount: float) -> None:
         self._begun = now, amount

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from decimal import Decimal
+from math import isclose
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.modboss.codecs.base import Codec
@@ -108,6 +109,11 @@ PERCENT: Final = Change("a scale 100 times smaller", factor=1e-2)
 """What a share needs that is read in percent."""
 
 
+def opposite(change: Change) -> Change | None:
+    """Return the change of scale that takes another one back; None for other changes."""
+    return next((each for each in SCALES if isclose(each.factor * change.factor, 1)), None)
+
+
 def number(value: Any) -> float | None:
     """Return a value as a number; None if it is none."""
     return float(value) if type(value) in {int, float, Decimal} and value == value else None  # noqa: PLR0124 - NaN
@@ -159,7 +165,9 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
     high, little = value(1, 0), True
     low = value(1, 0)
     little = high is not None and low is not None and abs(high) < abs(low)
-    step = min(abs(high or 0), abs(low or 0))
+    # The least significant bit is in either byte of either end.
+    sizes = (high, low, _decoded(mapping, [0x100, *[0] * (count - 1)][:: 1 if little else -1]))
+    step = min(abs(each or 0) for each in sizes)
     # Of a signed number, these bits mean -1, which is a value like others.
     last = value(0xFFFF, 0xFFFF)
     ends = {last}

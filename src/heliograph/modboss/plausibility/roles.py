@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import re
+from math import log10
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.modboss.object_types import REGISTERS
@@ -11,7 +13,7 @@ from heliograph.modboss.plausibility.map_changes import number_range
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterable, Iterator
     from collections.abc import Mapping as MappingOf
 
     from heliograph.modboss.schemas.mapping import Mapping
@@ -40,10 +42,23 @@ UNITS: Final[dict[str, tuple[str, float]]] = {
     "°C": ("Cel", 1),
 }
 
-_PHASES: Final = ("l1", "l2", "l3")
+_UNSAID: Final[dict[str, tuple[float, ...]]] = {
+    "W": (1, 1e3, 1e6),
+    "W.h": (1, 1e3, 1e6),
+    "V": (1, 1e3, 1e-3),
+    "A": (1, 1e-3),
+    "Hz": (1,),
+    "1": (1, 1e-2),
+    "Cel": (1, 0.5),  # half of a number in °F or K is within the range of °C
+}
+"""Base unit -> how many of it a value may mean that has no unit."""
+_VAGUE: Final = {"frequency": "hertz", "temperature": "", "charge": "", "health": ""}
+"""Words that are also said of drives, kilns and states -> the quantity that is sure then."""
+
+PHASES: Final = ("l1", "l2", "l3")
 GRIDS: Final = (None, "grid", "load", "meter_2", "meter_3")
 """The parts with alternating current."""
-_POWERS: Final = ("active_power", "power")
+POWERS: Final = ("active_power", "power")
 
 
 class Role(NamedTuple):
@@ -57,6 +72,8 @@ class Role(NamedTuple):
     """By how much the value grows with its last register; 0 if it has one, or is no integer."""
     ends: frozenset[float]
     """The ends of its range, as the value shows them; devices mean by them that there is none."""
+    units: tuple[float, ...]
+    """By what `factor` may have to be multiplied: by 1 alone, if the value has a unit."""
     quantity: str = ""
     part: str | None = None
     place: str | None = None
@@ -82,19 +99,34 @@ class Sum(NamedTuple):
 
 def role_of(mapping: Mapping) -> Role | None:
     """Say what a value is, by its meaning and its unit; None if no rule is about it."""
-    if mapping.unit not in UNITS or mapping.object_type not in REGISTERS:
+    if mapping.meaning == "other" or mapping.object_type not in REGISTERS:
         return None
-    measured, factor = UNITS[mapping.unit]
-    found = meaning(mapping.meaning or mapping.name)
-    if mapping.meaning == "other":
+    found = meaning(mapping.meaning or _spelt_as_in_profiles(mapping.name))
+    misnamed = found is None and mapping.meaning is not None
+    known = "1" if misnamed else found and QUANTITIES[found.quantity].unit
+    if (unit := mapping.unit or known) not in UNITS:
         return None
+    measured, factor = UNITS[unit]
     step, _, ends = number_range(mapping)
-    if found is None:
-        return Role(measured, factor, step, ends, "" if mapping.meaning is None else "misnamed")
-    known = QUANTITIES[found.quantity].unit
-    if known != measured:
-        return Role(measured, factor, step, ends)
-    return Role(measured, factor, step, ends, *found)
+    role = Role(measured, factor, step, ends, (1,) if mapping.unit else _UNSAID[measured])
+    if found is None or known != measured:
+        return role._replace(quantity="misnamed" if misnamed else "")
+    quantity, part, place = found
+    if part is None and not (mapping.meaning or (mapping.unit and meaning(mapping.name))):
+        quantity = _VAGUE.get(quantity, quantity)
+    if (part, quantity) == ("battery", "energy") and not mapping.unit:
+        return None  # it may be the charge in percent, which grows by the power at any ratio
+    return role._replace(quantity=quantity, part=part, place=place)
+
+
+def _spelt_as_in_profiles(name: str) -> str:
+    """Give `power_factor_l1` for `PowerFactorL1` and for `Power factor L1`."""
+    return re.sub(r"[ _.-]+|(?<=[a-z])(?=[A-Z])", "_", name).lower()
+
+
+def quotients(above: Iterable[float], below: Collection[float]) -> tuple[float, ...]:
+    """Give the factors that unsaid units may put between two values, 1 first."""
+    return tuple(dict.fromkeys(10.0 ** round(log10(a / b)) for a in above for b in below))
 
 
 def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
@@ -115,7 +147,7 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
             if place in voltages and place in currents:
                 pair = voltages[place], currents[place]
                 yield Circuit(power, (pair,), _PHASE, factor)
-            elif place is None and voltages.keys() == currents.keys() in ({"l1"}, {*_PHASES}):
+            elif place is None and voltages.keys() == currents.keys() in ({"l1"}, {*PHASES}):
                 pairs = tuple((voltages[each], currents[each]) for each in voltages)
                 yield Circuit(power, pairs, ALL_PHASES, factor)
 
@@ -133,9 +165,9 @@ def sums_of(roles: MappingOf[str, Role]) -> Iterator[Sum]:
     names = {(each.quantity, each.part, each.place): name for name, each in roles.items()}
     for (quantity, part, place), total in names.items():
         phases = tuple(
-            names[quantity, part, each] for each in _PHASES if (quantity, part, each) in names
+            names[quantity, part, each] for each in PHASES if (quantity, part, each) in names
         )
-        if quantity in _POWERS and place is None and len(phases) == len(_PHASES):
+        if quantity in POWERS and place is None and len(phases) == len(PHASES):
             yield Sum(total, phases)
 
 
@@ -162,8 +194,9 @@ def flows_of(roles: MappingOf[str, Role]) -> Iterator[tuple[str, Flow]]:
             continue  # a battery takes a part of what is produced, and gives it later
         sign, directed = _FLOWS[quantity]
         if power := names.get((directed, part, None)):
-            yield name, Flow(power, 1)
-        for each in _POWERS:
+            yield name, Flow(power, 1, quotients(roles[name].units, roles[power].units))
+        for each in POWERS:
             if not power and (power := names.get((each, part, None))):
-                phases = [names.get((each, part, phase)) for phase in _PHASES]
-                yield name, Flow(power, sign, tuple(phase for phase in phases if phase))
+                phases = [names.get((each, part, phase)) for phase in PHASES]
+                units = quotients(roles[name].units, roles[power].units)
+                yield name, Flow(power, sign, units, tuple(phase for phase in phases if phase))

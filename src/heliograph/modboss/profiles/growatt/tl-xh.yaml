@@ -5,10 +5,13 @@ about:
   sources:
     - https://github.com/evcc-io/evcc
     - https://github.com/openWB/core
+    - https://github.com/wills106/homeassistant-solax-modbus
+    - https://github.com/WouterTuinstra/Homeassistant-Growatt-Local-Modbus
   tried_on: a TL-XH with a battery that discharges
   doubts:
     - "Families differ: SPH inverters have growatt/sph, and the newest ones other registers"
     - "A serial gateway must take one client only, or halves of numbers mix"
+    - "Sources differ in whether these are signed: active_power, current_l1"
 connection: {unit: 1}
 max_batch_reads: 100
 input_registers:
@@ -21,3 +24,7 @@ input_registers:
   battery_power_charge: {address: 3180, codec: uint32, scale: 0.1, unit: W, missing: 0xFFFFFFFF}
   battery_power: {add: battery_power_discharge, subtract: battery_power_charge, unit: W}
   battery_energy_discharged: {address: 3127, codec: uint32, scale: 100, unit: W.h, missing: [0xFFFFFFFF, 0]}
+  active_power: {address: 3023, codec: int32, scale: 0.1, unit: W}
+  frequency: {address: 3025, codec: uint16, scale: 0.01, unit: Hz, missing: 0xFFFF}
+  voltage_l1: {address: 3026, codec: uint16, scale: 0.1, unit: V, missing: 0xFFFF}
+  current_l1: {address: 3027, codec: int16, scale: 0.1, unit: A}

@@ -21,3 +21,5 @@ input_registers:
   grid_energy_import: {address: 74, codec: uint32, word_order: little, scale: 10, unit: W.h, missing: [0xFFFFFFFF, 0]}
   battery_charge: {address: 28, codec: uint16, scale: 0.01, unit: 1, missing: 0xFFFF}
   battery_power: {address: 22, codec: int16, scale: -1, unit: W}
+  battery_voltage: {address: 20, codec: int16, scale: 0.1, unit: V}
+  battery_current: {address: 21, codec: int16, scale: -0.1, unit: A}
