@@ -9,6 +9,8 @@ import pytest
 
 from heliograph.apps.gateway import load
 from heliograph.cli import main
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from tests.ports import free_port
 
 METERS = """\
 modbus:
@@ -161,8 +163,70 @@ def test_an_import_says_how_values_are_checked_and_which_cannot_be(tmp_path, cap
     assert imported(tmp_path, EVCC, "evcc.yaml") == 0
     said = capsys.readouterr().err
     assert said.endswith(f"heliograph doctor {tmp_path / 'plant' / 'gateway.yaml'}\n")
-    assert imported(tmp_path, TELEGRAF.replace("1502", "1503")) == 0  # it has no units
-    assert "It cannot check meter-2 until" in capsys.readouterr().err
+    assert imported(tmp_path, TELEGRAF.replace("1502", "1503").replace("power", "level")) == 0
+    assert "meter-2 cannot be checked: no unit or name" in capsys.readouterr().err
+
+
+HOME_ASSISTANT = """\
+modbus:
+  - {name: meter, type: tcp, host: 127.0.0.1, port: 1502, sensors: [
+      {name: Grid frequency, address: 0, slave: 1, scale: 0.1}]}
+"""
+ESPHOME = """\
+modbus_controller: {id: meter, address: 1}
+sensor:
+  - {platform: modbus_controller, name: Grid frequency, register_type: holding, address: 0,
+     value_type: U_WORD, filters: [{multiply: 0.1}]}
+"""
+SOC = EVCC.replace("    power:", "    soc:")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "said"),
+    [
+        ("telegraf.conf", TELEGRAF.replace("power", "frequency"), "it would be 50"),
+        ("modbus.json", THINGSBOARD.replace("power", "frequency"), "it would be 50"),
+        ("modbus.yaml", HOME_ASSISTANT, "with a scale 10 times smaller it would be 50"),
+        ("node.yaml", ESPHOME, "with a scale 10 times smaller it would be 50"),
+        ("evcc.yaml", SOC, "is 500 %: a share is between 0 and 100 %"),
+    ],
+)
+def test_devices_are_read_and_doubted_only_on_request(tmp_path, capsys, name, text, said):
+    with VirtualServer(VirtualDevice(raw={"holding_register": {0: [5000]}})) as server:
+        (tmp_path / name).write_text(text.replace("1502", str(server.port)))
+        command = ["modbus", "import", str(tmp_path / name), server.url, "--spacing", "0"]
+        assert main(command) == 0
+        assert not server.device.requests
+        capsys.readouterr()
+
+        assert main([*command, "--read", "--json"]) == 0
+        assert not server.device.written
+    [device] = json.loads(capsys.readouterr().out)["devices"]
+    [doubt] = device["wrong_values"]
+    assert doubt.endswith(said)
+
+
+def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
+    with VirtualServer(VirtualDevice(raw={"holding_register": {0: [500]}})) as server:
+        right = TELEGRAF.replace("1502", str(server.port))
+        away = TELEGRAF.replace("1502", str(free_port()))
+        text = right + away + TELEGRAF.replace("127.0.0.1", "$HOST")
+        (tmp_path / "telegraf.conf").write_text(text)
+        command = ["modbus", "import", str(tmp_path / "telegraf.conf"), "--read"]
+        assert main([*command, "-o", str(tmp_path / "plant")]) == 0
+
+    first, second, third = capsys.readouterr().err.splitlines()[-3:]
+    assert first.endswith("No value breaks a rule")
+    assert "The values were not checked" in second
+    assert third.endswith("not checked: the configuration does not say its address; give URL")
+    assert len(load(tmp_path / "plant" / "gateway.yaml").devices) == 2
+
+
+def test_a_table_can_be_read_only_with_a_url(tmp_path, capsys):
+    (tmp_path / "registers.csv").write_text("address,name,type\n0,Voltage,uint16\n")
+
+    assert main(["modbus", "import", str(tmp_path / "registers.csv"), "--read"]) == 2
+    assert "--read needs the device's URL" in capsys.readouterr().err
 
 
 def test_the_only_device_can_be_completed_as_its_comment_says(tmp_path, capsys):

@@ -5,12 +5,13 @@ from __future__ import annotations
 
 import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from heliograph._files.reading_and_writing import write_bytes
 from heliograph.cli.gateway_entries import add_devices
+from heliograph.cli.modbus.imported_values import UNCHECKED, UNKNOWN, WRONG, Checked, check
 from heliograph.cli.modbus.target import reached
 from heliograph.cli.output import plural
 
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from heliograph.cli.output import Output
+    from heliograph.modboss import Schema
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 _SHOWN: Final = 20
@@ -33,10 +35,13 @@ def import_devices(
     unit: int | None,
     path: str | None,
     output: Output,
+    link: dict[str, Any] | None,
 ) -> None:
     """Write a device file for each device, and add them all to the gateway's file beside these.
 
-    `url` and `unit` are for devices of which the configuration does not say them. Nothing is sent.
+    `url` and `unit` are for devices of which the configuration does not say them. With `link`,
+    the keywords of `AsyncDevice`, each device is read. Without it nothing is sent, since a file may
+    name hosts anywhere.
     """
     folder = None if path is None or _is_file(path) else Path(path)
     devices = _named(ctx, _completed(ctx, devices, url, unit), folder)
@@ -50,6 +55,7 @@ def import_devices(
     elif path is not None:
         text = f"{plural(len(described), 'device')} need a folder; name one, such as plant"
         raise click.BadParameter(text, ctx, param_hint="--output")
+    checked = {each.name: _check(ctx, each, link) for each in described if link is not None}
     for each in described:
         if each.name in files:
             files[each.name].parent.mkdir(parents=True, exist_ok=True)
@@ -68,6 +74,7 @@ def import_devices(
                         "mappings": len(each.mappings),
                         "to_check": list(each.remarks),
                         "left_out": list(each.left_out),
+                        **_as_json(checked.get(each.name)),
                         "file": each.dumps(),
                     }
                     for each in devices
@@ -83,6 +90,34 @@ def import_devices(
         output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
     if folder is not None and described:
         _add_to_gateway(ctx, folder / _GATEWAY, described, output)
+    for name, (wrong, unchecked) in checked.items():
+        list_some(output, f"{name}: {WRONG}", wrong)
+        if not wrong:
+            said = f"{UNCHECKED}: {unchecked}" if unchecked else "No value breaks a rule"
+            output.note(f"{name}: {said}")
+    if link is None and described:
+        _say_how_to_check(None if folder is None else folder / _GATEWAY, described, output)
+
+
+def _check(ctx: click.Context, device: ConfiguredDevice, link: dict[str, Any]) -> Checked:
+    # With a guessed address or unit, another device could answer.
+    if device.address is None:
+        return Checked([], "the configuration does not say its address; give URL")
+    if device.unit is None:
+        return Checked([], "the configuration does not say its unit; give --unit")
+    return check(ctx, _schema(device), device.address, device.unit, link)
+
+
+def _schema(device: ConfiguredDevice) -> type[Schema]:
+    from heliograph.modboss import Schema
+
+    return Schema.from_mappings(device.name, device.mappings, **device.options)
+
+
+def _as_json(checked: Checked | None) -> dict[str, Any]:
+    if checked is None:
+        return {}
+    return {"wrong_values": checked.wrong, "not_checked": checked.unchecked or None}
 
 
 def _is_file(path: str) -> bool:
@@ -179,25 +214,18 @@ def _add_to_gateway(
             why = "read once a day, since a gateway has no longer interval"
             output.note(f"{each.name}: to check: {', '.join(names)}: {why}")
     output.note(f"{file}: {plural(len(found.devices), 'new device')}")
-    _say_how_to_check(file, devices, output)
 
 
-def _say_how_to_check(file: Path, devices: Sequence[ConfiguredDevice], output: Output) -> None:
-    """Name the command that checks values, and the devices that it would pass without a check."""
-    from heliograph.modboss import Schema
+def _say_how_to_check(
+    file: Path | None, devices: Sequence[ConfiguredDevice], output: Output
+) -> None:
+    """Say how values are checked, and which devices would pass without a check."""
     from heliograph.modboss.plausibility import Plausibility
 
-    output.note(f"No device was read. To check the values: heliograph doctor {file}")
-    unknown = [
-        each.name
-        for each in devices
-        if not Plausibility(Schema.from_mappings(each.name, each.mappings, **each.options).mappings)
-    ]
-    if unknown:
-        output.note(
-            f"It cannot check {', '.join(unknown)} until a device file says what values are, "
-            "such as `unit: V, meaning: voltage`."
-        )
+    later = "" if file is None else f" To check them now: heliograph doctor {file}"
+    output.note(f"No device was read; with --read, an import checks the values.{later}")
+    if unknown := [each.name for each in devices if not Plausibility(_schema(each).mappings)]:
+        output.note(f"{', '.join(unknown)} cannot be checked: {UNKNOWN}")
 
 
 def list_some(output: Output, what: str, lines: Sequence[str]) -> None:

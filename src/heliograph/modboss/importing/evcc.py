@@ -265,10 +265,22 @@ def _device(found: _Found, every: float) -> ConfiguredDevice:
     for value in found.values:
         name = " ".join(value.path) if len(found.meters) > 1 else value.path[-1]
         parts = {"add": [names[part] for part in value.parts]} if value.parts else {}
-        names[value] = device.take(value.line, {"name": name, **value.mapping, **parts}, every)
+        mapping = {"name": name, **value.mapping, **parts}
+        if "unit" in mapping and (meant := _meaning(name)):
+            mapping["meaning"] = meant
+        names[value] = device.take(value.line, mapping, every)
     for (what, why), line in found.left_out.items():
         device.leave_out(line, what, why)
     return device.device()
+
+
+def _meaning(name: str) -> str | None:
+    """Give the name that profiles have for a charge or a phase, so that rules know the value."""
+    if name.rsplit(maxsplit=1)[-1] == "soc":
+        return "battery_charge"
+    # The phases of other meters need not carry their power: `pv` may charge a battery.
+    found = re.fullmatch(r"(grid )?(power|current|voltage)s ([123])", name)
+    return found and f"{'grid_' if found[1] else ''}{found[2]}_l{found[3]}"
 
 
 def _address(source: Table) -> str:
