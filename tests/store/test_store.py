@@ -654,6 +654,17 @@ def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
     assert drain(store) == [3]
 
 
+def test_a_removed_file_is_counted_while_the_collector_is_away(
+    open_store: Open, folder: Path
+) -> None:
+    store = with_closed_files(open_store)
+    store.interrupt("metrics", broken=False)
+    max(folder.glob("1/metrics-*.otlp")).unlink()
+    store.commit()
+
+    assert (store.dropped("metrics"), store.waiting("metrics").items) == ({"damaged": 3}, 2)
+
+
 def test_a_removed_file_does_not_hold_up_the_backlog(open_store: Open, folder: Path) -> None:
     store = with_closed_files(open_store)
     min(folder.glob("1/metrics-*.otlp")).unlink()

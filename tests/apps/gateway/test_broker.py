@@ -516,6 +516,22 @@ def test_missed_readings_whose_folder_was_removed_are_counted_as_lost(tmp_path: 
     assert (missed.waiting, missed.lost, left(missed)) == (1, 2, [3])
 
 
+def test_missed_readings_of_a_deleted_file_are_counted_before_their_turn(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("heliograph.apps.gateway.mqtt.missed_readings._LINES", 2)
+    missed = MissedReadings(Keep(tmp_path))
+    for energy in range(5):
+        if energy == 4:
+            min((tmp_path / "mqtt").iterdir()).unlink()
+        missed.add("boiler", {"time": "", "values": {"energy": energy}})
+    assert (missed.waiting, missed.lost, missed.earlier) == (3, 2, False)
+
+    restarted = MissedReadings(Keep(tmp_path))
+    assert restarted.earlier
+    assert (left(restarted), restarted.earlier) == ([2, 3, 4], False)
+
+
 def test_missed_readings_on_a_disk_that_became_read_only_come_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

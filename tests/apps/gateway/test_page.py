@@ -8,6 +8,7 @@ import json
 import re
 import signal
 import socket
+import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -24,13 +25,16 @@ from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.page.curves import POINTS, Curves
 from heliograph.apps.gateway.page.gateway_page import files
 from heliograph.apps.gateway.page.moving import continued
-from heliograph.apps.gateway.page.observed import Minute
+from heliograph.apps.gateway.page.observed import Minute, Observed
+from heliograph.apps.gateway.page.traffic import Traffic, rows
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
 from tests.apps.gateway.broker import Broker
+from tests.apps.gateway.fleet import Fleet
 from tests.apps.gateway.inside import PATIENCE, running
 from tests.apps.gateway.test_values import served
+from tests.ports import free_port
 
 SCHEMA = """
 input_registers:
@@ -139,7 +143,9 @@ def test_at_another_address_it_has_a_token_that_outlives_a_restart(
 
 
 @pytest.mark.slow
-def test_it_has_the_devices_that_another_gateway_reads(tmp_path: Path) -> None:
+def test_it_has_the_devices_that_another_gateway_reads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     names = ["g1@127.0.0.1", "g2@127.0.0.1"]
     name = next(each for each in map("pump-{}".format, count()) if owner(each, names) == names[1])
     more = "holding_registers:\n" + "".join(
@@ -184,6 +190,11 @@ def test_it_has_the_devices_that_another_gateway_reads(tmp_path: Path) -> None:
                 peers, old = runs[1].gateway._fleet.peers, {**device, "age": 30.0}
                 read_here, peers.read_here = peers.read_here, lambda _: [old]
                 await shown(gateway, lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
+                # A gateway that hangs says nothing, and its last word on the device runs out.
+                monkeypatch.setattr("heliograph.apps.gateway.page.plant.OLD", 0)
+                state = await shown(gateway, bool)
+                assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
+                monkeypatch.undo()
                 peers.read_here = read_here
 
                 def back(state: dict[str, Any]) -> bool:
@@ -196,6 +207,74 @@ def test_it_has_the_devices_that_another_gateway_reads(tmp_path: Path) -> None:
                 assert 40 in curves["curves"][name]["temp"]
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_it_has_what_passes_through_another_gateway_until_that_is_killed(tmp_path: Path) -> None:
+    one, two = names = "g1@127.0.0.1", "g2@127.0.0.1"
+    page, serve, collector = free_port(), free_port(), free_port()
+
+    def until(wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
+        end = time.monotonic() + PATIENCE
+        while not wanted(state := json.loads(get(page)[1])):
+            assert time.monotonic() < end, state
+            time.sleep(0.1)
+        return dict(state)
+
+    with Fleet(tmp_path) as fleet:
+        del fleet.nodes["g3@127.0.0.1"]
+        name = next(each for each in fleet.plant if owner(each, names) == two)
+        documents = {each: fleet.document(each) for each in names}
+        documents[one]["page"] = f"127.0.0.1:{page}"
+        documents[two]["otlp"] = {"endpoint": f"http://127.0.0.1:{collector}"}
+        documents[two]["devices"][name]["serve"] = [{"listen": f"127.0.0.1:{serve}"}]
+        for each in names:
+            fleet.begin(each, documents[each])
+        fleet.wait(lambda: fleet.shared(*names), "the devices were not shared")
+        until(lambda state: all(each["state"] == "ok" for each in state["devices"]))
+        with socket.create_connection(("127.0.0.1", serve), PATIENCE) as client:
+            for function in (4, 4, 6):  # two reads, and a write that the file does not allow
+                client.sendall(bytes((0, 1, 0, 0, 0, 6, 1, function, 0, 0, 0, 1)))
+                assert client.recv(100)
+        state = until(
+            lambda state: (
+                [each["requests"] for each in state["clients"]] == [3]
+                and state["sending"][0]["away"]
+            )
+        )
+        [reader], [write], [target] = state["clients"], state["writes"], state["sending"]
+        assert {each["gateway"] for each in (reader, write, target)} == {two}
+        assert (reader["refused"], write["device"], "refused" in write) == (1, name, True)
+
+        fleet.gateways[two].end(signal.SIGKILL)
+        state = until(lambda state: all(each["by"] == one for each in state["devices"]))
+        assert [each["state"] for each in state["gateways"]] == ["here", "gone"]
+        assert name in state["gateways"][1]["took"]
+        assert (state["clients"], state["writes"], state["sending"]) == ([], [write], [])
+
+
+def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    traffic = Traffic()
+    client = {"client": "c" * 999, "device": "pump", "listens": "", "requests": 1, "memory": 0.5}
+    write = {"device": "pump", "value": "speed", "new": "1", "writer": "operator"}
+    for first in (0, 0, 70):  # the same again, and then those after a restart
+        lists: dict[str, Any] = {
+            "gateway": [{"since": first, "clients": 600}],
+            "clients": [client] * 600,
+            "writes": [{**write, "at": first + at} for at in range(70)],
+            "of a later version": [{}],
+        }
+        traffic.take("g2", rows(lists))
+    assert [each["at"] for each in traffic.writes] == [*range(139, 39, -1)]
+    assert [len(each["client"]) for each in traffic.present()["g2"]["clients"]] == [301] * 500
+
+    for wrong in ({"requests": "many"}, {"memory": float("nan")}, {"device": 7}, {"as": []}):
+        with pytest.raises(ValueError, match="is no row of a page"):
+            traffic.take("g2", rows({**lists, "clients": [{**client, **wrong}]}))
+    monkeypatch.setattr("heliograph.apps.gateway.page.traffic.OLD", 0)
+    assert traffic.present() == {}
 
 
 def test_it_says_what_waits_for_a_collector_that_is_away(tmp_path: Path) -> None:
@@ -225,7 +304,9 @@ def test_it_says_that_the_disk_takes_nothing(tmp_path: Path) -> None:
             given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
             async with running(tmp_path, given) as run:
                 state = await shown(run.gateway, lambda state: state["sending"][-1]["waiting"])
-        assert [(each["full"], each["lost"]) for each in state["sending"]] == [(True, 0)] * 2
+        assert [(bool(each["unkept"]), each["lost"]) for each in state["sending"]] == [
+            (True, 0)
+        ] * 2
 
     asyncio.run(main())
 
@@ -354,8 +435,22 @@ def test_the_last_minute_slides() -> None:
         minute.add(second, {"requests": 1, "failed": second >= 90})
 
     assert minute.counts(100) == {"requests": 60, "failed": 10}
+    assert [minute.counts(100.5 + at)["requests"] for at in range(5)] == [59, 58, 57, 56, 55]
     assert minute.counts(150) == {"requests": 10, "failed": 10}
     assert not minute.counts(160)
+
+
+def test_the_wait_behind_a_silent_device_is_not_counted_for_its_neighbour() -> None:
+    observed = Observed(lambda _: ("converter", 502, 2))
+    for unit in (1, 2):  # both were asked ten seconds ago, and the first has held the line
+        about = {"server_address": "converter", "server_port": 502, "unit_id": unit, "result": []}
+        observed._requested("modboss.read_callback.stop", {"duration": 10**10}, about, None)
+    first, second = (observed.requests(("converter", 502, unit)) for unit in (1, 2))
+    assert second["p95"] < 10_000 <= first["p95"]
+
+    # The device comes back from another gateway: what was known of it has a gap.
+    observed._took("gateway.device.taken", {}, {"device": "pump"}, None)
+    assert observed.requests(("converter", 502, 2))["requests"] == 0
 
 
 def test_a_curve_grows_to_six_hours() -> None:

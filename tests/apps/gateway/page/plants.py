@@ -113,12 +113,13 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         "open_to": "this machine",
         "devices": devices,
         "lines": lines,
-        "curves": {"every": EVERY},
+        "curves": {"every": EVERY, "since": now - 9 * 60 * MINUTE},
         "alarms": [],
         "problems": [],
         "gateways": [{"name": "g1", "state": "here", "devices": count}],
         "clients": [
             {
+                "gateway": "g1",
                 "client": "10.0.4.90",
                 "device": devices[-1]["name"],
                 "listens": "10.0.4.5:1502",
@@ -140,6 +141,8 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         ],
         "sending": [
             {
+                "gateway": "g1",
+                "noun": "item",
                 "to": "Collector",
                 "address": "http://10.0.4.6:4318",
                 "away": 0,
@@ -164,6 +167,8 @@ def fleet(state: dict[str, Any]) -> dict[str, Any]:
         {"name": "g2@hall", "state": "gone", "since": state["now"], "took": [first["name"]]},
         {"name": "g3@hall", "state": "running", "devices": len(others[1::2])},
     ]
+    for each in (*state["sending"], *state["clients"], *state["writes"]):
+        each["gateway"] = "g1@hall"
     return {**state, "gateways": gateways, "story": {"text": "g2 was killed.", "done": 0.5}}
 
 
@@ -228,7 +233,9 @@ def served(state: dict[str, Any], port: int = 0) -> Iterator[str]:
 
     def one(request: WebRequest) -> Response:
         name = request.query["name"]
-        return answered(next(each for each in state["devices"] if each["name"] == name))
+        found = next(each for each in state["devices"] if each["name"] == name)
+        values = [each if each["curve"] else without(each, "curve") for each in found["values"]]
+        return answered({**found, "values": values})
 
     routes = {
         **files(),

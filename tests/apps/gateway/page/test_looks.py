@@ -74,6 +74,20 @@ def test_nothing_sticks_out_and_all_texts_can_be_read(chromium: Browser, devices
         assert page.errors == []
 
 
+def test_a_page_without_its_gateway_fits_and_can_be_read(chromium: Browser) -> None:
+    with served(plant(30, trouble=True)) as url:
+        page = chromium.page(url)
+        page.wait("document.querySelector('#needs')")
+    with page:
+        page.wait("document.querySelector('#lost')")
+        page.resize(390, 800)
+        page.wait("window.innerWidth === 390")
+        assert page.do("document.documentElement.scrollWidth") <= 390
+        for dark in (False, True):
+            page.prefer(dark=dark)
+            assert (dark, page.do(FAINT)) == (dark, [])
+
+
 def test_long_names_stay_in_their_place(chromium: Browser) -> None:
     state = plant(12, trouble=True)
     state["name"] = LONG

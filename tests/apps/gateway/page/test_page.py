@@ -3,12 +3,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+from pathlib import Path
 
 import pytest
 
 from tests.apps.demo.browser import Browser
+from tests.apps.gateway import test_values
+from tests.apps.gateway.inside import running
 from tests.apps.gateway.page.plants import SLOW, fall_silent, fleet, plant, served
+from tests.apps.gateway.test_page import shown
 
 pytestmark = pytest.mark.slow
 
@@ -25,6 +30,32 @@ def test_all_is_well(chromium: Browser) -> None:
         assert page.do("document.title") == "dairy north"
 
 
+def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: Path) -> None:
+    # The other tests have made-up plants, which could differ from what a gateway gives.
+    schema = """input_registers:
+      temp: {address: 0, codec: int16, unit: Cel}
+      serial: {address: 1, codec: text, count: 2}"""
+
+    def look(port: int | None) -> None:
+        with chromium.page(f"http://127.0.0.1:{port}/#device=pump") as page:
+            page.wait(
+                "document.querySelectorAll('.series').length || document.body.matches('.lost')"
+            )
+            assert "AB12" in page.text("#values")
+            page.click("#back")
+            page.wait("document.querySelector('.live #writes')")
+            assert not re.search("undefined|NaN|null", page.text("body"))
+            assert page.errors == []
+
+    async def main() -> None:
+        with test_values.served(tmp_path, schema, {"serial": "AB12"}) as (_, document):
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
+                await asyncio.to_thread(look, run.gateway.page_port)
+
+    asyncio.run(main())
+
+
 def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
     with served(plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
@@ -36,7 +67,7 @@ def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
             "6 other devices on the same line answer, so look at this one",
             "its unit id 16",
             "10.0.4.13 is too slow for its 8 devices",
-            "41,200 readings wait on the disk, which has room for 29 days. Nothing is lost.",
+            "41,200 items wait on the disk, which has room for 29 days. Nothing is lost.",
             "meter-30 gives no load",
         ):
             assert each in said
@@ -46,14 +77,14 @@ def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
 def test_it_promises_nothing_of_a_full_disk_or_of_lost_readings(chromium: Browser) -> None:
     state = plant(30, trouble=True)
     [collector] = state["sending"]
-    collector["full"] = True
+    collector["unkept"] = "the disk is full"
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert "41,200 readings wait. The disk takes no more" in page.text("#needs")
+        assert "41,200 items wait, and some may get lost: the disk is full." in page.text("#needs")
         assert not re.search("Nothing is lost|room for 29 days", page.text("main"))
 
-        lost = "2,000 readings for the collector were lost."
-        collector |= {"full": False, "lost": 2000}
+        lost = "2,000 items for the collector were lost."
+        collector |= {"unkept": "", "lost": 2000}
         page.wait(f"document.querySelector('#needs').textContent.includes({lost!r})")
         assert "Nothing is lost" not in page.text("main")
 
@@ -101,7 +132,9 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
         assert re.fullmatch(
             r"g1 reads 3 devices\ng2 gone since .*\ng3 reads 2 devices", page.text(".gateways")
         )
-        assert "Gateway g2 is gone\nThe others read its devices: boiler-1." in page.text("#needs")
+        assert "g2 is gone\nNo gateway reads these of its devices now: boiler-1." in page.text(
+            "#needs"
+        )
         assert page.text(".card.elsewhere .main").startswith("was ")
         assert page.text(".card.ok .by") == "g1"
 
@@ -109,6 +142,31 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
         state["story"] = {"text": "All 10 checks passed.", "done": 1, "ended": True}
         page.wait("document.querySelector('#state').textContent === 'ended'")
         assert (page.text("#story").strip(), page.count(".card")) == ("All 10 checks passed.", 6)
+        assert page.errors == []
+
+
+def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
+    state = plant(3)
+    [collector] = state["sending"]
+    other = {"name": "g2", "state": "mute", "devices": 0}
+    state["gateways"].append(other)
+    with served(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('.card')")
+        assert page.text("#verdict .under") == "No alarm."
+        assert "g2 reads 0 devices, and does not report" in page.text(".gateways")
+        for part in ("#lines", "#sending", "#clients", "#writes"):
+            assert "g2 does not report, and is left out here." in page.text(part)
+
+        other["state"] = "running"
+        away = {**collector, "away": state["now"], "waiting": 5}
+        broker = {**away, "to": "MQTT broker", "noun": "reading", "earlier": True}
+        state["sending"] = [away, {**away, "gateway": "g2"}, {**broker, "gateway": "g2"}]
+        page.wait("document.querySelector('#needs')")
+        assert page.text("#verdict .under") == (
+            "No alarm. 10 items wait for the collector. "
+            "At least 5 readings wait for the MQTT broker."
+        )
+        assert "The collector of g2 is away" in page.text("#needs")
         assert page.errors == []
 
 
@@ -202,8 +260,13 @@ def test_a_gateway_that_hangs_is_not_shown_as_live(chromium: Browser) -> None:
         page.wait("document.querySelector('.live .card')")
         # The page's timers run ten times as fast, and the browser holds each request back.
         page.do("((later) => { setTimeout = (work, time) => later(work, time / 10); })(setTimeout)")
+        page.do(
+            "window.seen = new Set(); new MutationObserver(() => seen.add(document.body.className))"
+            ".observe(document.body, {attributes: true})"
+        )
         page.call("Fetch.enable")
         page.wait("document.querySelector('#lost')")
+        assert page.do("seen.has('waiting')")
         age = "document.querySelector('.card .head .num').textContent"
         page.wait(f"{age} !== {page.do(age)!r}")
 

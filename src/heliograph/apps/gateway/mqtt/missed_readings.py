@@ -6,6 +6,7 @@ from __future__ import annotations
 import errno
 import json
 import time
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -39,10 +40,8 @@ class MissedReadings:
         self._folder = None if keep is None else Path(keep.folder) / "mqtt"
         self.lost: int = 0
         """How many readings were dropped."""
-        self._saved = 0
-        """How many readings this process has put into files that are still there."""
-        self._given = 0
-        """How many readings `next` has given of a file."""
+        self._saved: Counter[str] = Counter()
+        """Name of a file -> how many readings it has, as far as this process knows the file."""
         self._lines: list[bytes] = []
         """What the disk has not taken yet."""
         self._again = 0.0
@@ -54,11 +53,13 @@ class MissedReadings:
         """What the latest file is called: its time, in nanoseconds since the epoch."""
         self._sent: set[Path] = set()
         """Files that the broker has got and that can't be removed, as on a read-only disk."""
+        self.earlier: bool = bool(self._files())
+        """Whether readings of an earlier process may wait. Counting them would take too long."""
 
     @property
     def waiting(self) -> int:
         """How many readings of this process wait."""
-        return self._saved + len(self._lines)
+        return self._saved.total() + len(self._lines)
 
     @property
     def in_memory(self) -> bool:
@@ -94,21 +95,23 @@ class MissedReadings:
             self._forget(str(error))
             return
         self._written += len(self._lines)
-        self._saved += len(self._lines)
+        self._saved[self._path.name] += len(self._lines)
         self._lines = []
 
     def next(self) -> tuple[Path | None, list[Reading]]:
         """Give the oldest readings, and their file; none if nothing is left."""
         self.save()
         self._path = None  # what comes now must not be removed with these
-        for path in self._files():
+        files = self._files()
+        self._look_for_files(files)
+        for path in files:
             with suppress(OSError):
                 if found := [*_parsed(path.read_bytes())]:
-                    self._given = len(found)
                     return path, found
                 path.unlink()
         found, self._lines = [*_parsed(b"".join(self._lines))], []
-        self._saved = 0
+        self._saved.clear()
+        self.earlier = False
         return None, found
 
     def keep_rest(self, path: Path | None, readings: list[Reading]) -> None:
@@ -116,7 +119,9 @@ class MissedReadings:
         if path is None:
             self._lines[:0] = [_line(*each) for each in readings]
             return
-        self._saved = max(0, self._saved - self._given + len(readings))
+        del self._saved[path.name]
+        if readings:
+            self._saved[path.name] = len(readings)
         with suppress(OSError):  # then they do, and none is lost
             if not readings:
                 self._sent.add(path)
@@ -134,8 +139,13 @@ class MissedReadings:
                 self._folder.stat()
             except OSError as error:
                 if error.errno == errno.ENOENT:
-                    self._report(self._saved, f"{self._folder} was removed")
-                    self._saved = 0
+                    self._report(self._saved.total(), f"{self._folder} was removed")
+                    self._saved.clear()
+
+    def _look_for_files(self, files: list[Path]) -> None:
+        """Report the readings of the files that are no longer among these."""
+        if gone := self._saved.keys() - {each.name for each in files}:
+            self._report(sum(map(self._saved.pop, gone)), f"files of {self._folder} were removed")
 
     def _files(self) -> list[Path]:
         found = () if self._folder is None else self._folder.glob(f"*{_SUFFIX}")
@@ -144,13 +154,15 @@ class MissedReadings:
     def _make_room(self, folder: Path, keep: Keep) -> None:
         oldest = f"{max(0, time.time_ns() - round(keep.age * 1e9)):020}"
         size = dropped = 0
-        for path in sorted(folder.glob(f"*{_SUFFIX}"), reverse=True):
+        files = sorted(folder.glob(f"*{_SUFFIX}"), reverse=True)
+        self._look_for_files(files)
+        for path in files:
             size += path.stat().st_size
             if size > keep.size or path.name < oldest:
                 dropped += path.read_bytes().count(b"\n")
                 path.unlink()
+                del self._saved[path.name]
         if dropped:
-            self._saved = max(0, self._saved - dropped)
             self._report(dropped, "the limits of `keep` are reached")
 
     def _forget(self, reason: str) -> None:

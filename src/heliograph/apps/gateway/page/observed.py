@@ -13,20 +13,20 @@ import heliograph
 from heliograph.apps.gateway import events
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
 Place: TypeAlias = tuple[object, object, object]
 """Host or serial port, TCP port, and unit id."""
 
 _MINUTE: Final = 60.0
-_PART: Final = 5.0
+_PART: Final = 1.0
 _FINE: Final = 10
 """Durations are counted in steps of a tenth of their power of two."""
 _TRIES: Final = 5
 """Requests that are shown of a failed reading."""
 _FAULTS: Final = 3
 """Problems of a refused file that are shown; the log has all."""
-_WRITES: Final = 100
+WRITES: Final = 100
 """Writes that are kept."""
 _REQUESTS: Final = tuple(
     f"modboss.{kind}_callback.{end}" for kind in ("read", "write") for end in ("stop", "exception")
@@ -37,7 +37,7 @@ _WRITTEN: Final = tuple(
 
 
 class Minute:
-    """Counts of the last minute. What is older leaves them in steps of five seconds.
+    """Counts of the last minute. What is older leaves them in steps of a second.
 
     The keys are `requests`, `failed`, `remembered` for answers to clients for which the device was
     not asked, `busy` for microseconds of requests, and a number for each step of durations.
@@ -47,23 +47,23 @@ class Minute:
 
     def __init__(self) -> None:
         self._total: Counter[str | int] = Counter()
-        self._parts: deque[tuple[float, Counter[str | int]]] = deque()
+        self._parts: deque[tuple[float, dict[str | int, int]]] = deque()
         """When each part began, and what it has of the total."""
 
     def add(self, now: float, counts: Mapping[str | int, int]) -> None:
         """Count something that happens now, in seconds of the monotonic clock."""
         if not self._parts or now - self._parts[-1][0] >= _PART:
             self.counts(now)
-            self._parts.append((now, Counter()))
+            self._parts.append((now, {}))
         part, total = self._parts[-1][1], self._total
         for key, count in counts.items():
-            part[key] += count
+            part[key] = part.get(key, 0) + count
             total[key] += count
 
     def counts(self, now: float) -> Counter[str | int]:
         """Give what was counted in the minute before now."""
         while self._parts and now - self._parts[0][0] > _MINUTE:
-            self._total -= self._parts.popleft()[1]
+            self._total -= Counter(self._parts.popleft()[1])
         return self._total
 
 
@@ -74,41 +74,53 @@ def _most(counts: Mapping[str | int, int]) -> float | None:
     for step, count in steps:
         counted += count
         if counted >= wanted:
-            return round(1000 * 2 ** (step / _FINE), 1)
+            return math.ceil(10_000 * 2 ** (step / _FINE)) / 10
     return None
 
 
 class Observed:
-    """Handles events from `attach` until `detach`.
+    """Handles events until `detach`.
+
+    Args:
+        place: Says where a device is that this gateway polls.
 
     Attributes:
         writes: What was written and refused, the newest first.
         file_problems: Why the gateway has refused its changed file, until it takes one.
     """
 
-    def __init__(self) -> None:
-        self.writes: deque[dict[str, Any]] = deque(maxlen=_WRITES)
+    def __init__(self, place: Callable[[str], Place]) -> None:
+        self._place = place
+        self._taken: dict[Place, float] = {}
+        """When this gateway began to poll each device, in seconds of the monotonic clock."""
+        self.writes: deque[dict[str, Any]] = deque(maxlen=WRITES)
         self.file_problems: list[dict[str, Any]] = []
         self._requests: defaultdict[Place, Minute] = defaultdict(Minute)
+        self._free: dict[tuple[object, object], float] = {}
+        """When the latest request on each line ended, in seconds of the monotonic clock."""
         self._answered: dict[Place, float] = {}
         self._began = time.monotonic()
         self._tries: dict[Place, list[dict[str, Any]]] = {}
         """The requests of each device's last failed reading, until one was answered."""
         self._clients: defaultdict[tuple[str, str], Minute] = defaultdict(Minute)
 
-    def attach(self) -> None:
-        """Take all events from now on."""
+    def attach_frequent(self) -> None:
+        """Count requests from now on. That costs each request some time."""
         self._began = time.monotonic()
         heliograph.attach_many((id(self), "requests"), _REQUESTS, self._requested)
-        heliograph.attach_many((id(self), "writes"), _WRITTEN, self._written)
         heliograph.attach((id(self), "clients"), "gateway.client.served", self._served)
+        heliograph.attach((id(self), "taken"), events.DEVICE_TAKEN.name, self._took)
+
+    def attach_rare(self) -> None:
+        """Keep writes and refused files from now on."""
+        heliograph.attach_many((id(self), "writes"), _WRITTEN, self._written)
         reloads = (events.RELOADED.name, events.RELOAD_REFUSED.name)
         heliograph.attach_many((id(self), "file"), reloads, self._reloaded)
 
     def detach(self) -> None:
         """Take no more."""
-        for each in ("requests", "writes", "clients", "file"):
-            with suppress(heliograph.HandlerNotFoundError):  # it has failed
+        for each in ("requests", "writes", "clients", "taken", "file"):
+            with suppress(heliograph.HandlerNotFoundError):  # it has failed, or was never needed
                 heliograph.detach((id(self), each))
 
     def _reloaded(
@@ -123,11 +135,12 @@ class Observed:
     # -- Requests to devices ----------------------------------------------------------------------
 
     def requests(self, place: Place) -> dict[str, Any]:
-        """Say how the last minute's requests to a device went."""
+        """Say how the requests to a device went in the last `counted` seconds, at most 60."""
         now = time.monotonic()
         counts = self._requests[place].counts(now)
-        seconds = min(_MINUTE, max(1.0, now - self._began))
+        seconds = min(_MINUTE, max(1.0, now - self._taken.get(place, self._began)))
         return {
+            "counted": round(seconds),
             "requests": counts["requests"],
             "failed": counts["failed"],
             "p95": _most(counts),
@@ -142,6 +155,15 @@ class Observed:
         """List the requests of the last reading that failed, with the answer to the next one."""
         return self._tries.get(place, [])
 
+    def _took(
+        self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
+    ) -> None:
+        # Another gateway may have polled it meanwhile, so what is known from before has a gap.
+        place = self._place(metadata["device"])
+        self._taken[place] = time.monotonic()
+        self._requests.pop(place, None)
+        self._answered.pop(place, None)
+
     def _requested(
         self,
         event: str,
@@ -150,13 +172,16 @@ class Observed:
         _config: object,
     ) -> None:
         place = place_of(metadata)
-        took = measurements["duration"] / 1e9
+        # A line carries one request at a time. The wait behind another one is not the device's.
+        now = time.monotonic()
+        took = min(measurements["duration"] / 1e9, now - self._free.get(place[:2], -math.inf))
+        self._free[place[:2]] = now
         failure = metadata["reason"] if event.endswith(".exception") else None
         if failure is None:
             failure = getattr(metadata["result"], "reason", None)
         outcome = _step(took) if failure is None else "failed"
         counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * took), outcome: 1}
-        self._requests[place].add(time.monotonic(), counts)
+        self._requests[place].add(now, counts)
         if failure is None:
             self._answered[place] = time.time()
         known = self._tries.get(place)
@@ -189,7 +214,8 @@ class Observed:
     ) -> None:
         remembered = metadata["source"] in {"memory", "joined"}
         minute = self._clients[metadata["client"], metadata["device"]]
-        minute.add(time.monotonic(), {"requests": 1, "remembered": remembered})
+        failed = metadata["source"] == "refused"
+        minute.add(time.monotonic(), {"requests": 1, "remembered": remembered, "failed": failed})
 
     # -- Writes -----------------------------------------------------------------------------------
 
@@ -228,5 +254,5 @@ def _asked(event: str, metadata: Mapping[str, Any]) -> str:
 
 
 def _step(seconds: float) -> int:
-    """Count a duration in steps of 7 %, which is fine enough for a percentile."""
-    return round(_FINE * math.log2(max(seconds, 1e-4)))
+    """Count a duration in steps of 7 %, rounded up so that "95 % under" is true."""
+    return math.ceil(_FINE * math.log2(max(seconds, 1e-4)))

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import time
 from collections import Counter
@@ -14,7 +15,8 @@ from heliograph.apps.gateway.config.written_values import named
 from heliograph.apps.gateway.devices.states import words
 from heliograph.apps.gateway.page.curves import Curves
 from heliograph.apps.gateway.page.moving import continued
-from heliograph.apps.gateway.page.observed import Observed, place_of
+from heliograph.apps.gateway.page.observed import WRITES, Observed, place_of
+from heliograph.apps.gateway.page.traffic import OLD, Traffic, rows
 from heliograph.modboss.faults import ExceptionReplyError
 
 if TYPE_CHECKING:
@@ -43,10 +45,11 @@ _OPENED: Final = 8
 """Opened devices for which other gateways are asked at a time."""
 _AHEAD: Final = 2.0
 """Seconds before a curve's next point in which other gateways are asked for it."""
-_OLD: Final = 5.0
-"""Seconds by which a reading, or another gateway's word on it, may be late for a curve."""
+_AWAITED: Final = 0.5
+"""Seconds for which a page that was just opened waits for the other gateways."""
 _OF_A_CONVERTER: Final = (10, 11)
 """Exception codes by which a converter says that the device behind it is silent."""
+_COUNTS: Final = frozenset({"counted", "requests", "failed", "p95", "busy"})
 _MAIN: Final = (
     "active_power",
     "charge",
@@ -86,6 +89,7 @@ class Plant:
         self._set_points = set_points
         self._began = time.time()
         self._curves = Curves()
+        self._curves_began = self._began
         self._curve_due = 0.0
         self._begun = self._faulty = False
         self._asked = -_WATCHED
@@ -96,44 +100,55 @@ class Plant:
         self._shown: dict[str, dict[str, Any]] = {}
         """The devices of the latest `state`, by name."""
         self._grouped: tuple[GatewayConfig | None, str] = None, ""
-        self._observed = Observed()
+        self._observed = Observed(self._place)
+        self._traffic = Traffic()
         self._readers: dict[str, set[str]] = {}
         """Each gateway of the fleet that lives -> the devices that it reads."""
         self._gone: dict[str, tuple[float, set[str]]] = {}
         """Each one that lives no more -> since when, and which devices it read."""
 
+    def start(self) -> None:
+        """Keep what is rare from now on: a page may come later, here or at another gateway."""
+        self._observed.attach_rare()
+        if (peers := self._fleet.peers) is not None:
+            peers.read_here = self.read_here
+            peers.traffic_here = lambda: rows(self._lists())
+            peers.traffic_there = self._traffic.take
+
     def begin(self) -> None:
         """Keep from now on what the page shows of the last hours, if it does not yet."""
         if not self._begun:
             self._begun = True
-            self._curves = Curves()
-            self._observed.attach()
+            self._curves, self._curves_began = Curves(), time.time()
+            self._observed.attach_frequent()
 
     def end(self) -> None:
         """Keep no more."""
-        if self._begun:
-            self._begun = False
-            self._observed.detach()
+        self._begun = False
+        self._observed.detach()
 
     def look(self) -> None:
         """Take note of the present; to be called about once a second."""
-        if self._begun:
-            try:
+        try:
+            self._sending.look()
+            if self._begun:
                 self._look()
-            except Exception:  # noqa: BLE001 - a fault of the page must not end the gateway
-                if not self._faulty:
-                    self._faulty = True
-                    _log.exception("the gateway's page misses some of what it shows")
+        except Exception:  # noqa: BLE001 - a fault of the page must not end the gateway
+            if not self._faulty:
+                self._faulty = True
+                _log.exception("the gateway's page misses some of what it shows")
 
     def _look(self) -> None:
         now, peers = time.monotonic(), self._fleet.peers
-        self._sending.look()
         self._observed.clients()  # which forgets those that have gone
+        new = self._fleet.living - self._readers.keys()
         self._look_at_fleet()
         self._slow = self._polls.slow_lines()
         self._opened = {name: at for name, at in self._opened.items() if now - at < _WATCHED}
         # Also while no browser looks: the curves must be whole when the page is opened.
-        if peers is not None and (now - self._asked < _WATCHED or now > self._curve_due - _AHEAD):
+        # A new gateway counts its requests from the first question on.
+        due = new or now - self._asked < _WATCHED or now > self._curve_due - _AHEAD
+        if peers is not None and due and self._config().page is not None:
             peers.look([*self._opened][-_OPENED:])
         if now >= self._curve_due:
             # A device keeps its curves while it changes its gateway.
@@ -144,7 +159,7 @@ class Plant:
                     present |= {
                         name: _numbers(each)
                         for name, (each, at) in shown.items()
-                        if now - at < _OLD and name in devices
+                        if now - at < OLD and name in devices
                         # A gateway that has stood still describes its readings from before.
                         if self._is_fresh(each.get("age", 0.0), _every(devices[name]))
                     }
@@ -160,6 +175,16 @@ class Plant:
 
         return __version__
 
+    async def refresh(self) -> None:
+        """Ask the other gateways if no browser has looked lately: their words are old then."""
+        peers, now = self._fleet.peers, time.monotonic()
+        if peers is not None and now - self._asked >= _WATCHED:
+            peers.look([])
+            for _ in range(10):
+                if peers.living <= self._traffic.present().keys():
+                    break
+                await asyncio.sleep(_AWAITED / 10)
+
     def state(self) -> dict[str, Any]:
         """Describe the plant, without curves."""
         config = self._config()
@@ -171,6 +196,13 @@ class Plant:
             for name, device in config.devices.items()
         }
         devices = [*self._shown.values()]
+        self._look_at_fleet()
+        told = {k: v for k, v in self._traffic.present().items() if k in self._fleet.living}
+        told[config.name] = self._lists()
+
+        def of_all(part: str) -> list[dict[str, Any]]:
+            return [{**row, "gateway": name} for name in sorted(told) for row in told[name][part]]
+
         return {
             "now": _ms(time.time()),
             "gateway": config.name,
@@ -181,11 +213,11 @@ class Plant:
             "devices": devices,
             "lines": self._lines(devices),
             "alarms": self._alarms(),
-            "gateways": self._gateways(),
-            "clients": self._clients(),
+            "gateways": self._gateways({name: each["gateway"][0] for name, each in told.items()}),
+            "clients": of_all("clients"),
             "writes": self._writes(),
-            "sending": self._sending.state(),
-            "problems": self._problems(),
+            "sending": of_all("sending"),
+            "problems": of_all("problems"),
         }
 
     def read_here(self, whole: Collection[str] = ()) -> list[dict[str, Any]]:
@@ -335,7 +367,7 @@ class Plant:
 
     def _is_fresh(self, age: float, every: float | None) -> bool:
         """Say whether a reading may be a point of a curve: a late one has not failed yet."""
-        return every is None or age < max(every + _OLD, self._curves.step)
+        return every is None or age < max(every + OLD, self._curves.step)
 
     def _from_peer(self, device: DeviceConfig) -> dict[str, Any]:
         """Give what the gateway that reads a device has said of it."""
@@ -345,19 +377,29 @@ class Plant:
         found: dict[str, Any] = {"state": "elsewhere", "values": []}
         if known is not None:
             found, at = known
-            found = {**found, "age": round(found.get("age", 0.0) + time.monotonic() - at, 1)}
+            late = time.monotonic() - at
+            found = {**found, "age": round(found.get("age", 0.0) + late, 1)}
+            if late >= OLD:  # its gateway hangs: a failure stands, but "it answers" is not known
+                state = "elsewhere" if found["state"] == "ok" else found["state"]
+                found = {k: v for k, v in found.items() if k not in _COUNTS} | {"state": state}
         return {**found, **self._entry(device), "by": reader}
 
     @staticmethod
     def _lines(devices: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
         """Add up the requests of all devices behind each address."""
         found: dict[str, dict[str, Any]] = {}
+        units = set()
         for each in devices:
-            if "requests" not in each:
+            if not each.keys() >= _COUNTS:
                 continue
             new = {"address": each["line"], "devices": 0, "requests": 0, "failed": 0, "busy": 0.0}
-            line = found.setdefault(each["line"], {**new, "p95": None})
+            line = found.setdefault(each["line"], {**new, "p95": None, "counted": each["counted"]})
             line["devices"] += 1
+            # Two entries of a file can name one unit. Each has the counts of both.
+            if (unit := (each["by"], each["line"], each["unit"])) in units:
+                continue
+            units.add(unit)
+            line["counted"] = min(line["counted"], each["counted"])
             line["requests"] += each["requests"]
             line["failed"] += each["failed"]
             line["busy"] = round(min(1.0, line["busy"] + each["busy"]), 3)
@@ -369,7 +411,7 @@ class Plant:
     # -- The rest ---------------------------------------------------------------------------------
 
     def _about_curves(self) -> dict[str, Any]:
-        return {"every": round(1000 * self._curves.step)}
+        return {"every": round(1000 * self._curves.step), "since": _ms(self._curves_began)}
 
     def _alarms(self) -> list[dict[str, Any]]:
         devices, found = self._config().devices, []
@@ -389,10 +431,27 @@ class Plant:
             found.append(made)
         return found
 
-    def _gateways(self) -> list[dict[str, Any]]:
+    def _lists(self) -> dict[str, list[dict[str, Any]]]:
+        """Describe what passes through this gateway, and what of it does not work."""
+        clients = self._clients()
+        return {
+            "gateway": [{"since": _ms(self._began), "clients": len(clients)}],
+            "sending": self._sending.state(),
+            "clients": clients,
+            "writes": [*self._observed.writes],
+            "problems": self._problems(),
+        }
+
+    def _gateways(self, told: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
+        """List the gateways. One that is not in `told` hangs, or is of release 0.1.0."""
         own = self._config().name
         living = [
-            {"name": name, "state": "here" if name == own else "running", "devices": len(devices)}
+            {
+                "name": name,
+                "state": "here" if name == own else "running" if name in told else "mute",
+                "devices": len(devices),
+                **{key: told[name][key] for key in ("since", "clients") if name in told},
+            }
             for name, devices in self._readers.items()
         ]
         gone = [
@@ -433,8 +492,9 @@ class Plant:
             for each in self._set_points
             if each.until > time.time() and not each.reverted
         }
+        own = [{**each, "gateway": self._config().name} for each in self._observed.writes]
         found = []
-        for each in self._observed.writes:
+        for each in sorted([*own, *self._traffic.writes], key=lambda it: -it["at"])[:WRITES]:
             lease = None if "refused" in each else leases.pop((each["device"], each["value"]), None)
             more = {} if lease is None else {"until": _ms(lease.until), "safe": named(lease.safe)}
             found.append({**each, **more})
@@ -447,13 +507,14 @@ class Plant:
             made = {
                 "client": client,
                 "device": name,
-                "listens": serves[0].listen if serves else "",
-                "as": (serves[0].meter if serves else None) or "",
+                "listens": " or ".join(each.listen for each in serves),
+                "as": (serves[0].meter if len(serves) == 1 else None) or "",
                 "requests": counts["requests"],
+                "refused": counts["failed"],
                 "memory": round(counts["remembered"] / counts["requests"], 3),
             }
             found.append(made)
-        return found
+        return sorted(found, key=lambda each: -each["requests"])
 
 
 def _ms(seconds: float) -> int:

@@ -75,7 +75,9 @@ class Sending:
                 "sent": broker.sent,
                 "lost": broker.missed.lost,
                 "kept": self._config.keep is not None,
-                "full": broker.missed.in_memory,
+                "noun": "reading",
+                "earlier": broker.missed.earlier,
+                "unkept": "the disk does not take them" if broker.missed.in_memory else "",
             }
 
     @cached_property
@@ -92,6 +94,8 @@ class Sending:
         self._sent = max(self._sent, sum(each["exported"] for each in exports.values()))
         found: dict[str, Any] = {
             "error": errors[0] if errors else "",
+            # The export counts points, spans and log events, the gateway's own among them.
+            "noun": "item",
             "sent": self._sent,
             "lost": sum(sum(each["dropped"].values()) for each in exports.values()),
             "kept": self._config.keep is not None,
@@ -104,7 +108,7 @@ class Sending:
         waited = time.time() - oldest
         late = errors or waited > _LATE
         found["waiting"] = sum(each["items"] for each in signals) if late else 0
-        found["full"] = "problem" in kept
+        found["unkept"] = kept.get("problem", "")
         size = sum(each["bytes"] for each in signals)
         if late and waited > _KNOWN and size:
             room = (kept["limit"] - size) / size * waited

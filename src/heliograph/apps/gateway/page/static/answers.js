@@ -3,8 +3,8 @@
 
 import { ask } from "./poll.js";
 
-/** Cuts off what curves have from before the gateway began, and returns when they begin now. */
-function crop(values, { now, since, curves: { every } }) {
+/** Cuts off what curves have from before they began, and returns when they begin now. */
+function crop(values, { now, curves: { every, since } }) {
   const points = Math.ceil((now - since) / every) + 1;
   const most = Math.max(0, ...values.map((each) => each.curve.length));
   for (const each of values) each.curve = each.curve.slice(-points);
@@ -31,6 +31,8 @@ export function asking() {
     const known = state.devices.some((each) => each.name === opened);
     const [whole] = await Promise.all([known ? ask(`device?name=${encodeURIComponent(opened)}`) : null, askForCurves(state)]);
     for (const device of state.devices) for (const value of device.values) value.curve = curves[device.name]?.[value.name] ?? [];
+    // A text has no curve, and neither has a value of which another gateway has sent no number yet.
+    for (const value of whole?.values ?? []) value.curve ??= [];
     const begin = crop([...state.devices, whole].flatMap((each) => each?.values ?? []), state);
     return { ...state, whole, begin };
   };

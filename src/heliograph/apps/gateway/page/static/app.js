@@ -7,7 +7,7 @@ import { devicePage } from "./device.js";
 import { CARDS, colour, devicesPanel, map } from "./devices.js";
 import { at, h, say } from "./dom.js";
 import { plural } from "./format.js";
-import { losses, needs, needsPanel, target, waits } from "./needs.js";
+import { counted, losses, needs, needsPanel, target, waits } from "./needs.js";
 import { Plant } from "./plant.js";
 import { poll } from "./poll.js";
 import { renewChildren } from "./renew.js";
@@ -56,23 +56,32 @@ function answering() {
   const [good, failing, silent] = ["ok", "failing", "silent"].map((state) => plant.count(state));
   const unknown = all - good - failing - silent;
   const [one, several] = plant.devices.some((each) => each.refused) ? ["gives no values", "give no values"] : ["does not answer", "do not answer"];
-  if (unknown === all) return `Reading ${devices} for the first time`;
-  if (failing) return [h("b", { class: "bad" }, count(failing)), ` of ${devices} ${failing === 1 ? one : several}`];
+  if (unknown === all) return plant.count("starting") || !plant.mute.length ? `Reading ${devices} for the first time` : `Nothing is known of ${devices}`;
+  if (failing) return [h("b", { class: "bad" }, count(failing)), ` of ${devices} ${failing === 1 ? one : several}${unknown ? `, ${count(unknown)} not known yet` : ""}`];
   if (good === all) return all === 1 ? `${devices} answers` : [h("b", { class: "good" }, `All ${count(all)}`), " devices answer"];
   const others = [silent && `, ${count(silent)} ${silent === 1 ? "is" : "are"} asleep`, unknown && `, ${count(unknown)} not known yet`];
   return [h("b", { class: "good" }, count(good)), ` of ${devices} ${good === 1 ? "answers" : "answer"}`, others.filter(Boolean)];
 }
 
+/** A target of each kind, with the sums of all gateways. */
+function targets(sending) {
+  return [...Map.groupBy(sending, (each) => each.to).values()].map((all) => {
+    const sum = (key) => all.reduce((total, each) => total + (each[key] ?? 0), 0);
+    return { ...all[0], waiting: sum("waiting"), lost: sum("lost"), earlier: all.some((each) => each.earlier) };
+  });
+}
+
 function delivery() {
-  const away = plant.sending.filter((each) => each.away);
-  const late = plant.sending.find((each) => each.kept && each.waiting);
-  if (!away.length && late) return waits(late);
-  // The page knows nothing of what other gateways send.
-  const whose = plant.gateways.length > 1 ? ` of ${plant.short(plant.gateway)}` : "";
-  const arrived = plant.sending.length && !plant.sending.some((each) => each.lost);
-  if (!away.length) return arrived ? `All values${whose} have arrived where they go.` : "";
-  const waiting = away.reduce((sum, each) => sum + each.waiting, 0);
-  return `${count(waiting)} ${waiting === 1 ? "reading waits" : "readings wait"} for the ${away.map((each) => target(each)).join(" and the ")}.`;
+  const { sending } = plant;
+  const waiting = (each) => `${each.earlier ? "At least " : ""}${counted(each, each.waiting, "waits", "wait")} for the ${target(each)}.`;
+  const away = targets(sending.filter((each) => each.away));
+  if (away.length) return away.map((each) => (each.waiting ? waiting(each) : `The ${target(each)} is away.`)).join(" ");
+  const late = targets(sending.filter((each) => each.kept && each.waiting));
+  if (late.length) return late.map(waits).join(" ");
+  // Good news needs the word of each gateway, and something that has arrived.
+  const all = plant.gateways.every((each) => each.state !== "mute" && (each.state === "gone" || sending.some((row) => row.gateway === each.name)));
+  if (!all || !sending.every((each) => each.sent && !each.lost && !each.earlier)) return "";
+  return `All values${plant.gateways.some((each) => each.state === "gone") ? " of the running gateways" : ""} have arrived where they go.`;
 }
 
 function gateways() {
@@ -83,6 +92,7 @@ function gateways() {
       { class: each.state === "gone" ? "gone" : "quiet" },
       h("span", { class: `by ${colour(plant, each.name)}`, title: each.name }, plant.short(each.name)),
       each.state === "gone" ? ` gone since ${clock(each.since, plant.now)}` : ` reads ${plural(plant.devices.filter((device) => device.by === each.name).length, "device")}`,
+      each.state === "mute" && ", and does not report",
     ),
   );
   return h("p", { class: "gateways" }, all);
@@ -91,7 +101,7 @@ function gateways() {
 function verdict() {
   const alarms = plant.alarms.length;
   const few = plant.devices.length <= CARDS;
-  const words = [alarms ? "" : "No alarm.", delivery(), ...plant.sending.map(losses)].filter(Boolean).join(" ");
+  const words = [alarms ? "" : "No alarm.", delivery(), ...targets(plant.sending).map(losses)].filter(Boolean).join(" ");
   return h(
     "section",
     { class: `verdict${few ? " few" : " panel"}`, id: "verdict", "aria-label": "How the plant is doing" },
@@ -111,7 +121,7 @@ function overview() {
     verdict(),
     needsPanel(needs(plant), plant.now, { all: view.all, more }),
     devicesPanel(plant, view, filter()),
-    h("div", { class: "below", id: "below" }, h("div", {}, linesPanel(plant), sendingPanel(plant)), h("div", {}, clientsPanel(plant.clients), writesPanel(plant))),
+    h("div", { class: "below", id: "below" }, h("div", {}, linesPanel(plant), sendingPanel(plant)), h("div", {}, clientsPanel(plant), writesPanel(plant))),
   ];
 }
 

@@ -14,7 +14,8 @@ const isSet = (value) => value !== undefined && value !== null && value !== "";
 
 function series(plant, device, value) {
   const known = value.curve.filter((each) => each !== null);
-  const range = known.length && !switches(value) ? `${digits(Math.min(...known))} to ${digits(Math.max(...known))} ${unit(value.unit)}` : "";
+  const ends = known.length && !switches(value) ? [...new Set([Math.min(...known), Math.max(...known)].map(digits))] : [];
+  const range = ends.length ? `curve ${ends.length > 1 ? "from" : "at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
   const limits = [isSet(value.below) && `below ${digits(value.below)}`, isSet(value.above) && `above ${digits(value.above)}`].filter(Boolean);
   return h(
     "div",
@@ -42,10 +43,10 @@ function about(plant, device) {
     "read every": isSet(device.every) && `${device.every} s`,
     "read by": device.by,
     group: device.group,
-    "requests in the last minute": device.requests,
+    [`requests in the last ${device.counted < 60 ? `${device.counted} s` : "minute"}`]: device.requests,
     "of these failed": device.failed,
     "95 % answered under": device.p95 && duration(1e6 * device.p95),
-    "line is busy": line && `${percent(line.busy)} of the time`,
+    "line is busy": line && `${percent(line.busy)} of the time, with the gateway's own requests`,
   };
   const known = Object.entries(facts).filter(([, fact]) => isSet(fact) && fact !== false);
   return panel("about-device", "How it is read", "", h("dl", {}, known.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, String(fact))])));
@@ -90,7 +91,7 @@ export function devicePage(plant, device) {
         {},
         about(plant, device),
         device.tries?.length > 0 && tries(device),
-        clients.length > 0 && clientsPanel(clients),
+        clients.length > 0 && clientsPanel(plant, clients),
         writes.length > 0 && writesPanel(plant, writes),
       ),
     ),

@@ -115,9 +115,10 @@ function said(plant, all) {
   const failing = all.filter((each) => each.state === "failing").length;
   const alarms = all.filter((each) => plant.kind(each) === "alarm").length;
   const asleep = all.filter((each) => each.state === "silent").length;
+  const good = all.filter((each) => each.state === "ok").length;
   if (failing) return h("b", { class: "bad" }, `${failing} of ${all.length} without values`);
   if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
-  return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${all.length} answer`);
+  return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${good < all.length ? `${good} of ` : ""}${all.length} answer`);
 }
 
 function line(plant, device) {

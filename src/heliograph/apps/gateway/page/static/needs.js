@@ -24,7 +24,7 @@ function alarms(plant) {
       to: address(alarm.device),
       value,
       since: alarm.since,
-      what: `${alarm.device}: ${alarm.value} is ${digits(beyond ? value.value : alarm.now)} ${unit(alarm.unit)}`,
+      what: `${alarm.device}: ${alarm.value} ${beyond && !value.missing && plant.named.get(alarm.device).state === "ok" ? "is" : "was"} ${digits(beyond ? value.value : alarm.now)} ${unit(alarm.unit)}`,
       hint: `${alarm.side} its limit of ${limit}`,
     };
   });
@@ -45,7 +45,7 @@ function silentLine(line, silent, behind) {
 function silentDevice(device, others, alone) {
   const place = others
     ? `${plural(others, "other device")} on the same line ${others === 1 ? "answers" : "answer"}, so look at this one: its power, its unit id ${device.unit}, its cable.`
-    : `${alone ? "It is alone at its address" : "No other device on the same line answers now"}: look at its power, its cable and the address.`;
+    : `${alone ? "It is alone at its address" : "No other device on the same line is known to answer now"}: look at its power, its cable and the address.`;
   return {
     key: `device ${device.name}`,
     chip: ["bad", "no answer"],
@@ -61,7 +61,8 @@ function silences(plant) {
   const found = [...lines].flatMap(([line, behind]) => {
     const silent = behind.filter((each) => each.state === "failing" && !each.refused);
     const answering = behind.filter((each) => each.state === "ok" || each.refused).length;
-    if (silent.length > 1 && !answering) return [silentLine(line, silent, behind.length)];
+    const known = behind.every((each) => each.state !== "elsewhere" && each.state !== "starting");
+    if (silent.length > 1 && !answering && known) return [silentLine(line, silent, behind.length)];
     return silent.map((each) => silentDevice(each, answering, behind.length === 1));
   });
   return found.sort((a, b) => a.key.startsWith("device") - b.key.startsWith("device"));
@@ -88,6 +89,11 @@ function listed(names) {
 }
 
 function goneGateways(plant) {
+  function hint({ took = [] }) {
+    const left = took.filter((name) => plant.named.has(name) && !plant.named.get(name).by);
+    if (left.length) return `No gateway reads these of its devices now${listed(left)}.`;
+    return took.length ? `The others read its devices${listed(took)}.` : "It read no device.";
+  }
   return plant.gateways
     .filter((each) => each.state === "gone")
     .map((each) => ({
@@ -96,17 +102,17 @@ function goneGateways(plant) {
       to: "#devices",
       since: each.since,
       what: `Gateway ${plant.short(each.name)} is gone`,
-      hint: `The others read its devices${listed(each.took ?? [])}.`,
+      hint: hint(each),
     }));
 }
 
 function problems(plant) {
   return plant.problems.map((each) => ({
-    key: `problem ${each.part} ${each.about}`,
+    key: `problem ${each.gateway} ${each.part} ${each.about}`,
     chip: ["warn", "problem"],
     to: "#",
     since: each.since,
-    what: each.about || each.part,
+    what: `${plant.whose(each) && `${plant.short(each.gateway)}: `}${each.about || each.part}`,
     hint: each.failure,
   }));
 }
@@ -123,7 +129,7 @@ function slowLines(plant) {
       what: `${host(each.address)} is too slow for its ${each.devices === 1 ? "device" : plural(each.devices, "device")}`,
       hint: `${each.problem.replace(/(?<=\d)%/, " %")}.`,
     }));
-  const hint = "No busy connection explains it now. If it stays so, look at the load of the gateway's machine.";
+  const hint = "The gateway's own requests do not explain it now. If it stays so, look at the load of its machine, and at who reads through it.";
   if (idle.length) found.push({ key: "late", what: `Readings were left out on ${plural(idle.length, "connection")}`, hint });
   return found.map((each) => ({ ...each, chip: ["warn", "slow"], to: "#lines" }));
 }
@@ -132,11 +138,11 @@ function waitingValues(plant) {
   return plant.sending
     .filter((each) => each.away)
     .map((each) => ({
-      key: `away ${each.to} ${each.address}`,
+      key: `away ${each.gateway} ${each.to} ${each.address}`,
       chip: ["warn", "waiting"],
       to: "#sending",
       since: each.away,
-      what: `The ${target(each)} is away`,
+      what: `The ${target(each)}${plant.whose(each)} is away`,
       hint: [each.error && `${each.error}.`, each.waiting && waits(each), losses(each)].filter(Boolean).join(" "),
     }));
 }
@@ -144,17 +150,22 @@ function waitingValues(plant) {
 /** A target's kind within a sentence. */
 export const target = (each) => each.to.replace(/^[A-Z](?=[a-z])/, (letter) => letter.toLowerCase());
 
+/** So many of what a target gets: a broker gets readings, and a collector items. */
+export const counted = ({ noun }, number, one, several) => `${count(number)} ${number === 1 ? `${noun} ${one}` : `${noun}s ${several}`}`;
+
 /** What has not reached a target yet. */
-export function waits({ waiting, kept, full, lost, room, away }) {
-  if (!away) return `${count(waiting)} ${waiting === 1 ? "reading is on its" : "readings are on their"} way.`;
-  const readings = `${count(waiting)} ${waiting === 1 ? "reading waits" : "readings wait"}`;
-  if (kept === false) return `${readings} in memory, which keeps the latest. \`keep\` lets them wait on the disk.`;
-  if (full) return `${readings}. The disk takes no more, so new ones wait in memory, which has little room.`;
-  return `${readings} on the disk${room ? `, which has room for ${room}` : ""}.${lost ? "" : " Nothing is lost."}`;
+export function waits(each) {
+  const { waiting, kept, unkept, earlier, lost, room, away } = each;
+  const least = earlier ? "At least " : "";
+  if (!away && !unkept) return `${least}${counted(each, waiting, "is on its", "are on their")} way.`;
+  const all = least + counted(each, waiting, "waits", "wait");
+  if (kept === false) return `${all} in memory, which keeps the latest. \`keep\` lets them wait on the disk.`;
+  if (unkept) return `${all}, and some may get lost: ${unkept}.`;
+  return `${all} on the disk${room ? `, which has room for ${room}` : ""}.${lost || earlier ? "" : " Nothing is lost."}`;
 }
 
 /** What will never reach a target; nothing if all will. */
-export const losses = (each) => (each.lost ? `${count(each.lost)} ${each.lost === 1 ? "reading" : "readings"} for the ${target(each)} ${each.lost === 1 ? "was" : "were"} lost.` : "");
+export const losses = (each) => (each.lost ? `${counted(each, each.lost, `for the ${target(each)} was`, `for the ${target(each)} were`)} lost.` : "");
 
 function missingValues(plant) {
   return plant.devices.flatMap((device) =>

@@ -43,6 +43,16 @@ export class Plant {
     return this.gateways.some((each) => each.name !== gateway && each.name.split("@")[0] === own) ? gateway : own;
   }
 
+  /** Words that name the gateway of a row, if there are several. */
+  whose(row, word = "of") {
+    return this.gateways.length > 1 && row.gateway ? ` ${word} ${this.short(row.gateway)}` : "";
+  }
+
+  /** The gateways that run and do not report. The page knows nothing of what passes through them. */
+  get mute() {
+    return this.gateways.filter((each) => each.state === "mute").map((each) => this.short(each.name));
+  }
+
   count(kind) {
     return this.devices.filter((each) => each.state === kind).length;
   }
