@@ -532,6 +532,15 @@ def test_missed_readings_of_a_deleted_file_are_counted_before_their_turn(
     assert (left(restarted), restarted.earlier) == ([2, 3, 4], False)
 
 
+def test_missed_readings_from_before_a_restart_are_lost_without_a_count(tmp_path: Path) -> None:
+    for _ in range(2):
+        missed = MissedReadings(Keep(tmp_path))
+        missed.add("boiler", {"time": "", "values": {"energy": 1}})
+    shutil.rmtree(tmp_path / "mqtt")
+    missed.save()
+    assert (missed.lost, missed.lost_more, missed.earlier) == (1, True, False)
+
+
 def test_missed_readings_on_a_disk_that_became_read_only_come_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -55,6 +55,8 @@ class MissedReadings:
         """Files that the broker has got and that can't be removed, as on a read-only disk."""
         self.earlier: bool = bool(self._files())
         """Whether readings of an earlier process may wait. Counting them would take too long."""
+        self.lost_more: bool = False
+        """Whether such readings may have been in a folder that was removed."""
 
     @property
     def waiting(self) -> int:
@@ -141,6 +143,7 @@ class MissedReadings:
                 if error.errno == errno.ENOENT:
                     self._report(self._saved.total(), f"{self._folder} was removed")
                     self._saved.clear()
+                    self.lost_more, self.earlier = self.lost_more or self.earlier, False
 
     def _look_for_files(self, files: list[Path]) -> None:
         """Report the readings of the files that are no longer among these."""

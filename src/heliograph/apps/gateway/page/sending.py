@@ -74,6 +74,7 @@ class Sending:
                 "waiting": broker.missed.waiting,
                 "sent": broker.sent,
                 "lost": broker.missed.lost,
+                "lost_more": broker.missed.lost_more,
                 "kept": self._config.keep is not None,
                 "noun": "reading",
                 "earlier": broker.missed.earlier,

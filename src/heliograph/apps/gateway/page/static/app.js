@@ -67,7 +67,7 @@ function answering() {
 function targets(sending) {
   return [...Map.groupBy(sending, (each) => each.to).values()].map((all) => {
     const sum = (key) => all.reduce((total, each) => total + (each[key] ?? 0), 0);
-    return { ...all[0], waiting: sum("waiting"), lost: sum("lost"), earlier: all.some((each) => each.earlier) };
+    return { ...all[0], waiting: sum("waiting"), lost: sum("lost"), earlier: sum("earlier"), lost_more: sum("lost_more") };
   });
 }
 

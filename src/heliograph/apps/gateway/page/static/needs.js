@@ -165,7 +165,7 @@ export function waits(each) {
 }
 
 /** What will never reach a target; nothing if all will. */
-export const losses = (each) => (each.lost ? `${counted(each, each.lost, `for the ${target(each)} was`, `for the ${target(each)} were`)} lost.` : "");
+export const losses = (each) => (each.lost ? `${each.lost_more ? "At least " : ""}${counted(each, each.lost, `for the ${target(each)} was`, `for the ${target(each)} were`)} lost.` : "");
 
 function missingValues(plant) {
   return plant.devices.flatMap((device) =>
