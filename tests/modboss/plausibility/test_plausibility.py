@@ -329,6 +329,13 @@ def test_no_change_is_proposed_for_a_sensor_at_the_end_of_its_range(stuck: list[
         assert [each.change for each in found if each.change] == [], name
 
 
+def test_a_power_whose_last_register_is_empty_by_chance_needs_no_scale(tmp_path: Path) -> None:
+    mappings = mistaken(profile("abb/b23"), None, tmp_path, "kW").mappings
+    phases = {"active_power_l1": 2.62144, "active_power_l2": 0.2, "active_power_l3": 2.6}
+
+    assert doubts(mappings, {"active_power": 5.42144, **phases}) == []
+
+
 def test_a_dead_phase_does_not_prove_a_scale_of_the_total() -> None:
     values = {
         "active_power": 3.0,

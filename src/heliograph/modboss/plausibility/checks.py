@@ -29,7 +29,7 @@ from heliograph.modboss.plausibility.roles import (
     role_of,
     sums_of,
 )
-from heliograph.modboss.plausibility.rules import SIZES, judge
+from heliograph.modboss.plausibility.rules import EMPTY, SIZES, judge
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -190,6 +190,9 @@ class Plausibility:
             then = self._changed(now, change, names, held)
             after = self._judge(then)
             if not after.problems.keys() < verdict.problems.keys():
+                continue
+            cured = {why for name, why in verdict.problems.items() if name not in after.problems}
+            if change.factor != 1 and cured == {EMPTY}:
                 continue
             changed = [name for name, value in then.items() if value != now[name]]
             # One value may be that of a broken sensor: sound ones have to prove its change.

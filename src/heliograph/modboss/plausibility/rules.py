@@ -90,7 +90,7 @@ def judge(
     for name in shifted:
         # A counter may stand at such a number by chance, but a power moves on.
         if len({*shifted.values()}) > 1 or roles[name].quantity in POWERS:
-            verdict.refuse(name, "its last register is empty")
+            verdict.refuse(name, EMPTY)
     for circuit in circuits:
         verdict.take_best(_compare_power, _cases_of_circuit(roles, circuit, read))
     for given in sums:
@@ -118,6 +118,8 @@ def _cases_of_circuit(
     ]
 
 
+EMPTY: Final = "its last register is empty"
+"""A reason that is about registers, so that no scale ends it."""
 _WORD: Final = 1 << 16
 
 # Base unit -> the least and the greatest size that a device has, and what is usual.
