@@ -170,7 +170,10 @@ def test_it_has_the_devices_that_another_gateway_reads(
                     runs.append(await until.enter_async_context(running(folder, given)))
                 gateway = runs[0].gateway
 
-                # No browser asks for the state of all here: curves must grow without one.
+                # No browser has asked yet: the curves of all values must grow without one.
+                async with asyncio.timeout(PATIENCE):
+                    while not gateway._plant._curves.of(name, "set_2"):  # noqa: ASYNC110 - it grows
+                        await asyncio.sleep(0.05)
                 whole = await shown(
                     gateway,
                     lambda device: (

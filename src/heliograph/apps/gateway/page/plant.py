@@ -40,7 +40,7 @@ _MANY: Final = 60
 _WATCHED: Final = 10.0
 """Seconds after a browser's question in which other gateways are asked each second."""
 _WHOLE: Final = 200
-"""Values of an opened device that another gateway gets, so that a message has room."""
+"""Values of one device that another gateway gets, so that a message has room."""
 _OPENED: Final = 8
 """Opened devices for which other gateways are asked at a time."""
 _AHEAD: Final = 2.0
@@ -112,6 +112,7 @@ class Plant:
         self._observed.attach_rare()
         if (peers := self._fleet.peers) is not None:
             peers.read_here = self.read_here
+            peers.numbers_here = lambda name: dict([*self._numbers(name).items()][:_WHOLE])
             peers.traffic_here = lambda: rows(self._lists())
             peers.traffic_there = self._traffic.take
 
@@ -129,17 +130,17 @@ class Plant:
 
     def look(self) -> None:
         """Take note of the present; to be called about once a second."""
-        try:
-            self._sending.look()
-            if self._begun:
+        if self._begun:
+            try:
                 self._look()
-        except Exception:  # noqa: BLE001 - a fault of the page must not end the gateway
-            if not self._faulty:
-                self._faulty = True
-                _log.exception("the gateway's page misses some of what it shows")
+            except Exception:  # noqa: BLE001 - a fault of the page must not end the gateway
+                if not self._faulty:
+                    self._faulty = True
+                    _log.exception("the gateway's page misses some of what it shows")
 
     def _look(self) -> None:
         now, peers = time.monotonic(), self._fleet.peers
+        self._sending.look()
         self._observed.clients()  # which forgets those that have gone
         new = self._fleet.living - self._readers.keys()
         self._look_at_fleet()
@@ -147,9 +148,10 @@ class Plant:
         self._opened = {name: at for name, at in self._opened.items() if now - at < _WATCHED}
         # Also while no browser looks: the curves must be whole when the page is opened.
         # A new gateway counts its requests from the first question on.
-        due = new or now - self._asked < _WATCHED or now > self._curve_due - _AHEAD
+        for_curves = now > self._curve_due - _AHEAD
+        due = new or for_curves or now - self._asked < _WATCHED
         if peers is not None and due and self._config().page is not None:
-            peers.look([*self._opened][-_OPENED:])
+            peers.look([*self._opened][-_OPENED:], numbers=for_curves)
         if now >= self._curve_due:
             # A device keeps its curves while it changes its gateway.
             devices = self._config().devices
@@ -379,6 +381,7 @@ class Plant:
             found, at = known
             late = time.monotonic() - at
             found = {**found, "age": round(found.get("age", 0.0) + late, 1)}
+            found.pop("numbers", None)
             if late >= OLD:  # its gateway hangs: a failure stands, but "it answers" is not known
                 state = "elsewhere" if found["state"] == "ok" else found["state"]
                 found = {k: v for k, v in found.items() if k not in _COUNTS} | {"state": state}
@@ -559,5 +562,5 @@ def _numbers(device: Mapping[str, Any]) -> dict[str, float]:
     """Give the numbers of a device as another gateway describes it."""
     if device["state"] != "ok":
         return {}
-    found = ((each["name"], number(each["value"])) for each in device["values"])
-    return {name: value for name, value in found if value is not None}
+    given = device.get("numbers") or {each["name"]: each["value"] for each in device["values"]}
+    return {name: found for name, value in given.items() if (found := number(value)) is not None}
