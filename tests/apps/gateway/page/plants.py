@@ -215,6 +215,8 @@ def served(state: dict[str, Any], port: int = 0) -> Iterator[str]:
         return {key: value for key, value in each.items() if key not in keys}
 
     def latest(_: WebRequest) -> Response:
+        if state.get("story", {}).get("ended"):  # the demo's gateways have stopped
+            return answered({"story": state["story"]})
         devices = [
             {
                 **without(each, "tries"),

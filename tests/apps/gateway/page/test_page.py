@@ -144,6 +144,11 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
         assert (page.text("#story").strip(), page.count(".card")) == ("All 10 checks passed.", 6)
         assert page.errors == []
 
+        page.call("Network.enable")
+        page.call("Network.setBlockedURLs", {"urls": ["*"]})  # as when the demo has exited
+        page.wait("document.querySelector('#state').title")
+        assert (page.text("#state"), page.count("#lost")) == ("ended", 0)
+
 
 def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
     state = plant(3)

@@ -177,10 +177,11 @@ async function turn() {
   const state = await ask(chosen());
   story = state.story;
   if (state.devices) plant = new Plant(state);
-  return { found: story?.ended ? "ended" : state.devices ? "live" : "waiting" };
+  return { found: state.devices ? "live" : "waiting" };
 }
 
-function show(state, error) {
+function show(found, error) {
+  const state = story?.ended ? "ended" : found;
   at("story").hidden = !story;
   say(at("told"), story?.text ?? "");
   at("done").value = story?.done ?? 0;
