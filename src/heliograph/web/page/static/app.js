@@ -1,17 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The live page of a service: the latest traces and log events of all its workers, and a search of all that is kept.
 
-import { catalogPanel } from "./catalog.js";
 import { at, say } from "./dom.js";
-import { drawing } from "./drawing.js";
-import { eventsPanel } from "./events.js";
-import { filtersPanel } from "./filters.js";
 import { clock, plural } from "./format.js";
-import { metricsPanel } from "./metrics.js";
-import { changesPanel, overviewPanel, routesPanel } from "./overview.js";
 import { goTo, showPage } from "./pages.js";
 import { ask, poll } from "./poll.js";
-import { searchPanel } from "./search.js";
 import { Store } from "./store.js";
 import { tracesPanel } from "./traces.js";
 
@@ -26,6 +19,9 @@ const traces = tracesPanel(store, {
 });
 // The request of a link comes first: the other parts would take the time of the service and of the browser from it.
 await traces.chooseLinked();
+const others = ["catalog", "drawing", "events", "filters", "metrics", "overview", "search"].map((name) => import(`./${name}.js`));
+const { catalogPanel, changesPanel, drawing, eventsPanel, filtersPanel, metricsPanel, overviewPanel, routesPanel, searchPanel } =
+  Object.assign({}, ...(await Promise.all(others)));
 
 const entries = catalogPanel(store);
 const catalog = {
