@@ -11,6 +11,7 @@ about:
   doubts:
     - "Families differ: SPH inverters have growatt/sph, and the newest ones other registers"
     - "A serial gateway must take one client only, or halves of numbers mix"
+    - "Not tried on that device: active_power, frequency, voltage_l1, current_l1"
     - "Sources differ in whether these are signed: active_power, current_l1"
 connection: {unit: 1}
 max_batch_reads: 100
