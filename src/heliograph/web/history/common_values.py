@@ -7,6 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import equal_failures
+from heliograph.web.history.outcomes import FAILED
 from heliograph.web.history.packing import outline_spans, whole_span
 
 if TYPE_CHECKING:
@@ -36,11 +37,11 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
     if len(alike) < _FEWEST:
         return []
     well = connection.execute(
-        "SELECT id FROM trace WHERE errors = 0 AND name = ? ORDER BY changed DESC LIMIT ?",
+        f"SELECT id FROM trace WHERE name = ? AND NOT {FAILED} ORDER BY changed DESC LIMIT ?",
         (*names, _COMPARED),
     ).fetchall()
     failed, all_failed = _values(connection, alike[:_COMPARED])
-    others, all_others = _values(connection, (each for (each,) in well))
+    others, all_others = _values(connection, (each for (each,) in well if each not in alike))
     if min(all_failed, all_others) < _FEWEST:
         return []
     more = {

@@ -91,8 +91,13 @@ CREATE TABLE IF NOT EXISTS folded (
 );
 CREATE TRIGGER IF NOT EXISTS forget_failure AFTER DELETE ON trace WHEN old.failure != '' OR old.kept
     BEGIN DELETE FROM cause WHERE trace = old.id; DELETE FROM folded WHERE trace = old.id; END;
+CREATE TABLE IF NOT EXISTS outcome (
+    trace TEXT PRIMARY KEY, weight INTEGER NOT NULL, failed INTEGER NOT NULL, took INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS forget_outcome AFTER DELETE ON trace
+    BEGIN DELETE FROM outcome WHERE trace = old.id; END;
 """
-_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'folded'"
+_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'outcome'"
 
 
 @contextmanager

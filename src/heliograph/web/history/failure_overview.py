@@ -4,9 +4,12 @@
 from __future__ import annotations
 
 import re
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.panels.stack_traces import failed_place
+from heliograph.web.history.outcomes import FAILED
+from heliograph.web.history.request_fields import is_request
+from heliograph.web.panels.stack_traces import failed_place, has_own_frames
 
 if TYPE_CHECKING:
     import sqlite3
@@ -17,10 +20,14 @@ _MINUTE: Final = 60_000
 # Our choice: traces that are looked at, and lines that are made of them.
 MOST: Final = 3000
 _LINES: Final = 20
+_STACKTRACE: Final = "exception.stacktrace"
 DIFFERENT: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
 """Numbers and ids, which differ between equal failures."""
+# A request was only slow, went well in spite of an error, or failed.
+_SLOW, _HANDLED, _FAILED = range(3)
+_HOW: Final = f"(errors > 0) + {FAILED}"
 _KEPT: Final = f"""
-SELECT id, name, failure, errors > 0, end - start, start / 1000000, reason, place
+SELECT id, name, failure, {_HOW}, end - start, start / 1000000, reason, place
 FROM (SELECT * FROM trace WHERE kept AND changed > ? ORDER BY changed DESC LIMIT {MOST}) AS latest
 LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
 
@@ -30,35 +37,46 @@ def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str
 
     Equal failures have one exception and one innermost own function, whatever their message.
     """
-    for raised in (event["attributes"] for each in spans for event in each["events"]):
-        kind = raised.get("exception.type")
-        if failure.startswith(f"{kind}: ") and (
-            found := failed_place(str(raised.get("exception.stacktrace", "")))
-        ):
-            file, line, function = found
-            folder, slash, name = file.rpartition("/")  # the folder may be that of a release
-            reason = f"{kind} in {function} ({DIFFERENT.sub('#', folder)}{slash}{name})"
-            return reason[:200], f"{file}:{line} in {function}"[:200]
-    return None
+    told = [
+        (event["attributes"], is_request(each))
+        for each in spans
+        for event in each["events"]
+        if failure.startswith(f"{event['attributes'].get('exception.type')}: ")
+    ]
+    own = (raised for raised, _ in told if has_own_frames(str(raised.get(_STACKTRACE))))
+    # An application that is installed as a package looks like a library.
+    whole = (raised for raised, of_request in told if of_request)
+    return next(filter(None, map(cause_in, chain(own, whole))), None)
 
 
-def _key(name: str, failure: str, failed: int, reason: str | None) -> tuple[object, ...]:
+def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
+    """Return the same as `cause_of`, from the attributes of one exception."""
+    found = failed_place(str(raised.get(_STACKTRACE, "")))
+    if found is None:
+        return None
+    file, line, function = found
+    folder, slash, name = file.rpartition("/")  # the folder may be that of a release
+    reason = f"{raised['exception.type']} in {function} ({DIFFERENT.sub('#', folder)}{slash}{name})"
+    return reason[:200], f"{file}:{line} in {function}"[:200]
+
+
+def _key(name: str, failure: str, how: int, reason: str | None) -> tuple[object, ...]:
     """Return what equal troubles share: without a stack trace, the route and the message."""
-    return (reason,) if failed and reason else (name, DIFFERENT.sub("#", failure), failed)
+    return (reason, how) if how != _SLOW and reason else (name, DIFFERENT.sub("#", failure), how)
 
 
 def equal_failures(connection: sqlite3.Connection, trace_id: str) -> list[tuple[str, str, int]]:
     """Return id, name and time of the kept requests that failed as this one, the newest first."""
     own = connection.execute(
-        "SELECT name, failure, errors > 0, reason FROM trace LEFT JOIN cause ON cause.trace = id"
+        f"SELECT name, failure, {_HOW}, reason FROM trace LEFT JOIN cause ON cause.trace = id"
         " WHERE id = ?",
         (trace_id,),
     ).fetchone()
     key = own and _key(*own)
     return [
         (other, name, at)
-        for other, name, failure, failed, _, at, reason, _ in connection.execute(_KEPT, (0,))
-        if _key(name, failure, failed, reason) == key
+        for other, name, failure, how, _, at, reason, _ in connection.execute(_KEPT, (0,))
+        if _key(name, failure, how, reason) == key
     ]
 
 
@@ -67,25 +85,26 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
 
     `minutes` has the minute's number since 1970, its traces, and how many of them failed.
     `troubles` has the most frequent ones first, each with its latest trace and its number of
-    routes.
+    routes. `handled` ones are errors within requests that went well.
     """
     minutes = connection.execute(
-        f"SELECT changed / {_MINUTE}, count(*), sum(errors > 0) FROM trace"
+        f"SELECT changed / {_MINUTE}, count(*), sum({FAILED}) FROM trace"
         " WHERE changed > ? GROUP BY 1 ORDER BY 1",
         (now - _HOUR,),
     ).fetchall()
     rows = connection.execute(_KEPT, (now - _HOUR,))
     troubles: dict[tuple[object, ...], dict[str, Any]] = {}
     names: dict[str, set[str]] = {}
-    for trace_id, name, failure, failed, took, at, reason, place in rows:
+    for trace_id, name, failure, how, took, at, reason, place in rows:
         known = troubles.setdefault(
-            _key(name, failure, failed, reason),
+            _key(name, failure, how, reason),
             {
                 "trace": trace_id,
                 "name": name,
                 "failure": failure,
                 "place": place or "",
-                "failed": bool(failed),
+                "failed": how == _FAILED,
+                "handled": how == _HANDLED,
                 "count": 0,
                 "at": at,
                 "took": 0,
@@ -117,7 +136,8 @@ def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
     found: dict[str, list[tuple[int, int, str]]] = {}
     known: set[str] = set()
     for name, about, took, failed, trace_id in connection.execute(
-        "SELECT name, about, end - start, errors > 0, id FROM trace WHERE changed > ?",
+        f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
+        " FROM trace LEFT JOIN outcome ON outcome.trace = id WHERE changed > ?",
         (now - _HOUR,),
     ):
         found.setdefault(name, []).append((took, failed, trace_id))

@@ -21,8 +21,15 @@ from heliograph.metrics.shared.folder import FolderError
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover
 from heliograph.web.history.deploys import changes, count_requests
-from heliograph.web.history.failure_overview import cause_of, equal_failures, overview, routes
+from heliograph.web.history.failure_overview import (
+    cause_in,
+    cause_of,
+    equal_failures,
+    overview,
+    routes,
+)
 from heliograph.web.history.mounted_routes import MountedRoutes
+from heliograph.web.history.outcomes import FAILED, STATUS, failed_if_unanswered, put_outcomes
 from heliograph.web.history.packing import (
     as_json,
     outline_spans,
@@ -48,6 +55,7 @@ _PAGE: Final = 4096
 _LEAST_PAGES: Final = 256
 # Whether the added spans have the first one of the trace, as far as that is known.
 _FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"
+# The exception that ended a request is its failure, whatever else went wrong before or comes later.
 _PUT_TRACE: Final = f"""
 INSERT INTO trace VALUES (:id, :changed, :start, :end, :rooted, :name, :sender, :errors, :retries,
     :count, :errors > 0 OR :end - :start >= :slow, :about, :failure)
@@ -56,7 +64,12 @@ ON CONFLICT (id) DO UPDATE SET
     name = CASE WHEN {_FIRST} THEN excluded.name ELSE name END,
     sender = CASE WHEN {_FIRST} THEN excluded.sender ELSE sender END,
     about = CASE WHEN {_FIRST} THEN excluded.about ELSE about END,
-    failure = CASE WHEN length(excluded.failure) > length(failure) THEN excluded.failure
+    failure = CASE
+        WHEN :raised AND ({_FIRST}) AND instr(failure, excluded.failure) != 1 THEN excluded.failure
+        WHEN NOT ({_FIRST})
+            AND EXISTS (SELECT 1 FROM outcome JOIN cause USING (trace) WHERE trace = :id AND failed)
+            THEN failure
+        WHEN length(excluded.failure) > length(failure) THEN excluded.failure
         ELSE failure END,
     rooted = max(rooted, excluded.rooted),
     start = min(start, excluded.start),
@@ -70,15 +83,13 @@ ON CONFLICT (id) DO UPDATE SET
 _PUT_CAUSE: Final = (
     "INSERT OR REPLACE INTO cause SELECT id, ?, ? FROM trace WHERE id = ? AND failure = ?"
 )
+_ERROR: Final = 17  # the least severity of an error's log record
 # Failed traces that have more spans than the page shows. Our choice: one of more than 50,000 takes
 # its memory only if it is opened.
 _LARGE: Final = (
     "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
 )
-_REQUEST: Final = (
-    ("url.path", "http.target"),
-    ("http.response.status_code", "http.status_code"),
-)
+_REQUEST: Final = (("url.path", "http.target"), STATUS)
 _PUT_SERIES: Final = """
 INSERT INTO series (key, changed, name, data) VALUES (?, ?, ?, ?)
 ON CONFLICT (key) DO UPDATE SET changed = excluded.changed, data = excluded.data
@@ -90,7 +101,7 @@ _LISTED: Final = (
     "id, changed, start, end, name, sender, errors, retries, count, kept, about, failure, fields"
 )
 _LISTED_TRACES: Final = f"""
-SELECT {_LISTED} FROM (SELECT *, (
+SELECT {_LISTED}, errors > 0 AND NOT {FAILED} FROM (SELECT *, (
     SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id
 ) AS fields FROM trace)"""
 
@@ -181,7 +192,8 @@ class History:
         clean = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in spans:
-            by_trace.setdefault(trace_id, []).append(self._routes.named(clean(span)))
+            made = failed_if_unanswered(self._routes.named(clean(span)), self.slow)
+            by_trace.setdefault(trace_id, []).append(made)
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
         fields = [
             (trace_id, *field)
@@ -203,6 +215,7 @@ class History:
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
             connection.executemany(_PUT_TRACE, [each | common for each in summaries])
             connection.executemany(_PUT_CAUSE, causes)
+            put_outcomes(connection, by_trace)
             connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
             connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
             connection.executemany(
@@ -226,6 +239,11 @@ class History:
                 ),
             )
             count_requests(connection, worker, by_trace, now)
+            # After the counting: what a deploy counts must not depend on when a log record comes.
+            troubled = {each["id"] for each in summaries if each["errors"]}
+            troubled.update(trace for severity, trace, _ in lines if trace and severity >= _ERROR)
+            for trace_id in troubled:
+                _take_logged_cause(connection, trace_id)
             large = connection.execute(_LARGE, (changed,)).fetchall()
         for trace_id, count in large:
             if any(map(is_request, by_trace[trace_id])):
@@ -426,6 +444,21 @@ class _Writing:
             self._connection.execute("COMMIT" if kind is None else "ROLLBACK")
 
 
+def _take_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
+    """Give a failed request without a cause the exception that the program has logged."""
+    logs = connection.execute(
+        "SELECT data FROM log WHERE trace = :id AND severity >= :error"
+        " AND EXISTS (SELECT 1 FROM outcome WHERE trace = :id AND failed)"
+        " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
+        {"id": trace_id, "error": _ERROR},
+    ).fetchall()
+    for raised in (unpack_log(data)["attributes"] for (data,) in logs):
+        if (failure := _exception(raised)) and (cause := cause_in(raised)):
+            connection.execute("UPDATE trace SET failure = ? WHERE id = ?", (failure, trace_id))
+            connection.execute(_PUT_CAUSE, (*cause, trace_id, failure))
+            return
+
+
 def _shown(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
     """Return a trace with the spans that the page shows; None if there is none."""
     folded = connection.execute(
@@ -447,6 +480,7 @@ def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
     known = {each["id"] for each in spans}
     heads = [each for each in spans if each["parent"] not in known] or spans
     first = min(heads, key=lambda each: (each["parent"] is not None, each["start"]))
+    raised = _raised(first) if is_request(first) and first["status"] == "error" else ""
     return {
         "id": trace_id,
         "start": min(each["start"] for each in spans),
@@ -459,7 +493,8 @@ def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
         "count": len(spans),
         "about": _about(first["attributes"]),
         # Of an exception that several spans report, some may have the class alone.
-        "failure": max(map(_failure, spans), key=len),
+        "failure": max((each for each in map(_failure, spans) if each.startswith(raised)), key=len),
+        "raised": bool(raised),
     }
 
 
@@ -472,20 +507,30 @@ def _about(attributes: Mapping[str, Any]) -> str:
     return " ".join(str(each) for each in told if each != "")[:200]
 
 
+def _exception(told: Mapping[str, Any]) -> str:
+    """Return the exception that the attributes of an event or a log record name, if they do."""
+    if "exception.type" not in told:
+        return ""
+    return f"{told['exception.type']}: {told.get('exception.message', '')}"[:200]
+
+
+def _raised(span: Mapping[str, Any]) -> str:
+    """Return a span's last exception: the program may have recorded others, and gone on."""
+    found = (_exception(each["attributes"]) for each in reversed(span["events"]))
+    return next(filter(None, found), "")
+
+
 def _failure(span: Mapping[str, Any]) -> str:
     """Return what went wrong, in a line."""
-    for event in span["events"]:
-        raised = event["attributes"]
-        if "exception.type" in raised:
-            return f"{raised['exception.type']}: {raised.get('exception.message', '')}"[:200]
-    if span["status"] != "error":
-        return ""
+    if (raised := _raised(span)) or span["status"] != "error":
+        return raised
     told = span["attributes"]
-    reasons = (span["message"], *(told.get(key) for key in ("error.type", *_REQUEST[1])))
+    reasons = (span["message"], *(told.get(key) for key in ("error.type", *STATUS)))
     return str(next(filter(None, reasons), ""))[:200]
 
 
 def _listed(row: tuple[Any, ...]) -> dict[str, Any]:
-    found = dict(zip(_LISTED.split(", "), row, strict=True))
+    *columns, handled = row
+    found = dict(zip(_LISTED.split(", "), columns, strict=True), handled=bool(handled))
     start, end, sender = (found.pop(each) for each in ("start", "end", "sender"))
     return {**found, "from": sender, "at": start // 1_000_000, "took": end - start}

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 _REFUSED: Final = (
     "This page shows what your customers do, so only browsers on this machine can see it.\n"
-    "If your application authenticates its users, say so:\n"
-    "heliograph.web.asgi(page=heliograph.web.Page(authenticated=True))\n"
+    "If your application authenticates its users, say so in web.asgi or web.wsgi:\n"
+    "page=heliograph.web.Page(authenticated=True)\n"
 )
 # What proxies add. Behind one, all clients seem to be on this machine.
 _FORWARDED: Final = frozenset({"forwarded", "via", "x-forwarded-for", "x-real-ip"})

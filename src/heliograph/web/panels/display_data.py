@@ -8,7 +8,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.plain import Limits, pairs, plain, rendered
-from heliograph.web.panels.stack_traces import failed_line_first, folded
+from heliograph.web.panels.stack_traces import failed_line_first, folded, has_own_frames
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -141,14 +141,21 @@ def _most_telling(
 
 
 def failed_code(found: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the stack trace of a trace's innermost failure, with the failed line first.
+    """Return the stack trace of a trace's failure, with the failed line first.
 
-    A framework that answers a failure itself may have the stack trace in a log record alone.
+    Of several, it is the innermost one that has the failure's exception and the application's
+    frames. A framework that answers a failure itself may have it in a log record alone.
     """
     spans = sorted(found["spans"], key=lambda each: each["status"] == "error")
     told = [*found["logs"], *(event for each in spans for event in each["events"])]
-    stacks = (each["attributes"].get(_STACKTRACE) for each in reversed(told))
-    return failed_line_first(next((each for each in stacks if isinstance(each, str)), ""))
+    failure = found.get("failure", "")
+    stacks = [
+        (failure.startswith(f"{raised.get('exception.type')}: "), stack)
+        for raised in (each["attributes"] for each in reversed(told))
+        if isinstance(stack := raised.get(_STACKTRACE), str)
+    ]
+    fitting = [stack for fits, stack in stacks if fits] or [stack for _, stack in stacks] or [""]
+    return failed_line_first(next(filter(has_own_frames, fitting), fitting[0]))
 
 
 def log(

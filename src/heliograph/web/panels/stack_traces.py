@@ -70,6 +70,11 @@ def failed_line_first(text: str) -> list[tuple[str, str]]:
     return found or [("place", line.strip()) for line in text.splitlines()]
 
 
+def has_own_frames(text: str) -> bool:
+    """Whether a stack trace reaches the application. That of a library's span ends before it."""
+    return any(not _library(frame[1]) for frame in map(_FRAME.match, text.splitlines()) if frame)
+
+
 def failed_place(text: str) -> tuple[str, str, str] | None:
     """Return file, line and function of the application's innermost frame; None without one.
 

@@ -112,6 +112,8 @@ let seen = "";
 const latest = () => ask(`latest${seen ? `?since=${encodeURIComponent(seen)}` : ""}`);
 const again = poll(latest, (news) => {
   if (news.hello) {
+    // The service has begun a new file: the panels that ask seldom would show the old one for a while.
+    if (seen && news.hello.anew) for (const panel of [filters, routes, changes]) panel.draw(true);
     seen = news.seen;
     store.hello(news.hello);
     store.take(news.items);

@@ -65,13 +65,14 @@ export function overviewPanel(store, { inTrace }) {
 
   function line(trouble) {
     const others = trouble.routes > 1 ? ` and ${plural(trouble.routes - 1, "more route")}` : "";
+    const slow = !trouble.failed && !trouble.handled;
     return h(
       "button",
       { type: "button", value: trouble.trace },
       h("span", { class: "count" }, `${number(trouble.count)}×`),
-      h("span", { class: "what" }, trouble.failed ? h("b", {}, trouble.failure || "failed") : `slow, up to ${duration(trouble.took)}`),
+      h("span", { class: "what" }, slow ? `slow, up to ${duration(trouble.took)}` : trouble.failed ? h("b", {}, trouble.failure || "failed") : `went well despite ${trouble.failure || "an error"}`),
       h("span", { class: "at" }, clock(trouble.at).slice(0, 8)),
-      h("span", { class: "more" }, [trouble.failed && trouble.place, trouble.name + others].filter(Boolean).join(" · ")),
+      h("span", { class: "more" }, [!slow && trouble.place, trouble.name + others].filter(Boolean).join(" · ")),
     );
   }
 
@@ -86,7 +87,8 @@ export function overviewPanel(store, { inTrace }) {
       at("checklist").hidden = filtered || minutes.length > 0;
       // Made once, so that a selected command stays selected.
       if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
-      say(at("overview-title"), sum(2) ? `${number(sum(2))} of ${all} failed` : sum(1) ? `Nothing failed in ${all}` : none);
+      const hasErrors = sum(2) > 0 || troubles.some((each) => each.handled);
+      say(at("overview-title"), hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `Nothing failed in ${all}` : none);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
       const empty = h("p", { class: "empty" }, minutes.length ? "Nothing failed, and nothing was slow." : "Nothing has been recorded yet.");
       list(troubles.length ? troubles.map(line) : [empty]);

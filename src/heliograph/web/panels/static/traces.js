@@ -337,7 +337,7 @@ export function tracesPanel(store, { load, found }) {
     }
     const fresh = matching.length && shown.length && matching[0].id !== shown[0].id;
     say(at("traces-said"), `${matching.length} of ${plural(all.length, "trace")}${fresh ? ", held still" : ""}`);
-    const id = chosen ?? (all.find((trace) => trace.errors) ?? all[0])?.id;
+    const id = chosen ?? (all.find((trace) => trace.errors && !trace.handled) ?? all.find((trace) => trace.errors) ?? all[0])?.id;
     if (id !== undefined) choose(id, false);
   }
 

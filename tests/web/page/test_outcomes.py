@@ -1,0 +1,119 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A request's own span says whether it failed, why, and how long it took."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from heliograph.web.history import History
+from heliograph.web.panels.display_data import failed_code
+from tests.web.page.samples import NOW, log, span, worker
+
+MOST = {"traces": 10, "kept": 0, "logs": 0, "series": 0}
+SECOND = 10**9
+OWN = '  File "/srv/shop/orders.py", line 58, in pay\n    insert(order)\n'
+LIBRARY = '  File "/srv/site-packages/dbapi/cursor.py", line 880, in execute\n    run(query)\n'
+
+Write = Callable[..., History]
+
+
+def raised(failure: str, frames: str) -> dict[str, str]:
+    kind, _, message = failure.partition(": ")
+    stack = f"Traceback (most recent call last):\n{frames}{failure}\n"
+    return {"exception.type": kind, "exception.message": message, "exception.stacktrace": stack}
+
+
+def failing(failure: str, frames: str) -> dict[str, Any]:
+    return {"status": "error", "events": [(NOW, "exception", raised(failure, frames))]}
+
+
+def request(parent: str | None = None, **given: Any) -> dict[str, Any]:
+    return span("request", parent, name="GET /a", kind="server", **given)
+
+
+def query(failure: str) -> dict[str, Any]:
+    return span("query", "request", start=NOW + 1, **failing(failure, LIBRARY))
+
+
+@pytest.fixture(params=["together", "request last", "request first"])
+def write(request: pytest.FixtureRequest, tmp_path: Path) -> Write:
+    """Writes the spans and log records of a trace, in batches as they may come."""
+
+    def written(*items: dict[str, Any]) -> History:
+        history = History(tmp_path / "page.sqlite")
+        apart = [(each,) for each in items]
+        batches = {"together": [items], "request last": apart, "request first": apart[::-1]}
+        for batch in batches[request.param]:
+            spans = [("t", each) for each in batch if "id" in each]
+            history.write(spans, [each for each in batch if "id" not in each], worker())
+        return history
+
+    return written
+
+
+def failures(history: History) -> int:
+    """Return the failed requests, on which all parts of the page have to agree."""
+    found = history.latest(0, MOST)
+    (count,) = {
+        sum(failed for _, _, failed in found["overview"]["minutes"]),
+        sum(each["count"] for each in found["overview"]["troubles"] if each["failed"]),
+        sum(each["failed"] for each in history.routes()),
+        sum(each["errors"] > 0 and not each["handled"] for each in found["traces"]),
+    }
+    return int(count)
+
+
+def trouble(history: History) -> dict[str, Any]:
+    (found,) = history.latest(0, MOST)["overview"]["troubles"]
+    return dict(found)
+
+
+@pytest.mark.parametrize("caller", [None, "gateway"])
+def test_a_handled_error_is_listed_but_fails_no_request(write: Write, caller: str | None) -> None:
+    history = write(query("OperationalError: no cache"), request(caller))
+    assert failures(history) == 0
+    found = trouble(history)
+    assert (found["handled"], found["failure"]) == (True, "OperationalError: no cache")
+    assert found["place"] == ""  # the library's line would be that of every query
+
+
+@pytest.mark.parametrize(("kind", "count"), [("server", 0), ("consumer", 1)])
+def test_a_failed_job_counts_and_a_failed_call_does_not(
+    write: Write, kind: str, count: int
+) -> None:
+    assert failures(write(span("other", "request", kind=kind, status="error"), request())) == count
+
+
+def test_a_route_s_time_ends_with_the_answer(write: Write) -> None:
+    history = write(span("mail", "request", end=NOW + SECOND), request(end=NOW + 5))
+    assert [each["under"] for each in history.routes()] == [5]
+
+
+@pytest.mark.parametrize("of_query", ["IntegrityError: twice", "OperationalError: " + "long " * 9])
+def test_the_exception_that_ended_it_leads_to_the_own_line(write: Write, of_query: str) -> None:
+    history = write(query(of_query), request(**failing("IntegrityError: twice", OWN + LIBRARY)))
+    assert failures(history) == 1
+    found = trouble(history)
+    assert found["failure"] == "IntegrityError: twice"
+    assert found["place"] == "shop/orders.py:58 in pay"
+    assert failed_code(history.trace("t") or {})[1] == ("code", "insert(order)")
+
+
+def test_a_logged_exception_is_the_reason_of_a_bare_status(write: Write) -> None:
+    said = log(severity=17, trace_id="t", attributes=raised("KeyError: carrier", OWN))
+    found = trouble(write(said, request(status="error", attributes={"http.status_code": 503})))
+    assert (found["failure"], found["place"]) == ("KeyError: carrier", "shop/orders.py:58 in pay")
+
+
+@pytest.mark.parametrize(("answer", "count"), [({}, 1), ({"http.status_code": 200}, 0)])
+def test_a_slow_request_without_an_answer_failed(
+    tmp_path: Path, answer: dict[str, int], count: int
+) -> None:
+    history = History(tmp_path / "page.sqlite")
+    slow = request(end=NOW + 30 * SECOND, attributes={"http.method": "GET", **answer})
+    history.write([("t", slow)], [], worker())
+    assert failures(history) == count
