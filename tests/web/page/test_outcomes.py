@@ -9,8 +9,11 @@ from typing import Any
 
 import pytest
 
+from heliograph.apps.collect.receiver import Address
+from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History
 from heliograph.web.panels.display_data import failed_code
+from tests.apps.demo.browser import Browser
 from tests.web.page.samples import NOW, log, span, worker
 
 MOST = {"traces": 10, "kept": 0, "logs": 0, "series": 0}
@@ -117,3 +120,15 @@ def test_a_slow_request_without_an_answer_failed(
     slow = request(end=NOW + 30 * SECOND, attributes={"http.method": "GET", **answer})
     history.write([("t", slow)], [], worker())
     assert failures(history) == count
+
+
+@pytest.mark.slow
+def test_the_page_tells_a_handled_error_from_a_failure(chromium: Browser) -> None:
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        spans = [("t", query("OperationalError: no cache")), ("t", request())]
+        received.history.write(spans, [], worker())
+        with chromium.page(received.url) as page:
+            page.wait("document.querySelector('#trouble-list button')")
+            assert page.text("#overview-title") == "0 of 1 request failed"
+            assert "went well despite OperationalError: no cache" in page.text("#trouble-list")
+            assert page.errors == []

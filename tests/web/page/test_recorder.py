@@ -12,11 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.web.history import History, recorder
 from heliograph.web.history.recorder import Recorder
+from heliograph.web.page import live_page as live
+from heliograph.web.page.settings import Page
+from heliograph.web.routes import WebRequest
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
@@ -168,3 +172,15 @@ def test_spans_that_no_catalog_declares_are_there(history: History, recording: R
         pass
     (trace,) = until(lambda: traces(history))
     assert trace["name"] == "stall.pay"
+
+
+def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> None:
+    routes = live.live_page(Page(folder=tmp_path, authenticated=True))
+    history, recording = live._recorders[tmp_path.resolve()]
+    routes["latest"](WebRequest("GET", "/latest", "/telemetry"))
+    tracer = TracerProvider(shutdown_on_exit=False).get_tracer("framework")
+    for path in ("/telemetry", "/orders"):
+        made = tracer.start_span("GET", attributes={"http.target": path, "http.status_code": 307})
+        made.end()
+        recording.put(made)
+    assert [each["about"] for each in until(lambda: traces(history))] == ["/orders 307"]
