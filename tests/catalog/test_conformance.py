@@ -92,6 +92,8 @@ def test_measurements_that_conform(measurements: dict[str, Any], catalog: Catalo
         {"names": ("a", "b"), "raw": bytearray(b"a"), "whatever": object()},
         {"outcome": Ok(1), "why": KeyError(), "state": "open", "states": ["open"], "level": 1},
         {"outcome": Error("no"), "secret": "a"},
+        {"outcome": KeyError()},
+        {"outcome": None, "name": None, "names": None, "state": None},
     ],
 )
 def test_metadata_that_conforms(metadata: dict[str, Any], catalog: Catalog) -> None:

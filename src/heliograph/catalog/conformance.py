@@ -160,7 +160,7 @@ class _Checker:
                     suggestion = did_you_mean(str(key), absent)
                     problem = f"undeclared; {suggestion}" if suggestion else "undeclared"
                     self._add(violations, f"{part}.{shorten(str(key))}", problem)
-                elif problem := check(value):
+                elif (value is not None or key in required) and (problem := check(value)):
                     self._add(violations, f"{part}.{key}", problem)
             for key in required:
                 if key not in given and key not in misspelt:
@@ -203,6 +203,8 @@ def _check_one(kind: str, field: FieldSpec) -> _Check:
     values = frozenset(field.values)
 
     def check_type(value: Any) -> str:
+        if kind == "result" and isinstance(value, BaseException):
+            return ""  # a standalone module has no `Error` to put it in
         return "" if fits(kind, value) else f"expected {kind}, got {_name(value)}"
 
     def check_scalar(value: Any) -> str:
