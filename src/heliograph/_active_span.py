@@ -94,6 +94,10 @@ class ActiveSpan(SpanTypes[SM, SD]):
             self._measurements = {}
         return self._measurements  # type: ignore[return-value]  # the generated types say which keys
 
+    @measurements.setter
+    def measurements(self, measurements: SM) -> None:
+        self._measurements = measurements  # type: ignore[assignment]  # the generated types are dicts
+
     @property
     def metadata(self) -> SD:
         """What `stop` or `exception` will carry; begins as a copy of the start metadata."""
@@ -103,6 +107,12 @@ class ActiveSpan(SpanTypes[SM, SD]):
             else:
                 self._metadata = {**self._given, SPAN_CONTEXT: self.context}
         return self._metadata  # type: ignore[return-value]  # the generated types say which keys
+
+    @metadata.setter
+    def metadata(self, metadata: SD) -> None:
+        # The start metadata stays: without it, metrics would lose their tags.
+        added: Any = metadata
+        self._metadata = {**self._given, SPAN_CONTEXT: self.context, **added}
 
     def fill(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY, /) -> None:
         """Add to both at once. This is faster than item by item.

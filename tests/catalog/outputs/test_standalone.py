@@ -28,6 +28,8 @@ def right(host: str) -> None:
     with WORK(host=host, flag=True, level=1) as work:
         work.measurements["number"] = 2.5
         work.metadata["colour"] = "red"
+    with WORK(host=host, flag=True, level=None) as work:
+        work.measurements = {"number": None}
     with REST():
         pass
     if QUIET.handlers:
@@ -44,6 +46,8 @@ hours: Literal["no number"] = rest(8)  # WRONG: it returns an int
 
 def wrong(host: str) -> None:
     with WORK(host=host):  # WRONG: flag is missing
+        pass
+    with WORK(host=None, flag=True):  # WRONG: the host is required
         pass
     with WORK(host=host, flag=True) as work:
         work.measurements["numbr"] = 1  # WRONG: no such measurement

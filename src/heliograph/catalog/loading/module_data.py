@@ -60,12 +60,15 @@ def _span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
     # An exception has keys of its own, which only the start may give another meaning.
     names = span.get("metadata", ())
     at_start = [name for name in names if fields[name].get("key") in STANDARD_METADATA]
+    # A result belongs to the stop. Else metrics would name it, not an exception raised after it.
+    results = [name for name in names if fields[name]["type"] == "result"]
+    measurements = span.get("measurements", ())
     found = {
         "kind": span["kind"].lower(),
         "span_name": span["span_name"],
-        "metadata": _optional(name for name in names if name not in at_start),
+        "metadata": _optional(name for name in names if name not in {*at_start, *results}),
         "start": {"metadata": _optional(at_start)},
-        "stop": {"measurements": _optional(span.get("measurements", ()))},
+        "stop": {"measurements": _optional(measurements), "metadata": _optional(results)},
         "exceptions": span["exceptions"],
     }
     if "expected" in span:
