@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Device, Schema, Tcp
-from heliograph.modboss.plausibility import Plausibility, Watch, doubts, summaries
+from heliograph.modboss.plausibility import Doubt, Plausibility, Watch, doubts, summaries
 from heliograph.modboss.profiles import profile, profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
@@ -352,3 +352,76 @@ def test_a_stuck_voltage_does_not_prove_a_scale_of_all_powers() -> None:
     values = {"active_power": 191.4, "load_power": 150.0, "voltage_l1": 3276.7, "current_l1": 0.7}
 
     assert [each.change for each in doubts(mappings, values) if each.change] == []
+
+
+@pytest.mark.parametrize("factor", [0.1, 10, 1000])
+def test_a_right_power_is_not_blamed_alone_for_the_scale_of_a_current(factor: float) -> None:
+    mappings = meter(temperature={"name": "power_factor", "unit": "1"}).mappings
+    values = {**METER, "active_power": 2070.0, "power_factor": 0.9, "current": 10 * factor}
+
+    (doubt,) = doubts(mappings, values)
+
+    size = "10 times larger" if factor < 1 else f"{factor} times smaller"
+    assert f", or current needs a scale {size}" in str(doubt)
+
+
+def test_a_scale_is_not_proposed_for_values_that_fit_without_it() -> None:
+    values = {"frequency": 500.0, "power_factor": 1000.0, "active_power": 5700.0}
+
+    assert {each.name for each in doubts(unsaid(*values), values)} == {"frequency", "power_factor"}
+
+
+def three_phases(codec: str, shift: int = 0, **options: Any) -> Any:
+    """The mappings of a meter without units that has gaps between its blocks of values."""
+    blocks = {"voltage": 0, "current": 12, "active_power": 18}
+    places = {f"{name}_l{n + 1}": at + 2 * n for name, at in blocks.items() for n in range(3)}
+    common = {"type": "input_register", "codec": codec, **options}
+    mappings = [{"name": name, "address": at + shift, **common} for name, at in places.items()]
+    return Schema.from_mappings("Meter", mappings).mappings
+
+
+def misread(right: Any, wrong: Any) -> list[Doubt]:
+    """Give the doubts about a device with the right mappings that is read with the wrong ones."""
+    values = (230.4, 231.8, 228.9, 15.9, 13.5, 14.6, 3400.0, 2900.0, 3100.0)
+    held = {
+        address: register
+        for each, value in zip(right.values(), values, strict=True)
+        for address, register in zip(each.addresses, each.encode(value), strict=True)
+    }
+    read = {
+        name: each.decode([held.get(at, 0) for at in each.addresses])
+        for name, each in wrong.items()
+    }
+    return doubts(wrong, read)
+
+
+@pytest.mark.parametrize("shift", [-1, 1])
+@pytest.mark.parametrize("order", ["big", "little"])
+def test_an_address_is_named_beside_swapped_words_that_give_the_next_phase(
+    shift: int, order: str
+) -> None:
+    right, wrong = (three_phases("int32", 4 + by, word_order=order, scale=0.1) for by in (0, shift))
+
+    [(doubt, text)] = summaries(misread(right, wrong))
+
+    assert f"an address one {'lower' if shift > 0 else 'higher'}" in doubt.change.split(" or ")
+    assert text.endswith("Check the other values for it, too")
+
+
+def test_no_address_below_0_is_proposed() -> None:
+    found = misread(three_phases("float32"), three_phases("float32", word_order="little"))
+
+    assert found[0].change.startswith("swapped words")
+    assert "lower" not in found[0].change
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "scale"), [("float32", "uint32", 1), ("int32", "float32", 0.1)]
+)
+def test_floats_and_integers_that_are_mixed_up_need_the_other_codec(
+    right: str, wrong: str, scale: float
+) -> None:
+    found = misread(three_phases(right, scale=scale), three_phases(wrong, scale=scale))
+
+    assert {each.change for each in found} == {f"the codec {right}"}
+    assert found[0].fitting == pytest.approx(230.4)

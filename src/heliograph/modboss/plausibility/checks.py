@@ -145,24 +145,35 @@ class Plausibility:
             cured = next(name for name in verdict.problems if name not in after.problems)
             other = _OTHERS if verdict.problems.keys() & changed else f"it does not fit {cured}"
             for name in changed:
-                if name not in found and (name in verdict.problems or self._shows(name, change)):
+                shown = name in verdict.problems or change.factor == 1
+                if name not in found and (shown or self._shows(name, now, then, after)):
                     reason = verdict.problems.get(name, other)
                     doubt = self.doubt(name, read, reason, change, then[name])
-                    found[name] = replace(doubt, otherwise=self._otherwise(name, change, now))
+                    otherwise = self._otherwise(name, change, now, after)
+                    found[name] = replace(doubt, otherwise=otherwise)
             now, verdict = then, after
         for name in verdict.absurd - found.keys():
             found[name] = self._unproven(name, read, verdict.problems[name], held)
         return [found[name] for name in read if name in found]
 
-    def _otherwise(self, name: str, change: Change, now: dict[str, float]) -> str:
-        """Name the change of a power factor that would do what that of its power does."""
+    def _otherwise(self, name: str, change: Change, now: dict[str, float], after: Verdict) -> str:
+        """Name the scale of a power factor or of currents that does what that of a power does."""
         other = opposite(change)
+        if other is None or self._roles[name].measured != "W":
+            return ""
+        needs = []
         for circuit in self._circuits:
-            if other and circuit.power == name and (factor := circuit.factor or "") in now:
+            if circuit.power == name and (factor := circuit.factor or "") in now:
                 then = self._judge(now | {factor: now[factor] * other.factor})
                 if not then.problems and then.proofs > self._judge(now).proofs:
-                    return f"{factor} needs {other.text}"
-        return ""
+                    needs.append(f"{factor} needs")
+        currents = {each for circuit in self._circuits for _, each in circuit.pairs} & now.keys()
+        then = self._judge(now | {each: now[each] * other.factor for each in currents})
+        # Ten times a usual current is that of a larger site. A thousand times is not.
+        possible = other.factor < 1e3 or then.signs >= after.signs
+        if currents and possible and len(then.problems) <= len(after.problems):
+            needs.append(f"{min(currents)} needs" if len(currents) == 1 else "the currents need")
+        return ", or ".join(f"{each} {other.text}" for each in needs)
 
     def _unproven(self, name: str, read: dict[str, float], reason: str, held: Registers) -> Doubt:
         """Doubt a value for whose change no other value speaks, as that of a broken sensor.
@@ -197,7 +208,8 @@ class Plausibility:
             changed = [name for name, value in then.items() if value != now[name]]
             # One value may be that of a broken sensor: sound ones have to prove its change.
             alone = len(changed) == 1
-            if alone and changed[0] in after.problems:
+            # A change that leaves most of its values strange has cured the others by chance.
+            if 2 * len(after.problems.keys() & changed) > len(changed):
                 continue
             # At another address, some values are unknown. They count for neither side.
             easy = alone or change.factor != 1
@@ -207,25 +219,31 @@ class Plausibility:
             # Two sensors hardly break at once.
             signs += len(verdict.absurd - stuck) > 1 and not after.absurd
             # A scale makes any value usual. An order or an address does not do so by chance.
-            if proofs + (0 if easy else signs) < _CONVINCING:
+            evidence = proofs + (0 if easy else signs)
+            if evidence < _CONVINCING:
                 continue
             strange = any(name in verdict.problems for name in names)
-            rank = (-len(after.problems), proofs, strange, signs)
+            rank = (-len(after.problems), evidence, strange, signs)
             found.append((rank, change, then, after))
         if not found:
             return None
         highest, best, values, after = max(found, key=lambda each: each[0])
         texts = [best.text]
+        # The value at the next address is often that of the next phase, which fits as well. A
+        # grid's frequency has no such neighbour.
+        hertz = {
+            name: value for name, value in values.items() if self._roles[name].measured == "Hz"
+        }
+        movable = (best.swap_words or best.offset) and not self._judge(hertz).proofs
         for rank, change, then, _ in found:
-            if not change.offset or change is best or rank[0] != highest[0]:
+            if not change.offset or (rank[0] < highest[0] and rank[1] < highest[1]):
                 continue
-            # Swapped words put the same register first as the next address does. And the value
-            # at the next address is often that of the next phase, which fits as well.
+            # Swapped words put the same register first as the next address does.
             same = best.swap_words and all(
                 isclose(value, values.get(name, value), rel_tol=0.01)
                 for name, value in then.items()
             )
-            if same or (best.offset and highest[1] - rank[1] <= _CONVINCING):
+            if same or movable:
                 texts.append(change.text)
         return replace(best, text=" or ".join(dict.fromkeys(texts))), values, after
 
@@ -233,15 +251,19 @@ class Plausibility:
         self, verdict: Verdict, now: MappingOf[str, float]
     ) -> Iterator[tuple[Change, Collection[str]]]:
         """Give the changes that are tried, those that concern all values first."""
-        for change in (*ORDERS, *SCALES):
+        lowest = min(self._mappings[name].starting_address for name in verdict.problems)
+        orders = [each for each in ORDERS if lowest + each.offset >= 0]
+        for change in (*orders, *SCALES):
             yield change, now.keys()
         for unit in SIZES:
             names = [name for name in now if self._roles[name].measured == unit]
             for change in (*_OF_UNIT.get(unit, ()), *SCALES):
-                if 0 < len(names) < len(now):
+                # A voltage without a unit is compared as one in mV and in kV already.
+                tried = unit == "V" and any(change.factor in self._roles[n].units for n in names)
+                if 0 < len(names) < len(now) and not tried:
                     yield change, names
         for name in verdict.problems:
-            for change in (*ORDERS, *_OF_UNIT.get(self._roles[name].measured, ()), *SCALES):
+            for change in (*orders, *_OF_UNIT.get(self._roles[name].measured, ()), *SCALES):
                 yield change, [name]
 
     def _changed(
@@ -259,9 +281,13 @@ class Plausibility:
                 then[name] = value
         return then
 
-    def _shows(self, name: str, change: Change) -> bool:
-        """Say whether others show that a value needs a change, too. An amount is shown by none."""
-        return change.factor == 1 or self._roles[name].measured not in {"W.h", "Cel"}
+    def _shows(
+        self, name: str, now: dict[str, float], then: dict[str, float], after: Verdict
+    ) -> bool:
+        """Say whether the values in the unit of this one fit worse without their new scale."""
+        unit = self._roles[name].measured
+        kept = self._judge(then | {n: v for n, v in now.items() if self._roles[n].measured == unit})
+        return len(kept.problems) > len(after.problems) or kept.proofs < after.proofs
 
     def doubt(
         self,
@@ -300,6 +326,9 @@ def summaries(found: Iterable[Doubt]) -> list[tuple[Doubt, str]]:
         others = [each.name for each in group if each is not first]
         more = f" and {len(others) - _NAMED} more" if len(others) > _NAMED else ""
         also = f". The same is true of {', '.join(others[:_NAMED])}{more}" if others else ""
+        # Only values that rules know are named, and the first one before an address is unknown.
+        if first.change.startswith(tuple(each.text for each in ORDERS)):
+            also += ". Check the other values for it, too"
         made.append((first, f"{first}{also}"))
     return made
 

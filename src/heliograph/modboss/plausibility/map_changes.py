@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import struct
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isclose
@@ -32,6 +33,7 @@ class Change:
         offset: What is added to the address.
         signed: Whether an unsigned integer is read as a signed one.
         factor: By what the scale is multiplied.
+        codec: As what a number of 32 bits is read: `float32` or `int32`.
     """
 
     text: str
@@ -40,6 +42,7 @@ class Change:
     offset: int = 0
     signed: bool = False
     factor: float = 1.0
+    codec: str = ""
 
     def value(self, mapping: Mapping, held: Registers) -> float | None:
         """Return what a value would be with another order or address; None if that is unknown."""
@@ -63,6 +66,8 @@ class Change:
             registers = [(each & 0xFF) << 8 | each >> 8 for each in registers]
         if self.signed and mapping.codec_name.startswith("uint"):
             return _signed(mapping, registers)
+        if self.codec:
+            return _read_as(self.codec, mapping, _decoded(mapping, registers))
         return _decoded(mapping, registers)
 
 
@@ -71,6 +76,20 @@ def _decoded(mapping: Mapping, registers: list[int]) -> float | None:
         return number(mapping.decode(registers))
     except ModbossError:
         return None
+
+
+def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
+    """Return the float that has the bits of an integer, or the reverse; other values stay."""
+    scale = float(getattr(mapping.codec, "scale", 1))
+    try:
+        if value and codec == "float32" and mapping.codec_name in {"int32", "uint32"}:
+            bits = struct.pack(">I", round(value / scale) % (1 << 32))
+            return number(struct.unpack(">f", bits)[0] * scale)
+        if value and codec == "int32" and mapping.codec_name == "float32":
+            return number(struct.unpack(">i", struct.pack(">f", value / scale))[0] * scale)
+    except OverflowError:
+        return None
+    return value
 
 
 def _signed(mapping: Mapping, registers: list[int]) -> float | None:
@@ -91,6 +110,8 @@ ORDERS: Final = (
     Change("swapped words and bytes", swap_words=True, swap_bytes=True),
     Change("an address one lower", offset=-1),
     Change("an address one higher", offset=1),
+    Change("the codec float32", codec="float32"),
+    Change("the codec int32", codec="int32"),
 )
 """Changes that concern all values of a device file, as a rule."""
 

@@ -158,7 +158,7 @@ def _hertz(verdict: Verdict, name: str, _role: Role, value: float) -> None:
     """Judge a frequency that is known by its unit alone: a drive has any low one."""
     if 49 <= value <= 51 or 59 <= value <= 61:
         verdict.proofs += 3
-    elif value > 420:
+    elif abs(value) > 420:
         verdict.refuse(name, "a grid has 50 or 60 Hz")
 
 
