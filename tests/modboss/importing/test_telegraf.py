@@ -205,3 +205,13 @@ def test_tags_and_processors_are_named_and_the_timeout_stays() -> None:
         ["line 6", "processors.scale"],
     ]
     assert device.options == {"connection": {"timeout": 9}}
+
+
+def test_a_measurement_that_no_name_keeps_is_named() -> None:
+    values = [("pump", "barn"), ("fan", "cellar"), ("fan", "attic")]
+    coils = [f'{{name = "{n}", measurement = "{m}", address = [1]}}' for n, m in values]
+    text = f"{PLUGIN.partition('coils')[0]}coils = [{', '.join(coils)}]"
+    (device,) = read(text, FILE) or []
+    assert [*device.intervals] == ["pump", "cellar fan", "attic fan"]
+    (line,) = device.left_out
+    assert line.startswith("line 3: measurement: to keep barn, name the device so")

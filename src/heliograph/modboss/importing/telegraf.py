@@ -277,6 +277,12 @@ def _device(name: str, fields: list[_Field]) -> Collected:
     for key in [key for key in _QUIRKS if quirks.get(key)]:
         device.leave_out(plugin[_LINE], key, _QUIRKS[key])
     names = distinct_names([each.path for each in fields])
+    # The measurement is often the only word that says where a meter is.
+    lost = [each for each, called in zip(fields, names, strict=True) if each.path[-2] not in called]
+    if said := [each for each in lost if each.path[-2] != "modbus"]:
+        words = ", ".join(dict.fromkeys(each.path[-2] for each in said))
+        why = f"to keep {words}, name the device so or give it `tags` in the gateway's file"
+        device.leave_out(said[0].line, "measurement", why)
     for each, called in zip(fields, names, strict=True):
         try:
             mapping = each.mapping()
