@@ -217,3 +217,20 @@ def test_a_gateway_that_missed_the_end_of_an_alarm_asks_for_it(tmp_path: Path) -
         fleet.start(other)
 
         fleet.wait(lambda: bool(fleet.gateways[other].events("gateway.alarm.cleared")), "told")
+
+
+@pytest.mark.slow
+def test_a_new_gateway_learns_an_alarm_from_before_a_restart(tmp_path: Path) -> None:
+    with Fleet(tmp_path) as fleet:
+        fleet.start(*NAMES[:2])
+        fleet.wait(lambda: fleet.shared(*NAMES[:2]), "shared out")
+        [owner] = fleet.holders()["tank"]
+        [other] = {*NAMES[:2]} - {owner}
+        fleet.gateways[other].end()
+        fleet.plant["tank"]["flow_temp"] = 90.0
+        fleet.wait(lambda: bool(fleet.gateways[owner].events("gateway.alarm.raised")), "raised")
+        fleet.gateways[owner].end()
+
+        fleet.start(owner, other)
+
+        fleet.wait(lambda: bool(fleet.gateways[other].events("gateway.alarm.raised")), "told")

@@ -311,6 +311,16 @@ class AlarmWatch:
         if not self._knows(alarm) and self.alarms.note(alarm):
             self._execute(alarm)
 
+    def reminded(self, alarm: Alarm) -> None:
+        """Handle another gateway's word that an alarm is still raised."""
+        # The other one may still have a file whose limit this gateway has dropped already.
+        if self._config().limited(*alarm.key):
+            self.told(alarm)
+
+    def certain(self) -> list[Alarm]:
+        """Find the raised alarms whose values this gateway compares itself."""
+        return [each for each in self.alarms if self._knows(each)]
+
     def doubtful(self) -> list[Alarm]:
         """Find the raised alarms of which only another gateway can know whether they still are."""
         return [each for each in self.alarms if not self._knows(each)]

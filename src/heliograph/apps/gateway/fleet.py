@@ -60,6 +60,7 @@ class Fleet:
             told=watch.told,
             welcome=lambda: [each for each in watch.alarms if each.device in self.mine],
             answer=watch.answer,
+            reminded=watch.reminded,
             set_points=set_points,
         )
         if self._cluster.state is not None:
