@@ -67,6 +67,26 @@ async def shown(
             await asyncio.sleep(0.05)
 
 
+def test_curves_and_writes_outlast_a_clock_that_is_set_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    schema, clock = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}", time.time
+
+    async def main() -> None:
+        with served(tmp_path, schema, {"speed": 1}, writes={"speed": {}}) as (_, document):
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
+                about = {"device": "pump", "writer": "operator", "reason": ""}
+                await run.gateway._command({**about, "values": {"speed": 2}})
+                monkeypatch.setattr(time, "time", lambda: clock() - 3600)
+                await run.gateway._command({**about, "values": {"speed": 3}})
+                state = await shown(run.gateway, lambda state: len(state["writes"]) == 2)
+                assert [each["new"] for each in state["writes"]] == ["3", "2"]
+                assert state["curves"]["since"] <= state["now"]
+
+    asyncio.run(main())
+
+
 def test_it_shows_the_values_of_a_device_with_the_limited_one_first(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (_, document):

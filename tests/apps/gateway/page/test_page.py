@@ -94,6 +94,36 @@ def test_it_promises_nothing_of_a_full_disk_or_of_lost_readings(chromium: Browse
         assert lost in page.text("#sending")
 
 
+def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path: Path) -> None:
+    schema = """input_registers:
+      grid: {address: 0, codec: uint16, scale: 0.01, alarm_below: 49.98}
+      faults: {address: 1, flags: {0: hot, 1: dry}, alarm_above: 0}
+      probe: {address: 2, codec: uint16, missing: 0, alarm_above: 9}
+      stage: {address: 3, enum: {1: heating}}
+      spare: {address: 4, codec: uint16, missing: 0}"""
+
+    def look(port: int | None) -> None:
+        with chromium.page(f"http://127.0.0.1:{port}/") as page:
+            page.wait("document.querySelector('#needs')")
+            whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
+            assert sorted(each.strip() for each in page.do(whats)) == [
+                "pump lacks 2 values: probe, stage",
+                "pump: faults is dry",
+                "pump: grid is 49.97",
+            ]
+            assert "below its limit of 49.98" in page.text("#needs")
+            assert "was" not in page.text("#devices")
+
+    async def main() -> None:
+        values = {"grid": 49.97, "faults": {"dry"}}
+        with test_values.served(tmp_path, schema, values) as (_, document):
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                await shown(run.gateway, lambda state: len(state["alarms"]) == 2)
+                await asyncio.to_thread(look, run.gateway.page_port)
+
+    asyncio.run(main())
+
+
 def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
     state = plant(3)
     state["devices"][0] |= {"doubt": "frequency is 500 Hz: a grid has 50 or 60 Hz", "doubted": 2}

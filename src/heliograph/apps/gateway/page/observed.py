@@ -13,7 +13,7 @@ import heliograph
 from heliograph.apps.gateway import events
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
 Place: TypeAlias = tuple[object, object, object]
 """Host or serial port, TCP port, and unit id."""
@@ -190,7 +190,7 @@ class Observed:
         tried = {
             "at": round(1000 * (time.time() - took)),
             "asked": _asked(event, metadata),
-            "took": round(1000 * took),
+            "took": round(1000 * took, 2),
             "said": "answered" if failure is None else str(failure) or type(failure).__name__,
         }
         if failure is None:
@@ -239,7 +239,18 @@ class Observed:
         elif event == "gateway.write.overruled":
             found["reason"] = f"{found['writer']} had written another value"
             found["writer"] = "another program"
+        if self.writes and found["at"] < (before := _place_in_time(self.writes[0])):
+            found["order"] = before + 1  # the clock was set back
         self.writes.appendleft(found)
+
+
+def latest(writes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Give the writes that are kept, the newest first."""
+    return sorted(writes, key=lambda each: -_place_in_time(each))[:WRITES]
+
+
+def _place_in_time(write: Mapping[str, Any]) -> float:
+    return float(write.get("order", write["at"]))
 
 
 def place_of(about: Mapping[str, Any]) -> Place:

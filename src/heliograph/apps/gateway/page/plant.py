@@ -15,7 +15,7 @@ from heliograph.apps.gateway.config.written_values import named
 from heliograph.apps.gateway.devices.states import words
 from heliograph.apps.gateway.page.curves import Curves
 from heliograph.apps.gateway.page.moving import continued
-from heliograph.apps.gateway.page.observed import WRITES, Observed, place_of
+from heliograph.apps.gateway.page.observed import Observed, latest, place_of
 from heliograph.apps.gateway.page.traffic import OLD, Traffic, rows
 from heliograph.modboss.faults import ExceptionReplyError
 
@@ -89,7 +89,7 @@ class Plant:
         self._set_points = set_points
         self._began = time.time()
         self._curves = Curves()
-        self._curves_began = self._began
+        self._curves_began = time.monotonic()
         self._curve_due = 0.0
         self._begun = self._faulty = False
         self._asked = -_WATCHED
@@ -120,7 +120,7 @@ class Plant:
         """Keep from now on what the page shows of the last hours, if it does not yet."""
         if not self._begun:
             self._begun = True
-            self._curves, self._curves_began = Curves(), time.time()
+            self._curves, self._curves_began = Curves(), time.monotonic()
             self._observed.attach_frequent()
 
     def end(self) -> None:
@@ -332,7 +332,12 @@ class Plant:
         mappings, groups = self._polls.mappings(device.name), self._polls.groups(device.name)
         present = {name: value for group in groups for name, value in group.values.items()}
         # What a device lacks from the beginning is no news: many leave half of their map empty.
-        lost = {name: each for name, each in status.missing.items() if each.reported}
+        # A value with a limit is news all the same, since its alarm cannot be raised.
+        lost = {
+            name: each
+            for name, each in status.missing.items()
+            if each.reported or (name in device.limits and not device.sleeps)
+        }
         known = present.keys() | lost.keys()
         names = _ranked(device, [n for group in groups for n in group.names if n in known])
         raised = {each.mapping for each in self._watch.alarms if each.device == device.name}
@@ -414,7 +419,9 @@ class Plant:
     # -- The rest ---------------------------------------------------------------------------------
 
     def _about_curves(self) -> dict[str, Any]:
-        return {"every": round(1000 * self._curves.step), "since": _ms(self._curves_began)}
+        # The browser cuts off what is from before `since`, so it must move when the clock is set.
+        since = time.time() - (time.monotonic() - self._curves_began)
+        return {"every": round(1000 * self._curves.step), "since": _ms(since)}
 
     def _alarms(self) -> list[dict[str, Any]]:
         devices, found = self._config().devices, []
@@ -497,7 +504,7 @@ class Plant:
         }
         own = [{**each, "gateway": self._config().name} for each in self._observed.writes]
         found = []
-        for each in sorted([*own, *self._traffic.writes], key=lambda it: -it["at"])[:WRITES]:
+        for each in latest([*own, *self._traffic.writes]):
             lease = None if "refused" in each else leases.pop((each["device"], each["value"]), None)
             more = {} if lease is None else {"until": _ms(lease.until), "safe": named(lease.safe)}
             found.append({**each, **more})

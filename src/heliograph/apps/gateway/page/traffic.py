@@ -10,7 +10,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.gateway.page.observed import WRITES
+from heliograph.apps.gateway.page.observed import latest
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -63,7 +63,7 @@ class Traffic:
         if len(lists["gateway"]) != 1:
             raise ValueError("the rows do not say since when they count")
         known = {tuple(each.items()): each for each in (*lists.pop("writes"), *self.writes)}
-        self.writes = sorted(known.values(), key=lambda each: -each["at"])[:WRITES]
+        self.writes = latest(known.values())
         self.present()
         self._told[gateway] = time.monotonic(), lists
 

@@ -8,7 +8,7 @@ import { duration, unit } from "./format.js";
 import { needs, needsPanel } from "./needs.js";
 import { address } from "./plant.js";
 import { clientsPanel, panel, writesPanel } from "./traffic.js";
-import { ago, clock, digits, percent, switches } from "./words.js";
+import { ago, clock, digits, exact, percent, switches } from "./words.js";
 
 const isSet = (value) => value !== undefined && value !== null && value !== "";
 
@@ -16,7 +16,7 @@ function series(plant, device, value) {
   const known = value.curve.filter((each) => each !== null);
   const ends = known.length && !switches(value) ? [...new Set([Math.min(...known), Math.max(...known)].map(digits))] : [];
   const range = ends.length ? `curve ${ends.length > 1 ? "from" : "at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
-  const limits = [isSet(value.below) && `below ${digits(value.below)}`, isSet(value.above) && `above ${digits(value.above)}`].filter(Boolean);
+  const limits = [isSet(value.below) && `below ${exact(value.below)}`, isSet(value.above) && `above ${exact(value.above)}`].filter(Boolean);
   return h(
     "div",
     { class: `series${value.alarm ? " alarm" : ""}`, "data-key": value.name },

@@ -48,12 +48,12 @@ function condition(plant, device) {
 }
 
 /** The last value that was read. */
-const last = (value) => value.value ?? value.curve.findLast((each) => each !== null);
+const last = (value) => value.value ?? value.curve.findLast((each) => each !== null) ?? null;
 
 /** A value now, or in grey what it was. */
 export function present(value, device) {
   const old = isQuiet(device) || value.missing;
-  const text = old ? `was ${shown(value, last(value))}` : h("b", {}, shown(value));
+  const text = !old ? h("b", {}, shown(value)) : last(value) === null ? "–" : `was ${shown(value, last(value))}`;
   return h("span", { class: `now${old ? " old" : ""}` }, text, " ", h("i", {}, unit(value.unit)));
 }
 

@@ -5,7 +5,7 @@ import { curve } from "./curve.js";
 import { h, prose, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
 import { address, host } from "./plant.js";
-import { clock, count, digits, measured } from "./words.js";
+import { clock, count, exact, measured, shown } from "./words.js";
 
 // So many are shown at first.
 const FIRST = 6;
@@ -17,14 +17,17 @@ function alarms(plant) {
     const value = plant.named.get(alarm.device)?.values.find((each) => each.name === alarm.value);
     // The alarm has the value that raised it. Another gateway's word on the present one may be older than that.
     const beyond = typeof value?.value === "number" && (alarm.side === "above" ? value.value > alarm.limit : value.value < alarm.limit);
-    const limit = `${digits(alarm.limit)} ${unit(alarm.unit)}`.trim();
+    // States, bits and switches come in words, which only their gateway can compare with a limit.
+    const worded = value?.alarm && ["string", "boolean"].includes(typeof value.value);
+    const present = (beyond || worded) && !value.missing && plant.named.get(alarm.device).state === "ok";
+    const limit = `${exact(alarm.limit)} ${unit(alarm.unit)}`.trim();
     return {
       key: `alarm ${alarm.device} ${alarm.value} ${alarm.side}`,
       chip: ["warn", "alarm"],
       to: address(alarm.device),
       value,
       since: alarm.since,
-      what: `${alarm.device}: ${alarm.value} ${beyond && !value.missing && plant.named.get(alarm.device).state === "ok" ? "is" : "was"} ${digits(beyond ? value.value : alarm.now)} ${unit(alarm.unit)}`,
+      what: `${alarm.device}: ${alarm.value} ${present ? "is" : "was"} ${worded ? shown(value) : exact(beyond ? value.value : alarm.now)} ${unit(alarm.unit)}`,
       hint: `${alarm.side} its limit of ${limit}`,
     };
   });
@@ -168,18 +171,19 @@ export function waits(each) {
 export const losses = (each) => (each.lost ? `${each.lost_more ? "At least " : ""}${counted(each, each.lost, `for the ${target(each)} was`, `for the ${target(each)} were`)} lost.` : "");
 
 function missingValues(plant) {
-  return plant.devices.flatMap((device) =>
-    device.values
-      .filter((each) => each.missing && device.state === "ok")
-      .map((each) => ({
-        key: `missing ${device.name} ${each.name}`,
-        chip: ["plain", "no value"],
-        to: address(device.name),
-        since: each.since,
-        what: `${device.name} gives no ${each.name}`,
-        hint: `${each.missing}; its other values arrive`,
-      })),
-  );
+  return plant.devices.flatMap(({ name, state, values }) => {
+    const missing = values.filter((each) => each.missing);
+    if (state !== "ok" || !missing.length) return [];
+    const [first] = missing;
+    return {
+      key: `missing ${name}`,
+      chip: ["plain", "no value"],
+      to: address(name),
+      since: Math.min(...missing.map((each) => each.since)),
+      what: missing.length === 1 ? `${name} gives no ${first.name}` : `${name} lacks ${missing.length} values${listed(missing.map((each) => each.name))}`,
+      hint: `${missing.length === 1 ? "" : `${first.name}: `}${first.missing}${missing.length < values.length ? "; its other values arrive" : ""}`,
+    };
+  });
 }
 
 function doubts(plant) {

@@ -91,11 +91,14 @@ export function clientsPanel(plant, clients = plant.clients) {
   return panel("clients", "Who reads here", `${some}, through ${through}${cut ? "; some requests are not counted" : ""}`, table(heads, rows), unknown(plant));
 }
 
+/** A written value, with switches in the words that the devices have on this page. */
+const set = (text) => (text === "True" ? "on" : text === "False" ? "off" : text);
+
 function written(same, plant) {
   const { now } = plant;
   const [one] = same;
   const about = [one.writer, plant.whose(one, "at"), one.reason && `: ${one.reason}`, one.refused && `; ${one.refused}`];
-  if (one.until) about.push(`; until ${clock(one.until, now)}, then ${one.safe}`);
+  if (one.until) about.push(`; until ${clock(one.until, now)}, then ${set(one.safe)}`);
   return h(
     "div",
     { class: "write" },
@@ -104,7 +107,7 @@ function written(same, plant) {
       "span",
       {},
       h("b", {}, same.length > 1 ? plural(same.length, "device") : one.device),
-      `: ${one.value} ${one.old ? `from ${one.old} ` : ""}to ${one.new} `,
+      `: ${one.value} ${one.old ? `from ${set(one.old)} ` : ""}to ${set(one.new)} `,
       one.refused && h("span", { class: "chip bad" }, "refused"),
       h("span", { class: "under" }, prose(about.filter(Boolean).join(""))),
     ),

@@ -16,6 +16,9 @@ export function digits(value) {
   return text.replace("-", "−");
 }
 
+/** A number with all digits that a device can have measured: rounded to three, 49.96 is not below 50. */
+export const exact = (value) => (Number.isInteger(value) ? count(value) : String(Number(value.toPrecision(7)))).replace("-", "−");
+
 /** A number with commas between thousands. `toLocaleString` takes too long for a thousand values. */
 export const count = (value) => (Math.abs(value) < 1000 ? String(value) : String(value).replace(/\B(?=(\d{3})+$)/g, ","));
 
