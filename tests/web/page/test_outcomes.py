@@ -132,3 +132,15 @@ def test_the_page_tells_a_handled_error_from_a_failure(chromium: Browser) -> Non
             assert page.text("#overview-title") == "0 of 1 request failed"
             assert "went well despite OperationalError: no cache" in page.text("#trouble-list")
             assert page.errors == []
+
+
+@pytest.mark.parametrize("parent", [None, "a running request"])
+def test_a_query_alone_counts_only_on_a_page_without_requests(
+    tmp_path: Path, parent: str | None
+) -> None:
+    history = History(tmp_path / "page.sqlite")
+    alone = span("select", parent, kind="client", attributes={"db.system": "sqlite"})
+    for trace_id, made in (("t1", alone), ("t2", request())):
+        history.write([(trace_id, made)], [], worker())
+        assert [each["name"] for each in history.routes()] == [made["name"]]
+        assert sum(count for _, count, _ in history.latest(0, MOST)["overview"]["minutes"]) == 1

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from heliograph.web.history import History, Series
+from heliograph.web.history.database import connected
 from heliograph.web.page.page_routes import page_routes
 from heliograph.web.routes import Response, Routes, WebRequest, answer
 from tests.web.page.samples import log, span, worker
@@ -110,3 +111,14 @@ def test_a_killed_worker_is_no_silent_one(routes: Routes, history: History) -> N
     ]
     ended = {each["name"]: bool(each["ended"]) for each in head["workers"]}
     assert [ended[name] for name in names] == [False, True, True, False]
+
+
+def test_no_worker_is_silent_because_the_clock_was_set_back(
+    routes: Routes, history: History
+) -> None:
+    with connected(history.file) as connection:  # as it is left by a clock that was an hour ahead
+        connection.execute("UPDATE state SET number = number + 3600000")
+    name = f"shop:{os.getpid()}"
+    history.write([], [], worker(name))
+    head = json.loads(get(routes, "latest").body)["items"][0][2]
+    assert [each["silent"] for each in head["workers"] if each["name"] == name] == [False]

@@ -94,6 +94,7 @@ CREATE TRIGGER IF NOT EXISTS forget_failure AFTER DELETE ON trace WHEN old.failu
 CREATE TABLE IF NOT EXISTS outcome (
     trace TEXT PRIMARY KEY, weight INTEGER NOT NULL, failed INTEGER NOT NULL, took INTEGER NOT NULL
 ) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS outcome_calls ON outcome (weight) WHERE weight < 0;
 CREATE TRIGGER IF NOT EXISTS forget_outcome AFTER DELETE ON trace
     BEGIN DELETE FROM outcome WHERE trace = old.id; END;
 """

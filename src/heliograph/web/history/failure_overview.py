@@ -7,7 +7,7 @@ import re
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.outcomes import FAILED
+from heliograph.web.history.outcomes import COUNTS, FAILED
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.panels.stack_traces import failed_place, has_own_frames
 
@@ -89,7 +89,7 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     """
     minutes = connection.execute(
         f"SELECT changed / {_MINUTE}, count(*), sum({FAILED}) FROM trace"
-        " WHERE changed > ? GROUP BY 1 ORDER BY 1",
+        f" WHERE changed > ? AND {COUNTS} GROUP BY 1 ORDER BY 1",
         (now - _HOUR,),
     ).fetchall()
     rows = connection.execute(_KEPT, (now - _HOUR,))
@@ -137,7 +137,7 @@ def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
     known: set[str] = set()
     for name, about, took, failed, trace_id in connection.execute(
         f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
-        " FROM trace LEFT JOIN outcome ON outcome.trace = id WHERE changed > ?",
+        f" FROM trace LEFT JOIN outcome ON outcome.trace = id WHERE changed > ? AND {COUNTS}",
         (now - _HOUR,),
     ):
         found.setdefault(name, []).append((took, failed, trace_id))

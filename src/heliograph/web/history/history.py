@@ -67,7 +67,8 @@ ON CONFLICT (id) DO UPDATE SET
     failure = CASE
         WHEN :raised AND ({_FIRST}) AND instr(failure, excluded.failure) != 1 THEN excluded.failure
         WHEN NOT ({_FIRST})
-            AND EXISTS (SELECT 1 FROM outcome JOIN cause USING (trace) WHERE trace = :id AND failed)
+            AND EXISTS (SELECT 1 FROM outcome JOIN cause USING (trace)
+                WHERE trace = :id AND failed AND weight >= 0)
             THEN failure
         WHEN length(excluded.failure) > length(failure) THEN excluded.failure
         ELSE failure END,
@@ -448,7 +449,7 @@ def _take_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
     """Give a failed request without a cause the exception that the program has logged."""
     logs = connection.execute(
         "SELECT data FROM log WHERE trace = :id AND severity >= :error"
-        " AND EXISTS (SELECT 1 FROM outcome WHERE trace = :id AND failed)"
+        " AND EXISTS (SELECT 1 FROM outcome WHERE trace = :id AND failed AND weight >= 0)"
         " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
         {"id": trace_id, "error": _ERROR},
     ).fetchall()

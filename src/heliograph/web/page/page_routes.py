@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import sqlite3
+import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
@@ -127,7 +128,9 @@ def _news(
     found: Mapping[str, Any], lacks: Mapping[str, Any], *, anew: bool, received: bool
 ) -> dict[str, Any]:
     """Return what has changed, as the pages' `Store` takes it."""
-    workers = [_with_state(each, found["number"], received=received) for each in found["workers"]]
+    # If the clock is set back, the numbers of changes stay ahead of it.
+    now = min(found["number"], time.time_ns() // 1_000_000)
+    workers = [_with_state(each, now, received=received) for each in found["workers"]]
     head = {
         "oldest": found["oldest"],
         "now": found["number"],

@@ -77,8 +77,8 @@ function drawHead() {
   const { workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
   const living = workers.filter((each) => !each.ended);
   const silent = living.filter((each) => each.silent);
-  // A worker is known from its first span or log event on.
-  const parts = workers.length ? [plural(living.length - silent.length, "worker")] : [];
+  // A worker is known from its first span or log event on, so none may be known though one has answered.
+  const parts = living.length ? [plural(living.length - silent.length, "worker")] : [];
   if (silent.length) parts.push(`silent: ${silent.map((each) => each.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
   // While the workers can't write, they can't write how much they drop either.

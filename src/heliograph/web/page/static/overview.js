@@ -87,7 +87,7 @@ export function overviewPanel(store, { inTrace }) {
       at("checklist").hidden = filtered || minutes.length > 0;
       // Made once, so that a selected command stays selected.
       if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
-      const hasErrors = sum(2) > 0 || troubles.some((each) => each.handled);
+      const hasErrors = sum(2) > 0 || troubles.some((each) => each.failed || each.handled);
       say(at("overview-title"), hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `Nothing failed in ${all}` : none);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
       const empty = h("p", { class: "empty" }, minutes.length ? "Nothing failed, and nothing was slow." : "Nothing has been recorded yet.");
