@@ -87,6 +87,47 @@ def test_curves_and_writes_outlast_a_clock_that_is_set_back(
     asyncio.run(main())
 
 
+def test_a_value_of_two_groups_is_that_of_the_latest_reading(tmp_path: Path) -> None:
+    groups = {"fast": {"every": 0.1, "names": ["level"]}, "slow": {"every": 3600}}
+
+    def named(device: dict[str, Any]) -> dict[str, Any]:
+        return {each["name"]: each for each in device["values"]}
+
+    async def main() -> None:
+        with served(tmp_path, SCHEMA, {"level": 1}, groups=groups) as (device, document):
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                path = "/device?name=pump"
+                await shown(run.gateway, lambda it: "temp" in named(it), path)
+                device["level"] = 2
+                found = await shown(run.gateway, lambda it: named(it)["level"]["value"] == 2, path)
+                assert {name for name, each in named(found).items() if "age" in each} == {
+                    "temp",
+                    "running",
+                }
+
+    asyncio.run(main())
+
+
+def test_a_silence_keeps_its_length_when_the_clock_is_set(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = time.time
+
+    async def main() -> None:
+        with (
+            served(tmp_path, SCHEMA, {}, attempts=1) as (device, document),
+            device.inject(Refuse(4)),
+        ):
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "failing")
+                monkeypatch.setattr(time, "time", lambda: clock() - 3600)
+                [pump] = (await shown(run.gateway, bool))["devices"]
+                assert pump["age"] >= 0
+                assert pump["since"] <= 1000 * time.time() + 1
+
+    asyncio.run(main())
+
+
 def test_it_shows_the_values_of_a_device_with_the_limited_one_first(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (_, document):

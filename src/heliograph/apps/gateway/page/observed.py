@@ -147,9 +147,10 @@ class Observed:
             "busy": round(counts["busy"] / 1e6 / seconds, 4),
         }
 
-    def answered(self, place: Place) -> float:
-        """Say when a request to a device last succeeded, in seconds since the epoch; else inf."""
-        return self._answered.get(place, math.inf)
+    def unanswered(self, place: Place) -> float:
+        """Give the seconds since a request to a device last succeeded; 0 if none has."""
+        now = time.monotonic()
+        return now - self._answered.get(place, now)
 
     def tries(self, place: Place) -> list[dict[str, Any]]:
         """List the requests of the last reading that failed, with the answer to the next one."""
@@ -183,7 +184,7 @@ class Observed:
         counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * took), outcome: 1}
         self._requests[place].add(now, counts)
         if failure is None:
-            self._answered[place] = time.time()
+            self._answered[place] = now
         known = self._tries.get(place)
         if failure is None and (known is None or "good" in known[-1]):
             return

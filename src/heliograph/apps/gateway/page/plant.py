@@ -8,6 +8,7 @@ import logging
 import time
 from collections import Counter
 from functools import cached_property
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.apps.gateway.config.alarm_limits import number
@@ -49,6 +50,7 @@ _AWAITED: Final = 0.5
 """Seconds for which a page that was just opened waits for the other gateways."""
 _OF_A_CONVERTER: Final = (10, 11)
 """Exception codes by which a converter says that the device behind it is silent."""
+_AT: Final = attrgetter("at")
 _COUNTS: Final = frozenset({"counted", "requests", "failed", "p95", "busy"})
 _MAIN: Final = (
     "active_power",
@@ -295,12 +297,12 @@ class Plant:
         place, groups = self._place(device.name), self._polls.groups(device.name)
         quiet = status.state in {"failing", "silent"}
         # The state changes only when all attempts of a reading have failed, many seconds later.
-        since = min(status.since, self._observed.answered(place)) if quiet else status.since
+        lasted = max(status.lasted, self._observed.unanswered(place)) if quiet else status.lasted
         found: dict[str, Any] = {
             **self._entry(device),
             "by": self._config().name,
             "state": status.state,
-            "since": _ms(since),
+            "since": _ms(time.time() - lasted),
             **self._observed.requests(place),
         }
         if status.failure:
@@ -313,7 +315,7 @@ class Plant:
         if (problem := self._slow.get(str(device.transport))) is not None:
             found["slow"] = str(problem).removeprefix("too slow: ")
         if quiet:
-            found["age"] = round(time.time() - since, 1)
+            found["age"] = round(lasted, 1)
         elif at := max((group.at for group in groups), default=0.0):
             found["age"] = round(max(0.0, time.time() - at), 1)
         return found
@@ -330,7 +332,8 @@ class Plant:
         With `most`, so many come, and beyond them those with an alarm and those that are missing.
         """
         mappings, groups = self._polls.mappings(device.name), self._polls.groups(device.name)
-        present = {name: value for group in groups for name, value in group.values.items()}
+        # A value can be in several groups: the latest reading counts.
+        readers = {name: group for group in sorted(groups, key=_AT) for name in group.values}
         # What a device lacks from the beginning is no news: many leave half of their map empty.
         # A value with a limit is news all the same, since its alarm cannot be raised.
         lost = {
@@ -338,7 +341,7 @@ class Plant:
             for name, each in status.missing.items()
             if each.reported or (name in device.limits and not device.sleeps)
         }
-        known = present.keys() | lost.keys()
+        known = readers.keys() | lost.keys()
         names = _ranked(device, [n for group in groups for n in group.names if n in known])
         raised = {each.mapping for each in self._watch.alarms if each.device == device.name}
         shown = names[:most] + [
@@ -347,11 +350,15 @@ class Plant:
         found = []
         for name in shown:
             mapping, limits = mappings.get(name), device.limits.get(name)
+            reader = readers.get(name)
+            value = None if reader is None else reader.values[name]
             made: dict[str, Any] = {
                 "name": name,
                 "unit": "" if mapping is None else mapping.unit or "",
-                "value": None if mapping is None else _plain(mapping, present.get(name)),
+                "value": None if mapping is None else _plain(mapping, value),
             }
+            if most is None and reader is not None and (reader.every or 0) > _every(device):
+                made["age"] = round(max(0.0, time.time() - reader.at), 1)
             if limits is not None:
                 sides = {"above": limits.above, "below": limits.below}
                 made |= {side: limit for side, limit in sides.items() if limit is not None}
@@ -366,7 +373,7 @@ class Plant:
         """Give what curves show of a device now."""
         return {
             mapping: found
-            for group in self._polls.groups(name)
+            for group in sorted(self._polls.groups(name), key=_AT)
             if group.failure is None and self._is_fresh(time.time() - group.at, group.every)
             for mapping, value in group.values.items()
             if (found := number(value)) is not None
@@ -387,6 +394,8 @@ class Plant:
             late = time.monotonic() - at
             found = {**found, "age": round(found.get("age", 0.0) + late, 1)}
             found.pop("numbers", None)
+            if found["state"] in {"failing", "silent"}:  # the other gateway's clock may differ
+                found["since"] = _ms(time.time() - found["age"])
             if late >= OLD:  # its gateway hangs: a failure stands, but "it answers" is not known
                 state = "elsewhere" if found["state"] == "ok" else found["state"]
                 found = {k: v for k, v in found.items() if k not in _COUNTS} | {"state": state}

@@ -16,13 +16,15 @@ function series(plant, device, value) {
   const known = value.curve.filter((each) => each !== null);
   const ends = known.length && !switches(value) ? [...new Set([Math.min(...known), Math.max(...known)].map(digits))] : [];
   const range = ends.length ? `curve ${ends.length > 1 ? "from" : "at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
+  // Only values that are read more seldom than the others have an age of their own.
+  const seldom = isSet(value.age) && !value.missing;
   const limits = [isSet(value.below) && `below ${exact(value.below)}`, isSet(value.above) && `above ${exact(value.above)}`].filter(Boolean);
   return h(
     "div",
     { class: `series${value.alarm ? " alarm" : ""}`, "data-key": value.name },
     h("span", {}, h("b", {}, value.name), h("span", { class: "under" }, range), limits.length > 0 && h("span", { class: "under" }, `alarm ${limits.join(" or ")}`)),
     h("span", { class: "curve" }, curve(value, { area: !switches(value) })),
-    h("span", { class: "right" }, present(value, device), value.missing && h("span", { class: "under" }, `since ${clock(value.since, plant.now)}: ${value.missing}`)),
+    h("span", { class: "right" }, present(value, device), seldom && h("span", { class: "under" }, `read ${age(plant, value)} ago`), value.missing && h("span", { class: "under" }, `since ${clock(value.since, plant.now)}: ${value.missing}`)),
   );
 }
 
