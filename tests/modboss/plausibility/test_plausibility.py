@@ -425,3 +425,48 @@ def test_floats_and_integers_that_are_mixed_up_need_the_other_codec(
 
     assert {each.change for each in found} == {f"the codec {right}"}
     assert found[0].fitting == pytest.approx(230.4)
+
+
+def advice(**values: tuple[float, str]) -> dict[str, str]:
+    """Give the texts of the doubts about values with these units, by name."""
+    mappings = [
+        {"name": name, "type": "input_register", "address": 2 * at, "codec": "float32", "unit": u}
+        for at, (name, (_, u)) in enumerate(values.items())
+    ]
+    read = {name: value for name, (value, _) in values.items()}
+    found = doubts(Schema.from_mappings("Meter", mappings).mappings, read)
+    return {each.name: str(each) for each in found}
+
+
+@pytest.mark.parametrize("other", ["heat_output", "pv_power"])
+def test_a_scale_is_not_proposed_for_a_value_that_only_has_the_same_unit(other: str) -> None:
+    given = {"power": (14500, "W"), "voltage": (231, "V"), "current": (6.5, "A")}
+
+    assert [*advice(**given, **{other: (5510, "W")})] == ["power"]
+
+
+@pytest.mark.parametrize("total", ["power", "total_power"])
+def test_a_right_total_keeps_its_scale_if_that_of_the_phases_is_wrong(total: str) -> None:
+    phase = {"power": (2200, "kW"), "voltage": (230, "V"), "current": (10, "A")}
+    given = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
+
+    assert [*advice(**given, **{total: (6600, "W")})] == ["power_l1", "power_l2", "power_l3"]
+
+
+@pytest.mark.parametrize("volts", [23.1, 2310])
+def test_a_wrong_voltage_does_not_change_the_scale_of_power_and_current(volts: float) -> None:
+    found = advice(power=(1450, "W"), voltage=(volts, "V"), current=(6.5, "A"))
+
+    assert [*found] == ["voltage"]
+    assert found["voltage"].endswith("it would be 231 V, or all values need that scale")
+
+
+@pytest.mark.parametrize(("volts", "size"), [(31.86, "larger"), (3186, "smaller")])
+def test_the_voltage_of_a_battery_may_have_the_wrong_scale(volts: float, size: str) -> None:
+    battery = {"power": (-2500, "W"), "voltage": (volts, "V"), "current": (-7.8, "A")}
+    own = {"power": (2200, "W"), "voltage": (230, "V"), "current": (10, "A")}
+
+    [text] = advice(**own, **{f"battery_{name}": each for name, each in battery.items()}).values()
+
+    needs = f"needs a scale 10 times {size}"
+    assert text.endswith(f", or battery_current {needs}, or battery_voltage {needs}")

@@ -149,30 +149,44 @@ class Plausibility:
                 if name not in found and (shown or self._shows(name, now, then, after)):
                     reason = verdict.problems.get(name, other)
                     doubt = self.doubt(name, read, reason, change, then[name])
-                    otherwise = self._otherwise(name, change, now, after)
+                    otherwise = self._otherwise(name, change, now, changed, after)
                     found[name] = replace(doubt, otherwise=otherwise)
             now, verdict = then, after
         for name in verdict.absurd - found.keys():
             found[name] = self._unproven(name, read, verdict.problems[name], held)
         return [found[name] for name in read if name in found]
 
-    def _otherwise(self, name: str, change: Change, now: dict[str, float], after: Verdict) -> str:
-        """Name the scale of a power factor or of currents that does what that of a power does."""
-        other = opposite(change)
-        if other is None or self._roles[name].measured != "W":
+    def _otherwise(
+        self, name: str, change: Change, now: dict[str, float], changed: list[str], after: Verdict
+    ) -> str:
+        """Name the scales of other values that do what that of a power or a voltage does."""
+        other, unit = opposite(change), self._roles[name].measured
+        if other is None or unit not in {"W", "V"}:
             return ""
+        if unit == "V":
+            alone = all(self._roles[each].measured == "V" for each in changed)
+            then = self._judge({each: value * change.factor for each, value in now.items()})
+            return _ALL if alone and then.is_as_good_as(after) else ""
         needs = []
         for circuit in self._circuits:
             if circuit.power == name and (factor := circuit.factor or "") in now:
                 then = self._judge(now | {factor: now[factor] * other.factor})
                 if not then.problems and then.proofs > self._judge(now).proofs:
                     needs.append(f"{factor} needs")
-        currents = {each for circuit in self._circuits for _, each in circuit.pairs} & now.keys()
-        then = self._judge(now | {each: now[each] * other.factor for each in currents})
-        # Ten times a usual current is that of a larger site. A thousand times is not.
-        possible = other.factor < 1e3 or then.signs >= after.signs
-        if currents and possible and len(then.problems) <= len(after.problems):
-            needs.append(f"{min(currents)} needs" if len(currents) == 1 else "the currents need")
+        parts = {self._roles[each].part for each in changed}
+        circuits = [each for each in self._circuits if self._roles[each.power].part in parts]
+        # Only a nominal value shows that a voltage is right, and a battery has none.
+        for place, what, least in (
+            (1, "currents", self._judge(now).proofs + 1),
+            (0, "voltages", after.proofs),
+        ):
+            names = {pair[place] for each in circuits for pair in each.pairs} & now.keys()
+            then = self._judge(now | {each: now[each] * other.factor for each in names})
+            # Ten times a usual current is that of a larger site. A thousand times is not.
+            possible = other.factor < 1e3 or then.signs >= after.signs
+            fits = then.proofs >= least and len(then.problems) <= len(after.problems)
+            if names and possible and fits:
+                needs.append(f"{min(names)} needs" if len(names) == 1 else f"the {what} need")
         return ", or ".join(f"{each} {other.text}" for each in needs)
 
     def _unproven(self, name: str, read: dict[str, float], reason: str, held: Registers) -> Doubt:
@@ -189,7 +203,7 @@ class Plausibility:
         then = self._judge({other: value / 10 for other, value in read.items()})
         if then.problems or then.proofs < self._judge(read).proofs or len(read) == 1:
             return doubt
-        return replace(doubt, otherwise="all values need that scale")
+        return replace(doubt, otherwise=_ALL)
 
     def _best(
         self, verdict: Verdict, now: dict[str, float], held: Registers
@@ -228,6 +242,11 @@ class Plausibility:
         if not found:
             return None
         highest, best, values, after = max(found, key=lambda each: each[0])
+        if best.factor != 1:
+            # Power and current fit each other at any common scale, so they may well be right.
+            volts = now | {n: v for n, v in values.items() if self._roles[n].measured == "V"}
+            if (verdict := self._judge(volts)).is_as_good_as(after):
+                return best, volts, verdict
         texts = [best.text]
         # The value at the next address is often that of the next phase, which fits as well. A
         # grid's frequency has no such neighbour.
@@ -262,6 +281,9 @@ class Plausibility:
                 tried = unit == "V" and any(change.factor in self._roles[n].units for n in names)
                 if 0 < len(names) < len(now) and not tried:
                     yield change, names
+        for alike in dict.fromkeys(self._alike(name, now) for name in verdict.problems):
+            if len(alike) > 1:
+                yield from ((change, alike) for change in SCALES)
         for name in verdict.problems:
             for change in (*orders, *_OF_UNIT.get(self._roles[name].measured, ()), *SCALES):
                 yield change, [name]
@@ -284,10 +306,21 @@ class Plausibility:
     def _shows(
         self, name: str, now: dict[str, float], then: dict[str, float], after: Verdict
     ) -> bool:
-        """Say whether the values in the unit of this one fit worse without their new scale."""
-        unit = self._roles[name].measured
-        kept = self._judge(then | {n: v for n, v in now.items() if self._roles[n].measured == unit})
-        return len(kept.problems) > len(after.problems) or kept.proofs < after.proofs
+        """Say whether this value and its other phases fit worse without their new scale."""
+        kept = self._judge(then | {each: now[each] for each in self._alike(name, now)})
+        return not kept.is_as_good_as(after)
+
+    def _alike(self, name: str, now: MappingOf[str, float]) -> tuple[str, ...]:
+        """Give a value and those of the other phases or strings, which have the same scale."""
+        own = self._roles[name]
+        if own.place is None:
+            return (name,)
+        return tuple(
+            each
+            for each in now
+            if (role := self._roles[each]).place is not None
+            and (role.quantity, role.part) == (own.quantity, own.part)
+        )
 
     def doubt(
         self,
@@ -336,6 +369,7 @@ def summaries(found: Iterable[Doubt]) -> list[tuple[Doubt, str]]:
 _OF_UNIT: Final = {"W": (SIGNED,), "A": (SIGNED,), "1": (PERCENT,), "Hz": (PERCENT,)}
 """Base unit -> the changes that are tried for its values alone."""
 _OTHERS: Final = "other values that are read so cannot be right"
+_ALL: Final = "all values need that scale"
 _NAMED: Final = 3
 """Most values that a text names beside the first one."""
 _CONVINCING: Final = 2

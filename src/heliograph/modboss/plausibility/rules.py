@@ -50,6 +50,9 @@ class Verdict:
         if absurd:
             self.absurd.add(name)
 
+    def is_as_good_as(self, other: Verdict) -> bool:
+        return len(self.problems) <= len(other.problems) and self.proofs >= other.proofs
+
     def take_best(self, rule: Callable[..., None], cases: Sequence[tuple[Any, ...]]) -> None:
         """Apply a rule to the case that keeps it best; there is one for each possible unit."""
         if len(cases) == 1:
