@@ -15,8 +15,11 @@ from heliograph.apps.collect import Batch
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.cli import ExitCode
+from heliograph.web.history import History
+from heliograph.web.history.database import FILE_NAME
 from tests.apps.collect.samples import span
 from tests.cli.conftest import Call
+from tests.web.page import samples
 
 # A service with a live page, two orders and a failure.
 SERVICE = """
@@ -66,6 +69,19 @@ def test_a_failed_request_has_its_stack_trace_and_its_log_lines(call: Call) -> N
     assert "    LookupError: no customer" in rest
     assert rest[-1].endswith("  order 14")
     assert "/orders/15" not in found.output
+
+
+@pytest.mark.parametrize("in_span", [False, True])
+def test_a_logged_exception_is_printed_once(call: Call, tmp_path: Path, in_span: bool) -> None:
+    told = {"exception.type": "Overdue", "exception.stacktrace": "Traceback\nfees.Overdue: 3 days"}
+    events = [(samples.NOW, "exception", {**told, "exception.type": "fees.Overdue"})] * in_span
+    spans = [("t", samples.span("GET /fees", status="error", events=events))]
+    logs = [samples.log(severity=17, trace_id="t", attributes=told)]
+    History(tmp_path / FILE_NAME).write(spans, logs, samples.worker())
+
+    found = call("search", "--failed", "--folder", str(tmp_path))
+
+    assert found.output.count("    fees.Overdue: 3 days") == 1
 
 
 @pytest.mark.usefixtures("service")

@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -89,6 +91,54 @@ def test_a_failed_job_counts_and_a_failed_call_does_not(
     write: Write, kind: str, count: int
 ) -> None:
     assert failures(write(span("other", "request", kind=kind, status="error"), request())) == count
+
+
+def called(name: str, start: int, end: int, **given: Any) -> dict[str, Any]:
+    """Return a request that has come with a `traceparent`."""
+    return span(name, f"{name}'s caller", kind="server", start=NOW + start, end=NOW + end, **given)
+
+
+@pytest.mark.parametrize(("status", "count"), [("unset", 0), ("error", 1)])
+def test_behind_a_caller_the_first_service_decides(write: Write, status: str, count: int) -> None:
+    inner = called("GET /stock", 2, 4, sender="stock:2", status="error")
+    history = write(inner, called("GET /a", 0, 9, status=status))
+    assert failures(history) == count
+    assert [(each["name"], each["under"]) for each in history.routes()] == [("GET /a", 9)]
+
+
+@pytest.mark.parametrize(("start", "sender"), [(2, "shop:2"), (20, "stock:2")])
+def test_of_requests_with_one_trace_id_the_failed_one_has_the_failure(
+    write: Write, start: int, sender: str
+) -> None:
+    told = {"http.target": "/b", "http.status_code": 500}
+    failed = called("GET /b", start, start + 2, sender=sender, status="error", attributes=told)
+    history = write(called("GET /a", 0, 9), failed, called("GET /c", 30, 90))
+    assert failures(history) == 1
+    assert [each["name"] for each in history.routes()] == ["GET /b"]
+    (listed,) = history.latest(0, MOST)["traces"]
+    assert (listed["about"], listed["from"]) == ("/b 500", sender)
+    assert (history.trace("t") or {})["name"] == "GET /b"
+
+
+def test_different_statuses_are_different_reasons(tmp_path: Path) -> None:
+    history = History(tmp_path / "page.sqlite")
+    for number, status in enumerate((502, 503, 503)):
+        failed = request(status="error", attributes={"http.status_code": status})
+        history.write([(f"t{number}", failed)], [], worker())
+    troubles = history.latest(0, MOST)["overview"]["troubles"]
+    assert [(each["failure"], each["count"]) for each in troubles] == [("503", 2), ("502", 1)]
+
+
+def test_a_file_with_an_earlier_table_of_outcomes_is_used(tmp_path: Path) -> None:
+    history = History(tmp_path / "page.sqlite")
+    history.write([("old", request(status="error"))], [], worker())
+    with closing(sqlite3.connect(history.file)) as connection:
+        connection.executescript(
+            "DROP TRIGGER forget_verdict; DROP TABLE verdict;"
+            "CREATE TABLE outcome (deploy, name, failure, times, trace)"
+        )
+    history.write([("new", request(status="error"))], [], worker())
+    assert failures(history) == 2
 
 
 def test_a_route_s_time_ends_with_the_answer(write: Write) -> None:

@@ -90,7 +90,7 @@ def test_a_file_of_an_earlier_release_opens(tmp_path: Path) -> None:
             "DROP TRIGGER forget_fields; DROP TABLE request_field;"
             "DROP TABLE deploy; DROP TABLE member; DROP TABLE tally;"
             "DROP TRIGGER forget_failure; DROP TABLE cause; DROP TABLE folded;"
-            "DROP TRIGGER forget_outcome; DROP TABLE outcome"
+            "DROP TRIGGER forget_verdict; DROP TABLE verdict"
         )
     assert asked(history) == ["t0", "t1", "t2", "t3"]
     assert asked(history, service="bank") == ["t3"]

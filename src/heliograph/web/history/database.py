@@ -68,6 +68,7 @@ CREATE TABLE worker (
 FILE_NAME: Final = f"page-{zlib.crc32(_TABLES.encode()):08x}.sqlite"
 """Says which tables it has: during a rolling update, old and new workers write to their own."""
 # What came later. Workers of earlier releases share the file, and know nothing of it.
+# A table with other columns needs a name that no file has yet; `outcome` is taken.
 _ADDED: Final = """
 CREATE TABLE IF NOT EXISTS request_field (
     trace TEXT NOT NULL, name TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (trace, name)
@@ -91,14 +92,16 @@ CREATE TABLE IF NOT EXISTS folded (
 );
 CREATE TRIGGER IF NOT EXISTS forget_failure AFTER DELETE ON trace WHEN old.failure != '' OR old.kept
     BEGIN DELETE FROM cause WHERE trace = old.id; DELETE FROM folded WHERE trace = old.id; END;
-CREATE TABLE IF NOT EXISTS outcome (
-    trace TEXT PRIMARY KEY, weight INTEGER NOT NULL, failed INTEGER NOT NULL, took INTEGER NOT NULL
+CREATE TABLE IF NOT EXISTS verdict (
+    trace TEXT PRIMARY KEY, weight INTEGER NOT NULL, failed INTEGER NOT NULL,
+    began INTEGER NOT NULL, took INTEGER NOT NULL, service TEXT NOT NULL,
+    failed_name TEXT, failed_about TEXT, failed_sender TEXT
 ) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS outcome_calls ON outcome (weight) WHERE weight < 0;
-CREATE TRIGGER IF NOT EXISTS forget_outcome AFTER DELETE ON trace
-    BEGIN DELETE FROM outcome WHERE trace = old.id; END;
+CREATE INDEX IF NOT EXISTS verdict_calls ON verdict (weight) WHERE weight < 0;
+CREATE TRIGGER IF NOT EXISTS forget_verdict AFTER DELETE ON trace
+    BEGIN DELETE FROM verdict WHERE trace = old.id; END;
 """
-_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'outcome'"
+_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'verdict'"
 
 
 @contextmanager

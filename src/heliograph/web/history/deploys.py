@@ -15,7 +15,7 @@ from collections import Counter
 from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.failure_overview import DIFFERENT, is_unknown_address
+from heliograph.web.history.failure_overview import is_unknown_address, without_numbers
 from heliograph.web.history.request_fields import is_request
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ def count_requests(
         for each in filter(is_request, spans):
             if not is_unknown_address(each["name"], about):
                 failed = each["status"] == "error"
-                reason = cause or DIFFERENT.sub("#", failure) or "failed" if failed else ""
+                reason = cause or without_numbers(failure) or "failed" if failed else ""
                 times, _ = counted.get((each["name"], reason), (Counter(), ""))
                 times[str(round(_STEPS * math.log2(max(1, each["took"]))))] += 1
                 counted[each["name"], reason] = times, trace_id

@@ -23,6 +23,7 @@ _LINES: Final = 20
 _STACKTRACE: Final = "exception.stacktrace"
 DIFFERENT: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
 """Numbers and ids, which differ between equal failures."""
+_STATUS: Final = re.compile(r"[45]\d\d")
 # A request was only slow, went well in spite of an error, or failed.
 _SLOW, _HANDLED, _FAILED = range(3)
 _HOW: Final = f"(errors > 0) + {FAILED}"
@@ -60,9 +61,14 @@ def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
     return reason[:200], f"{file}:{line} in {function}"[:200]
 
 
+def without_numbers(failure: str) -> str:
+    """Return a failure without its numbers and ids. An HTTP status stays: 404 is not 503."""
+    return failure if _STATUS.fullmatch(failure) else DIFFERENT.sub("#", failure)
+
+
 def _key(name: str, failure: str, how: int, reason: str | None) -> tuple[object, ...]:
     """Return what equal troubles share: without a stack trace, the route and the message."""
-    return (reason, how) if how != _SLOW and reason else (name, DIFFERENT.sub("#", failure), how)
+    return (reason, how) if how != _SLOW and reason else (name, without_numbers(failure), how)
 
 
 def equal_failures(connection: sqlite3.Connection, trace_id: str) -> list[tuple[str, str, int]]:
@@ -137,7 +143,7 @@ def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
     known: set[str] = set()
     for name, about, took, failed, trace_id in connection.execute(
         f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
-        f" FROM trace LEFT JOIN outcome ON outcome.trace = id WHERE changed > ? AND {COUNTS}",
+        f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {COUNTS}",
         (now - _HOUR,),
     ):
         found.setdefault(name, []).append((took, failed, trace_id))

@@ -29,7 +29,13 @@ from heliograph.web.history.failure_overview import (
     routes,
 )
 from heliograph.web.history.mounted_routes import MountedRoutes
-from heliograph.web.history.outcomes import FAILED, STATUS, failed_if_unanswered, put_outcomes
+from heliograph.web.history.outcomes import (
+    FAILED,
+    STATUS,
+    about_request,
+    failed_if_unanswered,
+    put_outcomes,
+)
 from heliograph.web.history.packing import (
     as_json,
     outline_spans,
@@ -67,7 +73,7 @@ ON CONFLICT (id) DO UPDATE SET
     failure = CASE
         WHEN :raised AND ({_FIRST}) AND instr(failure, excluded.failure) != 1 THEN excluded.failure
         WHEN NOT ({_FIRST})
-            AND EXISTS (SELECT 1 FROM outcome JOIN cause USING (trace)
+            AND EXISTS (SELECT 1 FROM verdict JOIN cause USING (trace)
                 WHERE trace = :id AND failed AND weight >= 0)
             THEN failure
         WHEN length(excluded.failure) > length(failure) THEN excluded.failure
@@ -90,7 +96,6 @@ _ERROR: Final = 17  # the least severity of an error's log record
 _LARGE: Final = (
     "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
 )
-_REQUEST: Final = (("url.path", "http.target"), STATUS)
 _PUT_SERIES: Final = """
 INSERT INTO series (key, changed, name, data) VALUES (?, ?, ?, ?)
 ON CONFLICT (key) DO UPDATE SET changed = excluded.changed, data = excluded.data
@@ -216,7 +221,7 @@ class History:
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
             connection.executemany(_PUT_TRACE, [each | common for each in summaries])
             connection.executemany(_PUT_CAUSE, causes)
-            put_outcomes(connection, by_trace)
+            put_outcomes(connection, by_trace, changed)
             connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
             connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
             connection.executemany(
@@ -325,13 +330,15 @@ class History:
                 "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
             ).fetchall()
             listed = connection.execute(
-                "SELECT about, failure FROM trace WHERE id = ?", (trace_id,)
+                "SELECT name, about, failure FROM trace WHERE id = ?", (trace_id,)
             ).fetchone()
         if shown is None:
             return None
         return {
             **shown,
-            **dict(zip(("about", "failure"), listed or ("", ""), strict=True)),
+            **dict(
+                zip(("name", "about", "failure"), listed or (shown["name"], "", ""), strict=True)
+            ),
             # Log records come in batches, a logger after the other.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
         }
@@ -449,7 +456,7 @@ def _take_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
     """Give a failed request without a cause the exception that the program has logged."""
     logs = connection.execute(
         "SELECT data FROM log WHERE trace = :id AND severity >= :error"
-        " AND EXISTS (SELECT 1 FROM outcome WHERE trace = :id AND failed AND weight >= 0)"
+        " AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)"
         " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
         {"id": trace_id, "error": _ERROR},
     ).fetchall()
@@ -492,20 +499,11 @@ def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
         "errors": sum(each["status"] == "error" for each in spans),
         "retries": sum(each["retry"] for each in spans),
         "count": len(spans),
-        "about": _about(first["attributes"]),
+        "about": about_request(first["attributes"]),
         # Of an exception that several spans report, some may have the class alone.
         "failure": max((each for each in map(_failure, spans) if each.startswith(raised)), key=len),
         "raised": bool(raised),
     }
-
-
-def _about(attributes: Mapping[str, Any]) -> str:
-    """Return which request it was, as its first span says in the old or the new words for HTTP."""
-    if "http.url" in attributes:  # all that Django's instrumentation says of the path
-        path = str(attributes["http.url"]).partition("://")[2].partition("/")[2].partition("?")[0]
-        attributes = {"http.target": f"/{path}", **attributes}
-    told = (next((attributes[key] for key in keys if key in attributes), "") for keys in _REQUEST)
-    return " ".join(str(each) for each in told if each != "")[:200]
 
 
 def _exception(told: Mapping[str, Any]) -> str:
