@@ -92,7 +92,9 @@ def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
             page.wait("document.querySelector('#trouble-list button')")
             said = page.text("#trouble-list button")
             assert "shop/orders.py:60 in describe · GET /a and 1 more route" in said
-            page.click("[name=Older]")
+            # Not by the mouse: the routes and the filters may still come, and move the button.
+            page.do("document.querySelector('[name=Older]').focus()")
+            page.press("Enter")
             page.wait(shows(2))
             for number, trace_id in ((1, "t1"), (2, "t2")):  # at the end, Newer gets the focus
                 page.press("Enter")
