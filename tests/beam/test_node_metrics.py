@@ -135,7 +135,7 @@ async def test_the_totals_of_a_node_that_was_restarted_are_still_exported(nodes)
     telemetry = Telemetry()
     aggregate = counting(telemetry)
     for items in (3, 1):
-        beam = nodes("till")
+        beam = nodes("restarted")
         async with beam.connect(telemetry=telemetry) as node, node.events([SALES]):
             item = "telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})"
             beam.do(f"[{item} || _ <- lists:seq(1, {items})]")
