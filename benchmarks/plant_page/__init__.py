@@ -3,7 +3,7 @@
 
 The time runs from the request for the page's address to the end of the first frame that has the
 devices. The gateway goes on reading them meanwhile. One window opens the page five times, at first
-with an empty cache. It needs Chromium.
+with an empty cache, and each time after a pause. It needs Chromium.
 """
 
 from __future__ import annotations
@@ -38,6 +38,8 @@ DEVICES = 300
 VALUES = 10
 GROUPS = 12
 PAGES = 5
+PAUSE = 1.0
+"""Seconds. The bar is for an idle machine, and a new window keeps two processors busy so long."""
 
 # A timer that is set within a frame runs when that frame is drawn.
 WATCH = """new MutationObserver((_, observer) => {
@@ -81,6 +83,7 @@ def wait_for_all(url: str) -> None:
 
 def drawn(page: Page, url: str) -> float:
     """Open the page anew; return the nanoseconds until it is drawn."""
+    time.sleep(PAUSE)
     page.do("window.drawn = 0")
     page.call("Page.navigate", {"url": url})
     return 1e6 * float(page.wait("window.drawn"))

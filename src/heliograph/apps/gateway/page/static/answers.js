@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Asks the gateway. Curves change slowly, so they come seldom; a device comes whole while it is open.
 
+import { TILES } from "./devices.js";
 import { ask } from "./poll.js";
 
 /** Cuts off what curves have from before they began, and returns when they begin now. */
@@ -16,6 +17,7 @@ export function asking() {
   let curves = {};
   let shown = "";
   let due = 0;
+  let begun = false;
 
   async function askForCurves(state) {
     const values = JSON.stringify(state.devices.map((each) => [each.name, each.values.map((value) => value.name)]));
@@ -29,7 +31,10 @@ export function asking() {
     const state = await ask("state");
     if (!state.devices) return state;
     const known = state.devices.some((each) => each.name === opened);
-    const [whole] = await Promise.all([known ? ask(`device?name=${encodeURIComponent(opened)}`) : null, askForCurves(state)]);
+    // A large plant begins with closed groups, which show no curves.
+    const withCurves = begun || state.devices.length <= TILES;
+    begun = true;
+    const [whole] = await Promise.all([known ? ask(`device?name=${encodeURIComponent(opened)}`) : null, withCurves && askForCurves(state)]);
     for (const device of state.devices) for (const value of device.values) value.curve = curves[device.name]?.[value.name] ?? [];
     // A text has no curve, and neither has a value of which another gateway has sent no number yet.
     for (const value of whole?.values ?? []) value.curve ??= [];

@@ -222,7 +222,8 @@ addEventListener("keydown", (event) => {
 
 // Ages go on counting while no answer comes.
 setInterval(() => ["waiting", "lost"].includes(document.body.className) && !document.hidden && draw(), 1000);
-document.addEventListener("visibilitychange", draw);
+// Only the title changes. A page is also hidden when it is left, and drawing it then would delay the next one.
+document.addEventListener("visibilitychange", () => plant && (document.title = title()));
 
 const again = poll(turn, ({ found = "lost", error }) => {
   show(found, error);

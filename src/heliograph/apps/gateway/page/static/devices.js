@@ -17,7 +17,7 @@ const STATES = {
 };
 /** Up to so many devices are cards, and up to so many are tiles. */
 export const CARDS = 8;
-const TILES = 60;
+export const TILES = 60;
 const VALUES = 4;
 
 /** The gateway that reads a device, if there are several. */
