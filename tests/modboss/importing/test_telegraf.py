@@ -207,6 +207,12 @@ def test_tags_and_processors_are_named_and_the_timeout_stays() -> None:
     assert device.options == {"connection": {"timeout": 9}}
 
 
+@pytest.mark.parametrize(("tags", "named"), [('site = "north"', 1), ('# dc = "east"', 0)])
+def test_global_tags_are_named_if_there_are_any(tags: str, named: int) -> None:
+    (device,) = read(f"[global_tags]\n{tags}\n{PLUGIN}", FILE) or []
+    assert [each.split(": ")[:2] for each in device.left_out] == [["line 1", "global_tags"]] * named
+
+
 def test_a_measurement_that_no_name_keeps_is_named() -> None:
     values = [("pump", "barn"), ("fan", "cellar"), ("fan", "attic")]
     coils = [f'{{name = "{n}", measurement = "{m}", address = [1]}}' for n, m in values]

@@ -151,6 +151,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     for line, written in enumerate(text.split("\n"), 1):
         if made and (found := _PROCESSOR.match(written)):
             made[0].leave_out(line, found[1], "values arrive without what it makes of them")
+        elif made and _table(tables, "global_tags") and written.strip() == "[global_tags]":
+            why = "write those that you need as `tags` of each device in the gateway's file"
+            made[0].leave_out(line, "global_tags", why)
     return [each.device() for each in made]
 
 
