@@ -78,6 +78,10 @@ WORKERS := 3
 # Names the tests that passed only at their second run. The last lines of a whole run show it: each may be a rare race.
 SECOND_RUN := build/passed-at-second-run
 
+# `make test-all` measures the coverage of the quick tests while `make test` runs them, so that they run once.
+MEASURE := export COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml"
+test-all: export UNIT_IS_MEASURED := yes
+
 # Runs the tests that the first argument selects, in this environment or in that of the second argument. Those that fail
 # beside others run once more, alone: a busy machine must not decide. What fails again, fails.
 define run_tests
@@ -166,14 +170,14 @@ layers: $(DEV) ## check which part imports which
 	$(BIN)/lint-imports --no-logo
 
 unit: $(DEV) ## the tests but slow and thorough ones; ARGS="tests/x.py -k name" runs those named, slow or not
-	@$(call run_tests,--durations 10 $(or $(ARGS),-m $(QUICK)))
+	@$(if $(UNIT_IS_MEASURED),rm -f .coverage .coverage.*; $(MEASURE);) $(call run_tests,--durations 10 $(or $(ARGS),-m $(QUICK)))
 
 slow: $(DEV) ## the slow tests, which `make test` and `make coverage` leave out
 	@$(call run_tests,-m slow)
 
 coverage: $(DEV) ## all tests but the slow ones with branch coverage, and the gate
-	@rm -f .coverage .coverage.*
-	export COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml"; $(call run_tests,-m "not slow")
+	@$(if $(UNIT_IS_MEASURED),,$(MAKE) --no-print-directory unit UNIT_IS_MEASURED=yes)
+	@$(MEASURE); $(call run_tests,--durations 10 -m "thorough and not slow")
 	@$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 	@echo "Every line and branch of these must be taken:"
