@@ -216,7 +216,7 @@ def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
         assert main([*command, "-o", str(tmp_path / "plant")]) == 0
 
     first, second, third = capsys.readouterr().err.splitlines()[-3:]
-    assert first.endswith("No value breaks a rule")
+    assert first.endswith("compared with others: 0 of 1. No value breaks a rule")
     assert "The values were not checked" in second
     assert third.endswith("not checked: the configuration does not say its address; give URL")
     assert len(load(tmp_path / "plant" / "gateway.yaml").devices) == 2

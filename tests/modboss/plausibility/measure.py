@@ -3,13 +3,18 @@
 
 `python -m tests.modboss.plausibility.measure table` prints the table of
 docs/explanation/wrong-values.md, and `... week` the readings and doubts of each profile.
+`... broken` says what a gateway makes of a broken sensor.
 With `--unsaid W`, `kW` or `kWh`, the profiles have no units, and count as `plant.UNSAID` says.
 """
 
 from __future__ import annotations
 
 import argparse
+import random
 import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 
 from heliograph.modboss import Schema
@@ -81,7 +86,40 @@ def week(profile: Profile, schema: type[Schema], site: str, every: int) -> tuple
     return readings, [f"{site}: {each}" for each in found]
 
 
+def breakdowns(profile: Profile, hour: int) -> Iterator[tuple[str, str]]:
+    """Break each sensor of a right profile in each way; give the way, and what a gateway says."""
+    plant = Plant(site_of(profile, "a large house"), seed=hour, at=hour * 3600 - 600)
+    registers, readings = Registers(profile), []
+    plant.pass_time(600)
+    for _ in range(12):
+        registers.show(plant)
+        readings.append(dict(registers.held))
+        plant.pass_time(10)
+    known = Plausibility(profile.schema.mappings).numbers(registers.read(profile.schema))
+    sensors = [each for each in registers.mappings if each.name in known and each.address_count]
+    for sensor, way, first in product(sensors, ("at an end", "at any number", "noisy"), (0, 3)):
+        chance = random.Random(f"{profile.name} {sensor.name} {hour}")
+        places = [(sensor.object_type, address) for address in sensor.addresses]
+        high, low = chance.choice([(0x7FFF, 0xFFFF), (0x8000, 0), (0xFFFF, 0xFFFF)])
+        shown = {place: low if n else high for n, place in enumerate(places)}
+        watch = Watch(profile.schema.mappings)
+        for number, held in enumerate(readings):
+            if way == "noisy" or (way == "at any number" and not number):
+                shown = {place: chance.randrange(1 << 16) for place in places}
+            registers.held = held | shown if number >= first else held
+            watch.take(registers.read(profile.schema), 10.0 * number)
+        said = "doubted" if sensor.name in watch.doubts else "another" if watch.doubts else "quiet"
+        changed = any(each.change for each in watch.doubts.values())
+        yield f"{way}, {'later' if first else 'from the start'}", "change" if changed else said
+
+
 def main(what: str, names: list[str], unsaid: str | None) -> None:
+    if what == "broken":
+        chosen = [each for each in profiles() if not names or each.name in names]
+        counts = Counter(case for each in product(chosen, HOURS) for case in breakdowns(*each))
+        for (way, said), count in sorted(counts.items()):
+            print(f"{way}: {said}: {count}")
+        return
     with tempfile.TemporaryDirectory() as folder:
         for each in profiles():
             if names and each.name not in names:
@@ -102,7 +140,7 @@ def main(what: str, names: list[str], unsaid: str | None) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("what", choices=["table", "week"])
+    parser.add_argument("what", choices=["table", "week", "broken"])
     parser.add_argument("names", nargs="*")
     parser.add_argument("--unsaid", choices=[*UNSAID])
     main(**vars(parser.parse_args()))

@@ -15,7 +15,7 @@ from heliograph.modboss.profiles import profile, profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
-from tests.modboss.plausibility.measure import HOURS, is_right, named, sites, week
+from tests.modboss.plausibility.measure import HOURS, breakdowns, is_right, named, sites, week
 from tests.modboss.plausibility.plant import MISTAKES, UNSAID, Plant, Registers, Site, mistaken
 from tests.modboss.serving import LONG
 
@@ -470,3 +470,125 @@ def test_the_voltage_of_a_battery_may_have_the_wrong_scale(volts: float, size: s
 
     needs = f"needs a scale 10 times {size}"
     assert text.endswith(f", or battery_current {needs}, or battery_voltage {needs}")
+
+
+def watched(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
+    """Watch a meter whose values move; from one reading on, some are multiplied or stand still.
+
+    A name that ends with `*` has a factor, any other one its value.
+    """
+    watch = Watch(unsaid(*(names := ("active_power", "voltage", "current", "grid_frequency"))))
+    for n in range(8):
+        volts, amperes = 229.13 + n % 5 / 3, 10.011 + n % 7 / 9
+        values = dict(zip(names, (volts * amperes, volts, amperes, 49.981 + n / 999), strict=True))
+        for name, value in broken.items() if n >= first else ():
+            values[name.rstrip("*")] = value * (values[name[:-1]] if name.endswith("*") else 1)
+        watch.take(values, 10.0 * n)
+    return watch.doubts
+
+
+def test_a_value_that_moves_with_a_wrong_scale_gets_its_change() -> None:
+    assert watched({"grid_frequency*": 10})["grid_frequency"].change == "a scale 10 times smaller"
+
+
+@pytest.mark.parametrize("first", [0, 3])
+@pytest.mark.parametrize(
+    ("name", "value"), [("grid_frequency", 499.65), ("grid_frequency", 712.3), ("current", 1.0123)]
+)
+def test_a_sensor_that_stands_still_is_doubted_and_no_change_proposed(
+    name: str, value: float, first: int
+) -> None:
+    [doubt] = watched({name: value}, first).values()
+
+    assert (doubt.name, doubt.change) == (name, "")
+    assert str(doubt).endswith("and it stands still, so its sensor may be broken")
+
+
+@pytest.mark.parametrize("name", ["grid_frequency", "active_power"])
+def test_no_change_is_proposed_for_a_device_file_that_has_fitted(name: str) -> None:
+    [doubt] = watched({f"{name}*": 10}, first=2).values()
+
+    assert (doubt.name, doubt.change) == (name, "")
+    assert "the device file has fitted before" in doubt.reason
+
+
+def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
+    watch = Watch(meter(active_power={"codec": "uint16", "scale": 1}).mappings)
+
+    for n in range(8):
+        watch.take({**METER, "active_power": 2300 if n < 4 else (1 << 16) - 2300}, 10.0 * n)
+
+    assert watch.doubts["active_power"].change == "a signed codec"
+
+
+@pytest.mark.parametrize(
+    ("first", "stuck", "doubted"), [(80, False, "energy_import"), (0, True, "active_power")]
+)
+def test_a_broken_power_does_not_change_the_scale_of_its_counter(
+    first: int, stuck: bool, doubted: str
+) -> None:
+    watch, energy = Watch(unsaid("active_power", "energy_import", "voltage")), 1e5
+    for n in range(180):
+        power = 150.01 + n % 7
+        energy += power / 60
+        shown = power if n < first else 1534.7 if stuck else 10 * power
+        values = {"active_power": shown, "energy_import": energy, "voltage": 229.13 + n % 5}
+        watch.take(values, 60.0 * n)
+
+    assert {name: each.change for name, each in watch.doubts.items()} == {doubted: ""}
+
+
+def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
+    said = {each for _, each in breakdowns(profile("eastron/sdm120"), HOURS[1])}
+
+    assert said == {"doubted", "quiet"}
+
+
+def test_one_value_is_not_moved_into_the_registers_of_its_neighbour() -> None:
+    mappings = profile("victron/gx-grid-meter").schema.mappings
+    phase = {"active_power": -139, "voltage": 230.0, "current": 0.7}
+    values = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
+
+    found = doubts(mappings, values | {"active_power": -417, "active_power_l2": 24216})
+
+    assert [each.change for each in found if "address" in each.change] == []
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("L1 Power", "L1 Voltage", "L1 Current"),
+        ("Phase A real power", "Volts (phase A)", "A-phase Current"),
+        ("Barn - Total Power", "Barn - Voltage", "Barn - Current"),
+        ("Meter phase B active power", "Meter voltage L2N", "L2_Meter_Current"),
+        ("Roof PV1 Power", "Roof PV1-Voltage", "Roof MPPT 1 Current"),
+    ],
+)
+def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None:
+    (doubt,) = doubts(unsaid(*names), dict(zip(names, (2.3e6, 230.0, 10.0), strict=True)))
+
+    assert (doubt.name, doubt.change) == (names[0], "a scale 1000 times smaller")
+
+
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("Max charge power", "Max charge voltage", "Max charge current"),
+        ("Max power L1", "Max voltage L1", "Max current L1"),
+        ("Backup power L1", "Grid voltage L1", "Grid current L1"),
+        ("Power L1", "Voltage L1-L2", "Current L1"),
+        ("Power demand", "Voltage", "Current"),
+        ("Power", "Voltage", "Neutral current"),
+        ("Total power", "Power sum", "Voltage", "Current"),
+    ],
+)
+def test_names_that_may_mean_something_else_are_not_compared(names: tuple[str, ...]) -> None:
+    values = dict(zip(names[::-1], (10.0, 230.0, 23000.0, 23000.0), strict=False))
+
+    assert doubts(unsaid(*names), values) == []
+
+
+def test_a_state_of_charge_is_a_share_and_a_setting_for_charging_is_none() -> None:
+    values = {"Shed Battery SOC": 643.0, "Shed Grid Charge": 643.0, "Shed Min SOC": 643.0}
+
+    assert [each.name for each in doubts(unsaid(*values), values)] == ["Shed Battery SOC"]

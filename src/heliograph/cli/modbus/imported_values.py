@@ -24,6 +24,8 @@ class Checked(NamedTuple):
 
     wrong: list[str]
     unchecked: str = ""
+    compared: str = ""
+    """How many values were compared with others; of the rest, only a wild number shows."""
 
 
 def check(
@@ -36,11 +38,13 @@ def check(
     from heliograph.modboss import AsyncDevice, ModbossError
     from heliograph.modboss.plausibility import Plausibility, summaries
 
-    if not Plausibility(schema.mappings):
+    if not (rules := Plausibility(schema.mappings)):
         return Checked([], UNKNOWN)
+    compared = f"Values that can be compared with others: {len(rules.compared)}"
     try:
         device = AsyncDevice(schema, *reached(ctx, url, schema, unit, link["timeout"]), **link)
-        return Checked([text for _, text in summaries(asyncio.run(_doubts(device)))])
+        wrong = [text for _, text in summaries(asyncio.run(_doubts(device)))]
+        return Checked(wrong, compared=f"{compared} of {len(schema.mappings)}")
     except (click.ClickException, ModbossError, OSError) as error:
         return Checked([], str(error))
 

@@ -90,11 +90,11 @@ def import_devices(
         output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
     if folder is not None and described:
         _add_to_gateway(ctx, folder / _GATEWAY, described, output)
-    for name, (wrong, unchecked) in checked.items():
+    for name, (wrong, unchecked, compared) in checked.items():
         list_some(output, f"{name}: {WRONG}", wrong)
         if not wrong:
-            said = f"{UNCHECKED}: {unchecked}" if unchecked else "No value breaks a rule"
-            output.note(f"{name}: {said}")
+            fine = f"{compared}. No value breaks a rule"
+            output.note(f"{name}: {UNCHECKED}: {unchecked}" if unchecked else f"{name}: {fine}")
     if link is None and described:
         _say_how_to_check(None if folder is None else folder / _GATEWAY, described, output)
 

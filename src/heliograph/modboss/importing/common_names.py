@@ -3,40 +3,15 @@
 
 from __future__ import annotations
 
-import re
 from fractions import Fraction
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
+from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning, usual_words
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-_PHASE: Final = re.compile(r"_(?:l([123])|(?:phase|line|ph)_([123abcrst])|([abcrst])_phase)(?=_)")
-_PHASES: Final = MappingProxyType(dict(zip("123abcrst", "123" * 3, strict=True)))
-# Words that change nothing about what is measured.
-_FILLERS: Final = frozenset(
-    {"ac", "instantaneous", "line", "n", "neutral", "of", "phase", "sum", "supply", "system", "to",
-     "total"}
-)  # fmt: skip
-_MEANT: Final[Mapping[frozenset[str], str]] = MappingProxyType(
-    {
-        frozenset(words.split()): quantity
-        for quantity, variants in {
-            "voltage": ("voltage", "volts"),
-            "current": ("current", "amps"),
-            "active_power": ("power", "active power", "watts"),
-            "reactive_power": ("reactive power",),
-            "apparent_power": ("apparent power",),
-            "power_factor": ("power factor", "pf", "cos phi"),
-            "frequency": ("frequency", "frequency voltages"),
-            "energy_import": ("import energy", "import active energy", "import kwh"),
-            "energy_export": ("export energy", "export active energy", "export kwh"),
-        }.items()
-        for words in variants
-    }
-)
 _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
     {
         "%": ("1", Fraction(1, 100)),
@@ -65,19 +40,12 @@ def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]
 
 def _common(name: str, unit: str | None) -> str | None:
     """Find the common name for `total_import_kwh` or `phase_1_line_to_neutral_volts`."""
-    text = f"_{name}_"
-    phases = {_PHASES[found[1] or found[2] or found[3]] for found in _PHASE.finditer(text)}
-    words = {*_PHASE.sub("", text).split("_")} - {""}
-    neutral = bool(words & {"n", "neutral"})
-    if len(phases) > 1 or (neutral and not phases) or ("line" in words and not neutral):
-        return None  # between two phases, or of the neutral conductor
-    quantity = _MEANT.get(frozenset(words - _FILLERS))
-    if (
-        quantity is None
-        or QUANTITIES[quantity].unit != _PREFIXED.get(unit or "1", (unit or "1",))[0]
-    ):
+    found = usual_words(name)
+    if found is None or found.part is not None:
         return None
-    return f"{quantity}_l{phases.pop()}" if phases else quantity
+    if QUANTITIES[found.quantity].unit != _PREFIXED.get(unit or "1", (unit or "1",))[0]:
+        return None
+    return f"{found.quantity}_{found.place}" if found.place else found.quantity
 
 
 def common_units(name: str, options: dict[str, Any]) -> None:

@@ -8,6 +8,7 @@ explains it, and makes other values fit.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from itertools import chain
 from math import isclose
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,7 +27,7 @@ from heliograph.modboss.plausibility.roles import (
     Circuit,
     circuits_of,
     flows_of,
-    role_of,
+    roles_of,
     sums_of,
 )
 from heliograph.modboss.plausibility.rules import EMPTY, SIZES, judge
@@ -78,8 +79,7 @@ class Plausibility:
 
     def __init__(self, mappings: MappingOf[str, Mapping]) -> None:
         self._mappings = mappings
-        roles = {name: role_of(each) for name, each in mappings.items() if each.readable}
-        self._roles = {name: role for name, role in roles.items() if role is not None}
+        self._roles = roles_of(mappings)
         self._circuits = [*circuits_of(self._roles)]
         self._by_units()
         self._sums = [*sums_of(self._roles)]
@@ -96,15 +96,50 @@ class Plausibility:
         if {"W", "V", "A"} <= only.keys() and not self._circuits:
             self._circuits.append(Circuit(only["W"], ((only["V"], only["A"]),), UNRELATED))
 
+    @property
+    def compared(self) -> set[str]:
+        """The names of the values that one reading compares with others."""
+        groups = [(each.power, each.factor, *chain(*each.pairs)) for each in self._circuits]
+        groups += [(each.total, *each.phases) for each in self._sums]
+        return {name for group in groups for name in group if name}
+
     def __bool__(self) -> bool:
         """Say whether any rule is about any value."""
         return bool(self._roles)
 
-    def doubts(self, values: MappingOf[str, Any]) -> list[Doubt]:
-        """Give the values of one reading that cannot be right."""
+    def doubts(
+        self,
+        values: MappingOf[str, Any],
+        sound: MappingOf[str, Any] | None = None,
+        still: str | None = None,
+    ) -> list[Doubt]:
+        """Give the values of one reading that cannot be right.
+
+        Args:
+            values: The reading.
+            sound: An earlier reading that broke no rule. No change is proposed that would spoil it.
+            still: The name of a value that stands still as that of a broken sensor does.
+        """
         read = self.numbers(values)
-        verdict = self._judge(read)
-        return self._explained(read, verdict, values) if verdict.problems else []
+        verdict, found = self._judge(read), []
+        if still is not None:
+            others = {name: value for name, value in read.items() if name != still}
+            rest = self._judge(others)
+            if cured := [name for name in verdict.problems if name not in rest.problems]:
+                reason = verdict.problems.get(still, f"it does not fit {cured[0]}")
+                found.append(self.doubt(still, read, f"{reason}, {STILL}"))
+                read, verdict = others, rest
+        return found + (self._explained(read, verdict, values, sound) if verdict.problems else [])
+
+    def lively(self, values: MappingOf[str, Any]) -> dict[str, float]:
+        """Give the values that have so many digits that a working sensor does not repeat them."""
+        return {
+            name: value
+            for name, value in self.numbers(values).items()
+            if {self._roles[name].measured, self._roles[name].quantity} & _MOVING
+            and abs(value) > _NOISE
+            and not isclose(value, float(f"{value:.3g}"), rel_tol=1e-6)
+        }
 
     def changed(self, name: str, change: Change, values: MappingOf[str, Any]) -> float | None:
         """Give what a value would be after a change, in base units; None if that is unknown."""
@@ -115,9 +150,9 @@ class Plausibility:
         """Say whether voltages and currents would show that a power has a wrong scale."""
         return any(each.power == power and each.most != UNRELATED for each in self._circuits)
 
-    def strange(self, values: MappingOf[str, Any]) -> bool:
-        """Say whether any rule is broken, which may have a harmless reason."""
-        return bool(self._judge(self.numbers(values)).problems)
+    def verdict(self, values: MappingOf[str, Any]) -> Verdict:
+        """Say which rules are kept, and which are broken, perhaps for a harmless reason."""
+        return self._judge(self.numbers(values))
 
     def numbers(self, values: MappingOf[str, Any]) -> dict[str, float]:
         """Give the values that rules are about, in base units."""
@@ -133,7 +168,11 @@ class Plausibility:
     # -- Explaining -------------------------------------------------------------------------------
 
     def _explained(
-        self, read: dict[str, float], verdict: Verdict, values: MappingOf[str, Any]
+        self,
+        read: dict[str, float],
+        verdict: Verdict,
+        values: MappingOf[str, Any],
+        sound: MappingOf[str, Any] | None,
     ) -> list[Doubt]:
         """Find the changes after which less is strange, one after the other."""
         held = registers(self._mappings, values)
@@ -142,8 +181,12 @@ class Plausibility:
         while verdict.problems and (best := self._best(verdict, now, held)) is not None:
             change, then, after = best
             changed = [name for name, value in then.items() if value != now[name]]
-            cured = next(name for name in verdict.problems if name not in after.problems)
-            other = _OTHERS if verdict.problems.keys() & changed else f"it does not fit {cured}"
+            cured = [name for name in verdict.problems if name not in after.problems]
+            if sound and self._spoils(change, changed, sound):
+                for name in cured:
+                    found[name] = self.doubt(name, read, f"{verdict.problems[name]}, {FITTED}")
+                break
+            other = _OTHERS if verdict.problems.keys() & changed else f"it does not fit {cured[0]}"
             for name in changed:
                 shown = name in verdict.problems or change.factor == 1
                 if name not in found and (shown or self._shows(name, now, then, after)):
@@ -155,6 +198,13 @@ class Plausibility:
         for name in verdict.absurd - found.keys():
             found[name] = self._unproven(name, read, verdict.problems[name], held)
         return [found[name] for name in read if name in found]
+
+    def _spoils(self, change: Change, names: list[str], sound: MappingOf[str, Any]) -> bool:
+        """Say whether a reading that broke no rule would fit worse after a change."""
+        read = self.numbers(sound)
+        then = self._changed(read, change, names, registers(self._mappings, sound))
+        before = self._judge({name: read[name] for name in then})
+        return not self._judge(then).is_as_good_as(before)
 
     def _otherwise(
         self, name: str, change: Change, now: dict[str, float], changed: list[str], after: Verdict
@@ -211,7 +261,7 @@ class Plausibility:
         """Give the change that explains most, the values after it, and the verdict on them."""
         found = []
         stuck = {name for name in now if is_stuck(self._mappings[name], held)}
-        for change, names in self._candidates(verdict, now):
+        for change, names in self._candidates(verdict, now, held):
             then = self._changed(now, change, names, held)
             after = self._judge(then)
             if not after.problems.keys() < verdict.problems.keys():
@@ -267,7 +317,7 @@ class Plausibility:
         return replace(best, text=" or ".join(dict.fromkeys(texts))), values, after
 
     def _candidates(
-        self, verdict: Verdict, now: MappingOf[str, float]
+        self, verdict: Verdict, now: MappingOf[str, float], held: Registers
     ) -> Iterator[tuple[Change, Collection[str]]]:
         """Give the changes that are tried, those that concern all values first."""
         lowest = min(self._mappings[name].starting_address for name in verdict.problems)
@@ -285,8 +335,12 @@ class Plausibility:
             if len(alike) > 1:
                 yield from ((change, alike) for change in SCALES)
         for name in verdict.problems:
+            own = self._mappings[name]
             for change in (*orders, *_OF_UNIT.get(self._roles[name].measured, ()), *SCALES):
-                yield change, [name]
+                entered = {each + change.offset for each in own.addresses} - {*own.addresses}
+                # One value alone cannot move into the registers of its neighbour.
+                if not any((own.object_type, each) in held for each in entered):
+                    yield change, [name]
 
     def _changed(
         self, now: dict[str, float], change: Change, names: Collection[str], held: Registers
@@ -369,6 +423,12 @@ def summaries(found: Iterable[Doubt]) -> list[tuple[Doubt, str]]:
 _OF_UNIT: Final = {"W": (SIGNED,), "A": (SIGNED,), "1": (PERCENT,), "Hz": (PERCENT,)}
 """Base unit -> the changes that are tried for its values alone."""
 _OTHERS: Final = "other values that are read so cannot be right"
+STILL: Final = "and it stands still, so its sensor may be broken"
+FITTED: Final = "though the device file has fitted before, so a sensor may be broken"
+_MOVING: Final = {"W", "V", "A", "Hz", "power_factor"}
+"""The base units and quantities whose values differ from one reading to the next."""
+_NOISE: Final = 1e-3
+"""Up to this size, a value may be what is left of a sum, which stays as it is."""
 _ALL: Final = "all values need that scale"
 _NAMED: Final = 3
 """Most values that a text names beside the first one."""

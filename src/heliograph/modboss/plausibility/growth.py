@@ -64,6 +64,8 @@ class Growth:
     flow: Flow
     watts: float = 0.0
     """The average power of the latest window that counted."""
+    fitted: bool = False
+    """Whether the counter has ever grown by what the power says, several windows in a row."""
     _last: tuple[float, float] | None = None
     """When the counter was last read, and what it was."""
     _begun: tuple[float, float] | None = None
@@ -72,8 +74,8 @@ class Growth:
     _samples: int = 0
     _forth: float = 0.0
     _back: float = 0.0
-    _ratios: list[Change | None] = field(default_factory=list)
-    """What the latest windows say."""
+    _ratios: list[float | None] = field(default_factory=list)
+    """How many times too fast the counter has grown in the latest windows."""
 
     def take(self, amount: float, read: MappingOf[str, float], now: float) -> Change | None:
         """Take watt-hours and the powers of the same reading; return the change that they need."""
@@ -96,23 +98,25 @@ class Growth:
         seconds = now - self._begun[0]
         watts = self._forth * 3600 / seconds
         counts = watts >= _LEAST and self._back <= _BACK * self._forth
-        change = self._needed((amount - self._begun[1]) / self._forth) if counts else None
+        ratio = self._near((amount - self._begun[1]) / self._forth) if counts else None
         # No unlucky moment of reading makes a huge power a thousand times what the counter says.
-        plain = watts >= HUGE and change is not None and change.factor == 1e3
+        plain = watts >= HUGE and ratio == 1e-3
         if not plain and (self._steps < _STEPS or seconds < _SECONDS or self._samples < _SAMPLES):
             return None
         if counts:
             self.watts = watts
-            self._ratios = [*self._ratios, change][-_WINDOWS:]
+            self._ratios = [*self._ratios, ratio][-_WINDOWS:]
         self._begin(now, amount)
-        agreed = len(self._ratios) == _WINDOWS and len({*map(id, self._ratios)}) == 1
-        return self._ratios[0] if agreed else None
+        if len(self._ratios) < _WINDOWS or len({*self._ratios}) > 1 or self._ratios[0] is None:
+            return None
+        self.fitted |= self._ratios[0] == 1
+        return _RATIOS[self._ratios[0]]
 
-    def _needed(self, ratio: float) -> Change | None:
-        """Give the change for a counter that grows so many times too fast."""
-        for fast, change in _RATIOS.items():
+    def _near(self, ratio: float) -> float | None:
+        """Give the ratio of a right counter or of a mistake, if the measured one is near it."""
+        for fast in _RATIOS:
             if any(1 / _NEAR < ratio * each / fast < _NEAR for each in self.flow.units):
-                return change
+                return fast
         return None
 
     def _begin(self, now: float, amount: float) -> None:

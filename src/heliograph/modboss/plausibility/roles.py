@@ -4,18 +4,21 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
+from itertools import takewhile
 from math import log10
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.modboss.object_types import REGISTERS
 from heliograph.modboss.plausibility.growth import Flow
 from heliograph.modboss.plausibility.map_changes import number_range
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
+from heliograph.modboss.profiles.vocabulary import PARTS, QUANTITIES, meaning, usual_words
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
     from collections.abc import Mapping as MappingOf
 
+    from heliograph.modboss.profiles.vocabulary import Meaning
     from heliograph.modboss.schemas.mapping import Mapping
 
 # Unit -> what it measures, and how many of the base unit it is.
@@ -56,8 +59,8 @@ _VAGUE: Final = {"frequency": "hertz", "temperature": "", "charge": "", "health"
 """Words that are also said of drives, kilns and states -> the quantity that is sure then."""
 
 PHASES: Final = ("l1", "l2", "l3")
-GRIDS: Final = (None, "grid", "load", "meter_2", "meter_3")
-"""The parts with alternating current."""
+DIRECT: Final = ("pv", "battery", "dc")
+"""The parts with direct current."""
 POWERS: Final = ("active_power", "power")
 
 
@@ -97,11 +100,63 @@ class Sum(NamedTuple):
     phases: tuple[str, ...]
 
 
-def role_of(mapping: Mapping) -> Role | None:
+def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
+    """Say what the values are that any rule is about."""
+    spelt = {name: _spelt_as_in_profiles(name) for name in mappings}
+    device = _device(spelt.values())
+    said = {name: meaning(each.meaning or spelt[name]) for name, each in mappings.items()}
+    guessed = {
+        name: _guess(spelt[name].removeprefix(device)) or _guess(spelt[name])
+        for name, each in mappings.items()
+        if not (said[name] or each.meaning)
+    }
+    # Of two values that seem to be one thing, either may be something else.
+    counts = Counter([*said.values(), *guessed.values()])
+    said |= {name: found for name, found in guessed.items() if counts[found] == 1}
+    roles = {name: _role(each, said[name]) for name, each in mappings.items() if each.readable}
+    return {name: role for name, role in roles.items() if role is not None}
+
+
+def _device(names: Collection[str]) -> str:
+    """Give the words with which all names begin, if they can only be the name of the device."""
+    columns = zip(*(name.split("_") for name in names), strict=False)
+    words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
+    return "" if len(names) < 3 or {*words} & {*PARTS, *_NOT_PRESENT} else "_".join(words)
+
+
+def _guess(name: str) -> Meaning | None:
+    """Say what a name such as `l1_inverter_voltage` or `battery_soc` surely means."""
+    for word, usual in _SHORT.items():
+        name = re.sub(rf"(?<![a-z0-9]){word}(?![a-z0-9])", usual, name)
+    found = meaning(name.strip("_")) or usual_words(name)
+    if found is None or (found.quantity == "charge" and found.part != "battery"):
+        return None  # `grid_charge` is a setting
+    if found.part in {None, *PARTS}:
+        return found
+    # Without a phase, other words may make it anything: `max_charge_current`, `daily_power`.
+    words = {*(found.part or "").split("_")}
+    return found if found.place and not words & _NOT_PRESENT else None
+
+
+_SHORT: Final = {
+    r"(l[123])n": r"\1",
+    r"(?:pv|mppt)_?([1-9])_([a-z]+)": r"pv_\2_\1",
+    "real": "active",
+    "(?:battery_)?(?:soc|state_of_charge)": "battery_charge",
+}
+"""What people write -> the words of profiles."""
+_NOT_PRESENT: Final = frozenset(
+    {"max", "maximum", "min", "minimum", "peak", "limit", "rated", "nominal", "set", "setpoint",
+     "demand", "average", "avg", "daily", "monthly", "annual", "thd", "harmonic", "angle", "raw",
+     "sf", "scale"}
+)  # fmt: skip
+"""Words that make of a phase's value a setting, a statistic or a number without its scale."""
+
+
+def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
     """Say what a value is, by its meaning and its unit; None if no rule is about it."""
     if mapping.meaning == "other" or mapping.object_type not in REGISTERS:
         return None
-    found = meaning(mapping.meaning or _spelt_as_in_profiles(mapping.name))
     misnamed = found is None and mapping.meaning is not None
     known = "1" if misnamed else found and QUANTITIES[found.quantity].unit
     if (unit := mapping.unit or known) not in UNITS:
@@ -121,7 +176,7 @@ def role_of(mapping: Mapping) -> Role | None:
 
 def _spelt_as_in_profiles(name: str) -> str:
     """Give `power_factor_l1` for `PowerFactorL1` and for `Power factor L1`."""
-    return re.sub(r"[ _.-]+|(?<=[a-z])(?=[A-Z])", "_", name).lower()
+    return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", "_", name).strip("_").lower()
 
 
 def quotients(above: Iterable[float], below: Collection[float]) -> tuple[float, ...]:
@@ -141,7 +196,7 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
         voltages, currents, factors = (
             places.get((part, each), {}) for each in ("voltage", "current", "power_factor")
         )
-        alternating = part in GRIDS
+        alternating = part not in DIRECT
         for place, power in powers.items():
             factor = factors.get(place) if alternating else ""
             if place in voltages and place in currents:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.plausibility.roles import (
     ALL_PHASES,
-    GRIDS,
+    DIRECT,
     PHASES,
     POWERS,
     UNRELATED,
@@ -171,7 +171,7 @@ def _misnamed(verdict: Verdict, name: str, _role: Role, _value: float) -> None:
 
 
 def _voltage(verdict: Verdict, name: str, role: Role, value: float) -> None:
-    if role.part not in GRIDS:
+    if role.part in DIRECT:
         return
     if value < 0:
         alternates = bool(role.part or role.place in PHASES)  # `voltage` may be a direct one

@@ -9,9 +9,13 @@ power from a battery and from PV modules.
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-__all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning"]
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+__all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning", "usual_words"]
 
 
 class Quantity(NamedTuple):
@@ -79,3 +83,47 @@ def meaning(name: str) -> Meaning | None:
     """Take a name apart; None if it is none of the vocabulary."""
     found = _NAME.fullmatch(name)
     return None if found is None else Meaning(found["quantity"], found["part"], found["place"])
+
+
+_PHASE: Final = re.compile(r"_(?:l([123])|(?:phase|line|ph)_([123abcrst])|([abcrst])_phase)(?=_)")
+_PHASES: Final = MappingProxyType(dict(zip("123abcrst", "123" * 3, strict=True)))
+# Words that change nothing about what is measured.
+_FILLERS: Final = frozenset(
+    {"ac", "instantaneous", "line", "n", "neutral", "of", "phase", "sum", "supply", "system", "to",
+     "total"}
+)  # fmt: skip
+_MEANT: Final[Mapping[frozenset[str], str]] = MappingProxyType(
+    {
+        frozenset(words.split()): quantity
+        for quantity, variants in {
+            "voltage": ("voltage", "volts"),
+            "current": ("current", "amps"),
+            "active_power": ("power", "active power", "watts"),
+            "reactive_power": ("reactive power",),
+            "apparent_power": ("apparent power",),
+            "power_factor": ("power factor", "pf", "cos phi"),
+            "frequency": ("frequency", "frequency voltages"),
+            "energy_import": ("import energy", "import active energy", "import kwh"),
+            "energy_export": ("export energy", "export active energy", "export kwh"),
+        }.items()
+        for words in variants
+    }
+)
+
+
+def usual_words(name: str) -> Meaning | None:
+    """Take apart a name as makers write it, such as `phase_1_line_to_neutral_volts`.
+
+    The words that say neither quantity nor phase are its part: `inverter` of `l1_inverter_amps`.
+    """
+    text = f"_{name}_"
+    phases = {_PHASES[found[1] or found[2] or found[3]] for found in _PHASE.finditer(text)}
+    words = {*_PHASE.sub("", text).split("_")} - {""}
+    neutral = bool(words & {"n", "neutral"})
+    if len(phases) > 1 or (neutral and not phases) or ("line" in words and not neutral):
+        return None  # between two phases, or of the neutral conductor
+    said = max((each for each in _MEANT if each <= words), key=len, default=None)
+    if said is None:
+        return None
+    part = "_".join(sorted(words - said - _FILLERS)) or None
+    return Meaning(_MEANT[said], part, f"l{phases.pop()}" if phases else None)
