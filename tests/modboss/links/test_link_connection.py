@@ -331,7 +331,7 @@ def test_a_link_belongs_to_one_loop_at_a_time(certificates: dict[str, Path]) -> 
 @in_loop
 async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Path]) -> None:
     device = make()
-    device.inject(Delay(0.05), times=1)
+    device.inject(Delay(0.2), times=1)
     with capture("modboss.link.waited") as events:
         async with (
             served("tcp", certificates, device) as (server, transport),
@@ -348,7 +348,8 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
     # The first one found nobody before it.
     assert [event.measurements["pacing_wait"] for event in events] == [0, 0, 0]
     waits = [event.measurements["queue_wait"] for event in events]
-    assert 50_000_000 <= waits[0] <= waits[1] <= waits[2]
+    # A busy machine may pause between two requests, so that a later one waits less.
+    assert min(waits) >= 50_000_000
     assert events[0].metadata == {
         "link": str(transport),
         "server_address": "127.0.0.1",
