@@ -512,6 +512,15 @@ def test_no_change_is_proposed_for_a_device_file_that_has_fitted(name: str) -> N
     assert "the device file has fitted before" in doubt.reason
 
 
+def test_a_value_that_stands_still_among_other_wrong_ones_is_no_broken_sensor(
+    tmp_path: Path,
+) -> None:
+    found = profile("carlo-gavazzi/em340")
+    schema = mistaken(found, "bytes swapped", tmp_path, "W")
+
+    assert named(found, schema, HOURS[0], 60, 10) == {"swapped bytes"}
+
+
 def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
     watch = Watch(meter(active_power={"codec": "uint16", "scale": 1}).mappings)
 

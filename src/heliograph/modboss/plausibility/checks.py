@@ -121,15 +121,17 @@ class Plausibility:
             still: The name of a value that stands still as that of a broken sensor does.
         """
         read = self.numbers(values)
-        verdict, found = self._judge(read), []
-        if still is not None:
-            others = {name: value for name, value in read.items() if name != still}
-            rest = self._judge(others)
-            if cured := [name for name in verdict.problems if name not in rest.problems]:
-                reason = verdict.problems.get(still, f"it does not fit {cured[0]}")
-                found.append(self.doubt(still, read, f"{reason}, {STILL}"))
-                read, verdict = others, rest
-        return found + (self._explained(read, verdict, values, sound) if verdict.problems else [])
+        verdict = self._judge(read)
+        if not verdict.problems:
+            return []
+        found = self._explained(read, verdict, values, sound)
+        # A change that several values need is a mistake of the file, whatever one of them does.
+        if still is None or sum(bool(each.change) for each in found) > 1:
+            return found
+        if self._judge({name: each for name, each in read.items() if name != still}).problems:
+            return found
+        reason = verdict.problems.get(still, f"it does not fit {next(iter(verdict.problems))}")
+        return [self.doubt(still, read, f"{reason}, {STILL}")]
 
     def lively(self, values: MappingOf[str, Any]) -> dict[str, float]:
         """Give the values that have so many digits that a working sensor does not repeat them."""

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-__all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning", "usual_words"]
+__all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning"]
 
 
 class Quantity(NamedTuple):
