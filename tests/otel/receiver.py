@@ -6,10 +6,10 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Mapping
 from importlib.resources import files
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Self
 
@@ -26,8 +26,8 @@ class FarSide:
     def __init__(self, port: int = 0) -> None:
         self._changed = threading.Condition()
         self._batches: list[Batch] = []
-        # The Python of .ci/windows-tests has no grpcio.
-        grpc = None if sys.platform == "win32" else Address("127.0.0.1", 0)
+        # The Pythons of .ci/windows-tests and .ci/without-gil have no grpcio.
+        grpc = Address("127.0.0.1", 0) if find_spec("grpc") else None
         self._receiver = Receiver(self._keep, http=Address("127.0.0.1", port), grpc=grpc)
         assert self._receiver.http is not None
         self.http = f"http://{self._receiver.http}"
@@ -91,7 +91,7 @@ class FarSide:
 class Agent:
     """A collector: takes OTLP at two ports, and does with it what variables say."""
 
-    if sys.platform != "win32":  # rotel is not built for Windows
+    if find_spec("rotel"):  # it is not built for Windows, nor for Python without the GIL
         BINARY = Path(str(files("rotel")), "rotel-agent")
 
     def __init__(self, folder: Path, variables: Mapping[str, str]) -> None:
