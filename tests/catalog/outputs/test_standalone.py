@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.loading.module_data import load_module_data
 from heliograph.catalog.new import starter
@@ -143,6 +144,44 @@ def test_heliograph_makes_the_same_catalog_of_its_data() -> None:
     exec(standalone.render(again), data_again)
 
     assert data_again["_CATALOG"] == data["_CATALOG"]
+
+
+JOBS = """
+catalog: jobs
+version: 1.0.0
+brief: Jobs
+fields:
+  depth: {type: int, brief: Jobs that wait}
+  tenant: {type: string, brief: Tenant, context: local}
+  done: {key: count, type: int, brief: Steps that were done}
+  left: {key: count, type: int, brief: Steps that are left}
+spans:
+  jobs.run: {brief: A job runs, start: {measurements: [depth]}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("metric", "said"),
+    [
+        ("sum, event: jobs.run.start, measurement: depth", "'depth' of 'jobs.run.start'.*`stop`"),
+        ("sum, event: jobs.run.stop, measurement: monotonic_time", "'monotonic_time'.*`duration`"),
+        ("counter, event: jobs.run.exception, drop: {kind: cancelled}", "'kind' of .*error.type"),
+        ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*give it in the call"),
+    ],
+)
+def test_it_refuses_a_metric_for_which_it_has_no_values(metric: str, said: str) -> None:
+    document = load_text(f"{JOBS}metrics:\n  jobs.all: {{brief: All, instrument: {metric}}}")
+
+    with pytest.raises(ValueError, match=f"metric 'jobs.all' needs {said}"):
+        standalone.render(document)
+
+
+def test_it_refuses_a_catalog_whose_data_heliograph_could_not_read() -> None:
+    stages = "stop: {measurements: [done]}, exception: {measurements: [left]}"
+    document = load_text(f"{JOBS}  jobs.end: {{brief: A job ends, {stages}}}")
+
+    with pytest.raises(CatalogError, match=r"module jobs.*count"):
+        standalone.render(document)
 
 
 def test_it_exports_nothing_that_a_shared_catalog_calls_sensitive(tmp_path: Path) -> None:
