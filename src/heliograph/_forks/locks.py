@@ -19,9 +19,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any, Final, Literal, TypeAlias
 
-    Place: TypeAlias = Literal["instruments", "metrics", "folders", "bridges", "handlers"]
+    Place: TypeAlias = Literal[
+        "imports", "instruments", "metrics", "folders", "bridges", "handlers"
+    ]
 
 ORDER: Final[tuple[Place, ...]] = (
+    "imports",  # a child would wait for ever for a module that another thread was importing
     "instruments",  # of OpenTelemetry's meters; reading them reads metrics
     "metrics",  # a new series may need the folder of the service's workers
     "folders",
