@@ -601,3 +601,53 @@ def test_a_state_of_charge_is_a_share_and_a_setting_for_charging_is_none() -> No
     values = {"Shed Battery SOC": 643.0, "Shed Grid Charge": 643.0, "Shed Min SOC": 643.0}
 
     assert [each.name for each in doubts(unsaid(*values), values)] == ["Shed Battery SOC"]
+
+
+def phases(**wrong: float) -> dict[str, tuple[float, str]]:
+    """A meter whose names are of both kinds: those of profiles, and those that people write."""
+    phase = {"power": (2200.0, "W"), "voltage": (230.0, "V"), "current": (10.0, "A")}
+    given = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}
+    given["total_power"] = (6600.0, "W")
+    return {name: (wrong.get(name, value), unit) for name, (value, unit) in given.items()}
+
+
+def test_phases_add_up_to_their_total_however_both_are_called() -> None:
+    [text] = advice(**phases(total_power=66000)).values()
+
+    assert text.startswith("total_power is 66000 W: the phases do not add up to it; with a scale")
+
+
+def test_the_total_shows_that_the_current_of_one_phase_is_wrong() -> None:
+    assert advice(**phases(current_l2=1)) == {
+        "current_l2": "current_l2 is 1 A: it does not fit power_l2; with a scale 10 times larger "
+        "it would be 10 A"
+    }
+
+
+def test_the_current_of_one_string_may_have_the_wrong_scale() -> None:
+    string = {"power": (2660, "W"), "voltage": (380, "V"), "current": (7, "A")}
+    given = {f"pv{n}_{name}": each for name, each in string.items() for n in (1, 2)}
+
+    [text] = advice(**given | {"pv1_current": (0.7, "A")}).values()
+
+    assert ", or pv1_current needs a scale 10 times larger" in text
+
+
+def test_a_factor_of_10_is_not_called_one_of_1000_for_lack_of_units() -> None:
+    phase = {"power": 3136.0, "voltage": 231.0, "current": 14.0, "power_factor": 0.97}
+    values = {f"{at}_l1_{name}": each for at in ("house", "barn") for name, each in phase.items()}
+    values |= {name.replace("l1", "l2"): each for name, each in values.items()}
+    values |= {"barn_l1_current": 1.4, "barn_l2_current": 1.4}
+
+    assert {each.change for each in doubts(unsaid(*values), values)} == {"a scale 10 times smaller"}
+
+
+def test_a_wallbox_may_give_the_power_of_three_phases_and_the_current_of_one() -> None:
+    assert advice(power=(11300, "W"), voltage=(230, "V"), current=(16, "A")) == {}
+
+
+def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
+    rules = Plausibility(meter(frequency={"name": "cp_frequency"}).mappings)
+
+    assert not rules.verdict({"cp_frequency": 1000}).problems
+    assert rules.verdict({"cp_frequency": 500}).problems

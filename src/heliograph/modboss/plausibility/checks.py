@@ -227,18 +227,21 @@ class Plausibility:
                     needs.append(f"{factor} needs")
         parts = {self._roles[each].part for each in changed}
         circuits = [each for each in self._circuits if self._roles[each.power].part in parts]
+        own = [each for each in circuits if each.power == name]
         # Only a nominal value shows that a voltage is right, and a battery has none.
         for place, what, least in (
             (1, "currents", self._judge(now).proofs + 1),
             (0, "voltages", after.proofs),
         ):
-            names = {pair[place] for each in circuits for pair in each.pairs} & now.keys()
-            then = self._judge(now | {each: now[each] * other.factor for each in names})
-            # Ten times a usual current is that of a larger site. A thousand times is not.
-            possible = other.factor < 1e3 or then.signs >= after.signs
-            fits = then.proofs >= least and len(then.problems) <= len(after.problems)
-            if names and possible and fits:
-                needs.append(f"{min(names)} needs" if len(names) == 1 else f"the {what} need")
+            for chosen in (circuits, own):  # all phases or strings, or else this one alone
+                names = {pair[place] for each in chosen for pair in each.pairs} & now.keys()
+                then = self._judge(now | {each: now[each] * other.factor for each in names})
+                # Ten times a usual current is that of a larger site. A thousand times is not.
+                possible = other.factor < 1e3 or then.signs >= after.signs
+                fits = then.proofs >= least and len(then.problems) <= len(after.problems)
+                if names and possible and fits:
+                    needs.append(f"{min(names)} needs" if len(names) == 1 else f"the {what} need")
+                    break
         return ", or ".join(f"{each} {other.text}" for each in needs)
 
     def _unproven(self, name: str, read: dict[str, float], reason: str, held: Registers) -> Doubt:
@@ -289,7 +292,9 @@ class Plausibility:
             if evidence < _CONVINCING:
                 continue
             strange = any(name in verdict.problems for name in names)
-            rank = (-len(after.problems), evidence, strange, signs)
+            # Without units, 1000 fits wherever 10 does, if the power factor is taken for percent.
+            near = change.factor not in {1e-3, 1e3}
+            rank = (-len(after.problems), evidence, strange, signs, near)
             found.append((rank, change, then, after))
         if not found:
             return None
@@ -343,6 +348,10 @@ class Plausibility:
                 # One value alone cannot move into the registers of its neighbour.
                 if not any((own.object_type, each) in held for each in entered):
                     yield change, [name]
+        # The total shows that the power of a phase is right, so its current may be wrong.
+        phases = {name for each in self._sums for name in each.phases} & verdict.problems.keys()
+        if len(phases) == 1:
+            yield from ((SCALES[2], [c.pairs[0][1]]) for c in self._circuits if c.power in phases)
 
     def _changed(
         self, now: dict[str, float], change: Change, names: Collection[str], held: Registers

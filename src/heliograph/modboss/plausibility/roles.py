@@ -61,7 +61,6 @@ _VAGUE: Final = {"frequency": "hertz", "temperature": "", "charge": "", "health"
 PHASES: Final = ("l1", "l2", "l3")
 DIRECT: Final = ("pv", "battery", "dc")
 """The parts with direct current."""
-POWERS: Final = ("active_power", "power")
 
 
 class Role(NamedTuple):
@@ -171,6 +170,8 @@ def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
         quantity = _VAGUE.get(quantity, quantity)
     if (part, quantity) == ("battery", "energy") and not mapping.unit:
         return None  # it may be the charge in percent, which grows by the power at any ratio
+    # `Power L1` and `Total Power` are of one kind, though profiles have two words for it.
+    quantity = "power" if quantity == "active_power" else quantity
     return role._replace(quantity=quantity, part=part, place=place)
 
 
@@ -188,8 +189,7 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
     """Find the powers whose voltages and currents are known."""
     places: dict[tuple[str | None, str], dict[str | None, str]] = {}
     for name, role in roles.items():
-        quantity = "power" if role.quantity == "active_power" else role.quantity
-        places.setdefault((role.part, quantity), {}).setdefault(role.place, name)
+        places.setdefault((role.part, role.quantity), {}).setdefault(role.place, name)
     for (part, quantity), powers in places.items():
         if quantity != "power":
             continue
@@ -201,7 +201,8 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
             factor = factors.get(place) if alternating else ""
             if place in voltages and place in currents:
                 pair = voltages[place], currents[place]
-                yield Circuit(power, (pair,), _PHASE, factor)
+                most = _THREE_PHASES if alternating and place is None else _PHASE
+                yield Circuit(power, (pair,), most, factor)
             elif place is None and voltages.keys() == currents.keys() in ({"l1"}, {*PHASES}):
                 pairs = tuple((voltages[each], currents[each]) for each in voltages)
                 yield Circuit(power, pairs, ALL_PHASES, factor)
@@ -209,6 +210,8 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
 
 _PHASE: Final = 3.0
 """A voltage may be that of one of two or three conductors of which the power is."""
+_THREE_PHASES: Final = 4.0
+"""A wallbox or a heater may give the power of three phases, and the current of one of them."""
 ALL_PHASES: Final = 30.0
 """The total of an inverter may have what flows past its currents, to loads of its own."""
 UNRELATED: Final = 3000.0
@@ -222,7 +225,7 @@ def sums_of(roles: MappingOf[str, Role]) -> Iterator[Sum]:
         phases = tuple(
             names[quantity, part, each] for each in PHASES if (quantity, part, each) in names
         )
-        if quantity in POWERS and place is None and len(phases) == len(PHASES):
+        if quantity == "power" and place is None and len(phases) == len(PHASES):
             yield Sum(total, phases)
 
 
@@ -250,8 +253,7 @@ def flows_of(roles: MappingOf[str, Role]) -> Iterator[tuple[str, Flow]]:
         sign, directed = _FLOWS[quantity]
         if power := names.get((directed, part, None)):
             yield name, Flow(power, 1, quotients(roles[name].units, roles[power].units))
-        for each in POWERS:
-            if not power and (power := names.get((each, part, None))):
-                phases = [names.get((each, part, phase)) for phase in PHASES]
-                units = quotients(roles[name].units, roles[power].units)
-                yield name, Flow(power, sign, units, tuple(phase for phase in phases if phase))
+        elif power := names.get(("power", part, None)):
+            phases = [names.get(("power", part, phase)) for phase in PHASES]
+            units = quotients(roles[name].units, roles[power].units)
+            yield name, Flow(power, sign, units, tuple(phase for phase in phases if phase))

@@ -16,7 +16,6 @@ from heliograph.modboss.plausibility.roles import (
     ALL_PHASES,
     DIRECT,
     PHASES,
-    POWERS,
     UNRELATED,
     quotients,
 )
@@ -92,7 +91,7 @@ def judge(
                 verdict.signs += 1
     for name in shifted:
         # A counter may stand at such a number by chance, but a power moves on.
-        if len({*shifted.values()}) > 1 or roles[name].quantity in POWERS:
+        if len({*shifted.values()}) > 1 or roles[name].quantity == "power":
             verdict.refuse(name, EMPTY)
     for circuit in circuits:
         verdict.take_best(_compare_power, _cases_of_circuit(roles, circuit, read))
@@ -161,7 +160,7 @@ def _hertz(verdict: Verdict, name: str, _role: Role, value: float) -> None:
     """Judge a frequency that is known by its unit alone: a drive has any low one."""
     if 49 <= value <= 51 or 59 <= value <= 61:
         verdict.proofs += 3
-    elif abs(value) > 420:
+    elif abs(value) > 420 and not 980 <= value <= 1020:  # the pilot signal of a wallbox
         verdict.refuse(name, "a grid has 50 or 60 Hz")
 
 
