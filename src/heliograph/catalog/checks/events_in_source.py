@@ -417,18 +417,15 @@ class _ModuleReader:
             yield from self._visit(statement, self._module.scope, None)
 
     def _visit(self, node: ast.AST, scope: Scope, parent: ast.AST | None) -> Iterator[Execution]:
-        match node:
-            case ast.Name(ctx=ast.Load()) | ast.Attribute(ctx=ast.Load()):
-                value = self._evaluator.evaluate(node, scope)
-                if isinstance(value, _Handle):
-                    # A second name executes nothing; its uses are followed.
-                    if not _is_only_named(parent) and not isinstance(parent, _ASSIGNMENTS):
-                        yield from self._executions(node, value.kind, value.names)
-                    return
-            case ast.Call():
-                yield from self._call(node, scope, parent)
-            case _:
-                pass
+        if isinstance(node, ast.Call):
+            yield from self._call(node, scope, parent)
+        elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
+            value = self._evaluator.evaluate(node, scope)
+            if isinstance(value, _Handle):
+                # A second name executes nothing; its uses are followed.
+                if not _is_only_named(parent) and not isinstance(parent, _ASSIGNMENTS):
+                    yield from self._executions(node, value.kind, value.names)
+                return
         inner = scope.children.get(node, scope)
         for name, child in _children(node):
             # Decorators, defaults, bases and annotations belong to the scope around.
