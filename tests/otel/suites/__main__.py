@@ -69,7 +69,9 @@ def fetch(names: list[str]) -> dict[str, Path]:
         subprocess.run(command, check=True)
     for name in missing:
         with tarfile.open(f"{found[name]}.tar.gz") as package:
-            package.extractall(FOLDER, filter="data")
+            # Python has the filter from 3.11.4 on, and Debian 12 has 3.11.2.
+            package.extraction_filter = getattr(tarfile, "data_filter", None)
+            package.extractall(FOLDER)
     return found
 
 
