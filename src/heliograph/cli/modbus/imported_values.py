@@ -25,7 +25,7 @@ class Checked(NamedTuple):
     wrong: list[str]
     unchecked: str = ""
     compared: str = ""
-    """How many values were compared with others; of the rest, only a wild number shows."""
+    """Says how many values the rules compare with others. The rest has only limits to keep."""
 
 
 def check(

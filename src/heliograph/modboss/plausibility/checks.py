@@ -134,7 +134,7 @@ class Plausibility:
         return [self.doubt(still, read, f"{reason}, {STILL}")]
 
     def lively(self, values: MappingOf[str, Any]) -> dict[str, float]:
-        """Give the values that have so many digits that a working sensor does not repeat them."""
+        """Give the values with four digits or more, in base units; a working sensor varies them."""
         return {
             name: value
             for name, value in self.numbers(values).items()
@@ -439,7 +439,7 @@ FITTED: Final = "though the device file has fitted before, so a sensor may be br
 _MOVING: Final = {"W", "V", "A", "Hz", "power_factor"}
 """The base units and quantities whose values differ from one reading to the next."""
 _NOISE: Final = 1e-3
-"""Up to this size, a value may be what is left of a sum, which stays as it is."""
+"""A smaller value may be a rounding error, which stands still though its sensor works."""
 _ALL: Final = "all values need that scale"
 _NAMED: Final = 3
 """Most values that a text names beside the first one."""
