@@ -306,6 +306,20 @@ class TestRequests:
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})
         assert len(request.bound()) == MOST_FIELDS
 
+    def test_awaited_functions_bind_at_the_same_time(self, often: None) -> None:
+        def work(name: str) -> None:
+            for number in range(MOST_FIELDS):
+                heliograph.bind({f"{name} {number}": number})
+                with heliograph.bind():
+                    pass
+
+        async def handle() -> HandledRequest:
+            request = HandledRequest()
+            await asyncio.gather(*(anyio.to_thread.run_sync(work, name) for name in "abcd"))
+            return request
+
+        assert 0 < len(asyncio.run(handle()).bound()) <= MOST_FIELDS
+
     def test_an_awaited_function_binds_for_the_code_that_waits_for_it(self) -> None:
         def find_tenant() -> None:
             heliograph.bind(tenant="acme", baggage=True)

@@ -7,7 +7,6 @@ import contextvars
 import shutil
 import socket
 import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -72,15 +71,6 @@ def export(telemetry: Telemetry) -> Iterator[Callable[..., FarSide]]:
 
     yield run
     far.close()
-
-
-@pytest.fixture
-def often() -> Iterator[None]:
-    """Threads take turns in the middle of everything, so that rare moments come at once."""
-    before = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    yield
-    sys.setswitchinterval(before)
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from typing import Any
 import numpy
 import pytest
 from opentelemetry.metrics import CallbackOptions, Meter, Observation
-from opentelemetry.sdk.metrics.export import InMemoryMetricReader, MetricsData
+from opentelemetry.sdk.metrics.export import Gauge, InMemoryMetricReader, Metric, MetricsData
 from opentelemetry.sdk.resources import Resource
 
 from heliograph.metrics import Aggregate
@@ -27,6 +27,7 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import library_points
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
+from tests.core.test_concurrency import together
 from tests.metrics.shared.service import ORDERS
 from tests.otel.process.test_service import run_in_child
 
@@ -143,6 +144,23 @@ def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application()
         for each in scope.metrics
     }
     assert [name for name, twice in once.items() if not twice] == ["shop.cpu", "shop.threads"]
+
+
+def test_a_library_makes_instruments_during_an_export(often: None) -> None:
+    service = Service(None)
+    instruments = service.meters.instruments
+    instruments.share(service.aggregate)
+    instruments.tell_sdk()
+    unknown = Metric("shop.unknown", "", "", Gauge([]))
+
+    def make() -> None:
+        for number in range(100):
+            service.meter().create_counter(f"shop.count{number}")
+
+    def export() -> None:
+        assert not any(instruments.is_twice("shop.page", unknown) for _ in range(3_000))
+
+    together(make, export)
 
 
 def test_metrics_shows_the_same_of_one_process_and_of_all_workers(

@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import sqlite3
 import time
+import uuid
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -21,6 +22,7 @@ from heliograph.web.history.recorder import Recorder
 from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
+from tests.core.test_concurrency import together
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
@@ -138,10 +140,12 @@ def test_the_last_batch_is_written_at_the_end(history: History, buy: Callable[[i
     assert not recording._items
 
 
-def test_what_belongs_to_the_page_is_left_out(history: History, recording: Recorder) -> None:
-    recording.ignore(1)
-    for number in range(recorder._IGNORED + 5):
-        recording.ignore(number + 2)
+def test_what_belongs_to_the_page_is_left_out(recording: Recorder, often: None) -> None:
+    def ask() -> None:
+        for _ in range(2_000):
+            recording.ignore(uuid.uuid4().int)
+
+    together(ask, ask, ask, ask)
     assert len(recording._ignored) == recorder._IGNORED
 
 

@@ -252,7 +252,8 @@ class SharedInstruments:
     def is_twice(self, scope: str, metric: Any) -> bool:
         """Whether what the SDK says of a metric is in the aggregate as well."""
         known = scope, metric.name, metric.unit
-        return self._sdk_is_read and any(each[:3] == known for each in self._records)
+        # A copy: other threads may make instruments meanwhile.
+        return self._sdk_is_read and any(each[:3] == known for each in [*self._records])
 
     def observe(self) -> None:
         """Call the callbacks, and keep what they say."""
