@@ -606,9 +606,10 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
 
     assert store.problem is None
     assert caplog.messages[1:] == [f"{folder} takes data again"]
-    store.places.claim.release()  # as if it had been killed
-    store = open_store(journal=folder / "journal")
-    assert store.waiting("metrics").items == 2 + 3 + 4 + 4
+    # As if it had been killed: its thread was woken, and must not move what the next store reads.
+    with store._committing, store._lock:
+        store.places.claim.release()
+        assert open_store(journal=folder / "journal").waiting("metrics").items == 2 + 3 + 4 + 4
 
 
 def test_a_folder_that_is_removed_is_made_again(

@@ -8,6 +8,7 @@ import re
 import sqlite3
 import threading
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -72,7 +73,8 @@ def test_what_the_page_asks_its_own_database_makes_no_spans(
         history.prune()
         assert names(history) == ["order"]
         assert not exporter.get_finished_spans()
-        sqlite3.connect(history.file).execute("SELECT 1")  # the program's own
+        with closing(sqlite3.connect(history.file)) as own:  # the program's own
+            own.execute("SELECT 1")
         assert len(exporter.get_finished_spans()) == 1
     finally:
         SQLite3Instrumentor().uninstrument()
