@@ -368,8 +368,9 @@ def is_success(exc: BaseException) -> bool:
     """
     if isinstance(exc, SystemExit):
         return exc.code is None or exc.code == 0
-    click = sys.modules.get("click.exceptions")
-    if click is not None and isinstance(exc, click.Exit):
+    # Another thread may be importing click, so that the module still lacks the class.
+    exit_of_click: Any = getattr(sys.modules.get("click.exceptions"), "Exit", None)
+    if exit_of_click is not None and isinstance(exc, exit_of_click):
         return bool(exc.exit_code == 0)
     return isinstance(exc, GeneratorExit)
 

@@ -16,7 +16,7 @@ def running() -> tuple[str, Any]:
     # A program that has not imported a library can't be running in it. Ask trio first: it can run
     # as a guest of asyncio, and then asyncio's loop is running, too.
     trio: Any = sys.modules.get("trio")
-    if trio is not None:
+    if hasattr(trio, "lowlevel"):  # not while another thread imports it
         try:
             trio.lowlevel.current_task()
         except RuntimeError:
@@ -24,7 +24,7 @@ def running() -> tuple[str, Any]:
         else:
             return "trio", trio
     asyncio: Any = sys.modules.get("asyncio")
-    if asyncio is not None and asyncio._get_running_loop() is not None:
+    if hasattr(asyncio, "_get_running_loop") and asyncio._get_running_loop() is not None:
         return "asyncio", asyncio
     raise RuntimeError("no asyncio or trio task is running here; call this from one")
 
