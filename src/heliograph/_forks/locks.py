@@ -20,10 +20,11 @@ if TYPE_CHECKING:
     from typing import Any, Final, Literal, TypeAlias
 
     Place: TypeAlias = Literal[
-        "imports", "instruments", "metrics", "folders", "bridges", "handlers"
+        "setup", "imports", "instruments", "metrics", "folders", "bridges", "handlers"
     ]
 
 ORDER: Final[tuple[Place, ...]] = (
+    "setup",  # turning a bridge on needs all others
     "imports",  # a child would wait for ever for a module that another thread was importing
     "instruments",  # of OpenTelemetry's meters; reading them reads metrics
     "metrics",  # a new series may need the folder of the service's workers
