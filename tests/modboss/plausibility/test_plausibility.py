@@ -571,6 +571,7 @@ def test_one_value_is_not_moved_into_the_registers_of_its_neighbour() -> None:
         ("Barn - Total Power", "Barn - Voltage", "Barn - Current"),
         ("Meter phase B active power", "Meter voltage L2N", "L2_Meter_Current"),
         ("Roof PV1 Power", "Roof PV1-Voltage", "Roof MPPT 1 Current"),
+        ("Shed Battery Power", "Shed Battery Voltage", "Shed Battery Current"),
     ],
 )
 def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None:
@@ -584,6 +585,7 @@ def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None
     [
         ("Max charge power", "Max charge voltage", "Max charge current"),
         ("Max power L1", "Max voltage L1", "Max current L1"),
+        ("Shed Max Power", "Shed Max Voltage", "Shed Max Current"),
         ("Backup power L1", "Grid voltage L1", "Grid current L1"),
         ("Power L1", "Voltage L1-L2", "Current L1"),
         ("Power demand", "Voltage", "Current"),
@@ -651,3 +653,70 @@ def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
 
     assert not rules.verdict({"cp_frequency": 1000}).problems
     assert rules.verdict({"cp_frequency": 500}).problems
+
+
+@pytest.mark.parametrize("device", ["EVSE", "Garage Wallbox", "Charger", "Charging"])
+def test_the_one_current_of_a_wallbox_may_be_its_limit(device: str) -> None:
+    values = {f"{device} Power": 8148.0, f"{device} Voltage": 230.0, f"{device} Current": 6.0}
+
+    assert doubts(unsaid(*values), values) == []
+
+
+@pytest.mark.parametrize(
+    "mappings",
+    [
+        unsaid("EVSE Power L1", "EVSE Voltage L1", "EVSE Current L1"),
+        unsaid("Charger PV Power", "Charger PV Voltage", "Charger PV Current"),
+        unsaid("EVSE Power", "EVSE Voltage", **{"EVSE Current": "current"}),
+    ],
+)
+def test_a_phase_a_part_or_a_meaning_says_that_a_charger_measures_a_current(mappings: Any) -> None:
+    (doubt,) = doubts(mappings, dict(zip(mappings, (2.3e6, 230.0, 10.0), strict=True)))
+
+    assert doubt.change == "a scale 1000 times smaller"
+
+
+def test_a_charge_without_a_unit_may_be_in_ampere_hours() -> None:
+    assert doubts(unsaid("battery_charge"), {"battery_charge": 187.0}) == []
+    assert doubts(unsaid("BatteryStateOfCharge"), {"BatteryStateOfCharge": 187.0})
+    assert doubts(unsaid(level="battery_charge"), {"level": 187.0})
+    assert advice(battery_charge=(187, "%"))
+
+
+def test_the_current_of_a_phase_is_not_blamed_for_its_voltage() -> None:
+    assert advice(**phases(voltage_l2=23)) == {
+        "voltage_l2": "voltage_l2 is 23 V: it does not fit power_l2; with a scale 10 times larger "
+        "it would be 230 V"
+    }
+
+
+def test_the_voltage_of_a_battery_is_not_blamed_alone_for_its_current() -> None:
+    [text] = advice(
+        battery_voltage=(52.8, "V"), battery_current=(267, "A"), battery_power=(1410, "W")
+    ).values()
+
+    assert "or battery_current needs a scale 10 times smaller" in text
+    assert "or battery_power needs a scale 10 times larger" in text
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        {"battery_voltage": 5281.0, "battery_current": 26.7, "battery_power": 1410.0},
+        {"battery_voltage": 52.81, "battery_current": 2670.0, "battery_power": 1410.0},
+        {"power": 36.0, "power_l1": 1100.0, "power_l2": 1200.0, "power_l3": 1300.0},
+    ],
+)
+def test_a_factor_of_100_is_not_called_one_of_10_for_lack_of_units(
+    values: dict[str, float],
+) -> None:
+    assert doubts(unsaid(*values), values) == []
+
+
+def test_a_right_string_keeps_its_scale_though_it_would_fit_in_kilowatts() -> None:
+    string = {"power": 2660.0, "voltage": 380.0, "current": 7.0}
+    values = {f"pv{n}_{name}": each for name, each in string.items() for n in (1, 2)}
+
+    found = doubts(unsaid(*values), values | {"pv1_power": 2.66e6})
+
+    assert [(each.name, each.fitting) for each in found] == [("pv1_power", 2660)]

@@ -83,6 +83,7 @@ class Plausibility:
         self._circuits = [*circuits_of(self._roles)]
         self._by_units()
         self._sums = [*sums_of(self._roles)]
+        self._plain = {name: role._replace(units=(1,)) for name, role in self._roles.items()}
         self.flows: dict[str, Flow] = dict(flows_of(self._roles))
 
     def _by_units(self) -> None:
@@ -167,6 +168,10 @@ class Plausibility:
     def _judge(self, read: MappingOf[str, float]) -> Verdict:
         return judge(self._roles, self._circuits, self._sums, read)
 
+    def _plain_proofs(self, read: MappingOf[str, float]) -> int:
+        """Say how much shows that values are right, if those without a unit are in W, V and A."""
+        return judge(self._plain, self._circuits, self._sums, read).proofs
+
     # -- Explaining -------------------------------------------------------------------------------
 
     def _explained(
@@ -217,8 +222,7 @@ class Plausibility:
             return ""
         if unit == "V":
             alone = all(self._roles[each].measured == "V" for each in changed)
-            then = self._judge({each: value * change.factor for each, value in now.items()})
-            return _ALL if alone and then.is_as_good_as(after) else ""
+            return self._instead_of_voltage(name, change, other, now, after) if alone else ""
         needs = []
         for circuit in self._circuits:
             if circuit.power == name and (factor := circuit.factor or "") in now:
@@ -243,6 +247,23 @@ class Plausibility:
                     needs.append(f"{min(names)} needs" if len(names) == 1 else f"the {what} need")
                     break
         return ", or ".join(f"{each} {other.text}" for each in needs)
+
+    def _instead_of_voltage(
+        self, name: str, change: Change, other: Change, now: dict[str, float], after: Verdict
+    ) -> str:
+        """Name the scales that fit as well as that of a voltage; `other` is the opposite change."""
+        # Only a nominal value shows that a voltage is wrong, and direct current has none.
+        tried = {
+            f"{each} needs {scale.text}": now | {each: now[each] * scale.factor}
+            for circuit in self._circuits
+            for voltage, current in circuit.pairs
+            for each, scale in ((current, change), (circuit.power, other))
+            if voltage == name and circuit.factor == "" and each in now
+        }
+        tried[_ALL] = {each: value * change.factor for each, value in now.items()}
+        return ", or ".join(
+            text for text, then in tried.items() if self._judge(then).is_as_good_as(after)
+        )
 
     def _unproven(self, name: str, read: dict[str, float], reason: str, held: Registers) -> Doubt:
         """Doubt a value for whose change no other value speaks, as that of a broken sensor.
@@ -291,10 +312,13 @@ class Plausibility:
             evidence = proofs + (0 if easy else signs)
             if evidence < _CONVINCING:
                 continue
+            plain = self._plain_proofs(then)
+            if self._may_be_hundredfold(change, changed, now, plain):
+                continue
             strange = any(name in verdict.problems for name in names)
             # Without units, 1000 fits wherever 10 does, if the power factor is taken for percent.
             near = change.factor not in {1e-3, 1e3}
-            rank = (-len(after.problems), evidence, strange, signs, near)
+            rank = (-len(after.problems), evidence, strange, signs, near, plain)
             found.append((rank, change, then, after))
         if not found:
             return None
@@ -323,6 +347,20 @@ class Plausibility:
                 texts.append(change.text)
         return replace(best, text=" or ".join(dict.fromkeys(texts))), values, after
 
+    def _may_be_hundredfold(
+        self, change: Change, changed: list[str], now: dict[str, float], plain: int
+    ) -> bool:
+        """Say whether a factor of 100 has more plain proofs than a change by 10 the other way.
+
+        Without units, the change by 10 fits, too: it gives the values in kW or in mV.
+        """
+        groups = ([name for name in changed if self._roles[name].measured == u] for u in "WVA")
+        return change.factor in {0.1, 10} and any(
+            self._plain_proofs(now | {name: now[name] / change.factor**2 for name in names}) > plain
+            for names in groups
+            if names
+        )
+
     def _candidates(
         self, verdict: Verdict, now: MappingOf[str, float], held: Registers
     ) -> Iterator[tuple[Change, Collection[str]]]:
@@ -348,10 +386,11 @@ class Plausibility:
                 # One value alone cannot move into the registers of its neighbour.
                 if not any((own.object_type, each) in held for each in entered):
                     yield change, [name]
-        # The total shows that the power of a phase is right, so its current may be wrong.
+        # The total shows that the power of a phase is right, so its voltage or current is wrong.
         phases = {name for each in self._sums for name in each.phases} & verdict.problems.keys()
         if len(phases) == 1:
-            yield from ((SCALES[2], [c.pairs[0][1]]) for c in self._circuits if c.power in phases)
+            pairs = (each.pairs[0] for each in self._circuits if each.power in phases)
+            yield from ((SCALES[2], [name]) for name in chain(*pairs))
 
     def _changed(
         self, now: dict[str, float], change: Change, names: Collection[str], held: Registers

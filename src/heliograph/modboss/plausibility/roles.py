@@ -117,10 +117,11 @@ def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
 
 
 def _device(names: Collection[str]) -> str:
-    """Give the words with which all names begin, if they can only be the name of the device."""
+    """Give the words with which all names begin, as far as they can only name the device."""
     columns = zip(*(name.split("_") for name in names), strict=False)
     words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
-    return "" if len(names) < 3 or {*words} & {*PARTS, *_NOT_PRESENT} else "_".join(words)
+    own = takewhile(lambda word: word not in PARTS and word not in _NOT_PRESENT, words)
+    return "" if len(names) < 3 else "_".join(own)
 
 
 def _guess(name: str) -> Meaning | None:
@@ -168,11 +169,25 @@ def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
     quantity, part, place = found
     if part is None and not (mapping.meaning or (mapping.unit and meaning(mapping.name))):
         quantity = _VAGUE.get(quantity, quantity)
+    if not mapping.meaning and _is_ambiguous(mapping, found):
+        return role
     if (part, quantity) == ("battery", "energy") and not mapping.unit:
         return None  # it may be the charge in percent, which grows by the power at any ratio
     # `Power L1` and `Total Power` are of one kind, though profiles have two words for it.
     quantity = "power" if quantity == "active_power" else quantity
     return role._replace(quantity=quantity, part=part, place=place)
+
+
+def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
+    """Say whether people also give this name to a value for which its rules do not hold."""
+    words = {*_spelt_as_in_profiles(mapping.name).split("_")}
+    if found.quantity == "charge":  # it may be in ampere-hours
+        return not (mapping.unit or words & {"soc", "state"})
+    # The one current of a wallbox is often the limit that it offers to the car.
+    return found == ("current", None, None) and bool(words & _CHARGERS)
+
+
+_CHARGERS: Final = frozenset({"evse", "wallbox", "charger", "charging"})
 
 
 def _spelt_as_in_profiles(name: str) -> str:
