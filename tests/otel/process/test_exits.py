@@ -49,6 +49,21 @@ def test_what_a_library_emits_at_exit_arrives() -> None:
     assert arrived == ["library", "program"]
 
 
+def test_a_child_of_multiprocessing_that_turns_the_export_on_delivers() -> None:
+    """Python 3.13 and newer forget there what the parent has registered with `atexit`."""
+    starts = f"""
+import multiprocessing
+
+def work():
+{indent(CONFIGURE, "    ")}
+    read("child")
+
+multiprocessing.get_context("fork").Process(target=work).start()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + starts) == ["child"]
+
+
 @pytest.mark.thorough
 def test_a_second_signal_does_not_cost_the_last_data_of_uvicorn() -> None:
     """After Ctrl-C, uvicorn's supervisor sends SIGTERM to workers that are ending already."""

@@ -232,7 +232,8 @@ def sell_later(order):
 def sell_until_killed(order, sold):
     sell(order)
     sold.release()
-    threading.Event().wait()
+    while True:  # Python misses a signal that comes just as a wait begins, until the wait ends
+        time.sleep(0.1)
 
 def started(target, *more):
     children = [context.Process(target=target, args=(n, *more)) for n in range(4)]
@@ -311,11 +312,12 @@ def test_a_child_of_a_fork_in_c_delivers_its_own_events(tmp_path: Path) -> None:
 
 
 KILLED = """
-import signal, sys, threading
+import time
 import shop
 shop.sell("the only one")
 print("sold", flush=True)
-threading.Event().wait()
+while True:  # Python misses a signal that comes just as a wait begins, until the wait ends
+    time.sleep(0.1)
 """
 
 
