@@ -1023,3 +1023,22 @@ def test_measurements_are_listed_with_what_was_said_of_them(poller: Poller) -> N
         0.5,
         "remove",
     )
+
+
+def test_its_thread_begins_without_the_context_of_its_starter() -> None:
+    """Without the GIL, threads inherit it: all measurements would belong to one request."""
+    request = contextvars.ContextVar("request", default="none")
+    seen: list[str] = []
+    measured = threading.Event()
+
+    def measure() -> None:
+        seen.append(request.get())
+        measured.set()
+
+    poller = Poller(period=0.01)
+    poller.add("shop.queue.depth", measure)
+    request.set("A-17")
+    with poller:
+        assert measured.wait(60)
+
+    assert seen[0] == "none"

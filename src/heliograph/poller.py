@@ -31,6 +31,7 @@ import math
 import random
 import threading
 from collections.abc import Mapping
+from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
 from heliograph._argument_checks import check_name, takes
@@ -289,7 +290,7 @@ class Poller:
             daemon=True,
         )
         try:
-            session.thread.start()
+            Context().run(session.thread.start)  # without the GIL, it would keep its starter's span
         except RuntimeError:  # the system allows no more threads
             self._running.clear()
             loop.close()
