@@ -392,11 +392,12 @@ import heliograph
 from heliograph import otel
 
 heliograph.execute("heliograph.catalog.violation", {"count": 1}, {"event_name": "x"})
-otel.configure(os.environ["COLLECTOR"], service_name="code", everything=True, exit_timeout=60)
+bridge = otel.configure(os.environ["COLLECTOR"], service_name="code", everything=True)
 metrics.get_meter("library").create_counter("library.calls").add(1)
 with early.start_as_current_span("theirs"), heliograph.span("modboss.read", {"names": ["a"]}):
     logging.getLogger("shop").warning("logged")
 heliograph.execute("heliograph.catalog.violation", {"count": 1}, {"event_name": "x"})
+assert bridge.shutdown(60)
 """
 
 

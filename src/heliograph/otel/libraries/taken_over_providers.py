@@ -54,6 +54,7 @@ def _take_meters(present: Any, made: Any) -> None:
     readers, meters = present._metric_readers, present._meters
     consumer = present._measurement_consumer
     present.__class__ = type(made)
+    present.renew_lock()  # with the SDK's own lock, the bridge's end would wait for itself
     present.instruments = made.instruments
     present._metric_readers = ()
     for scope, meter in list(meters.items()):
