@@ -12,6 +12,7 @@ import hashlib
 import os
 import socket
 import sys
+import threading
 import uuid
 from multiprocessing import parent_process
 from typing import TYPE_CHECKING, Any, Final
@@ -22,13 +23,40 @@ from opentelemetry.sdk.resources import (
     SERVICE_INSTANCE_ID,
     SERVICE_NAME,
     SERVICE_NAMESPACE,
+    TELEMETRY_SDK_LANGUAGE,
+    TELEMETRY_SDK_NAME,
+    TELEMETRY_SDK_VERSION,
+    OTELResourceDetector,
     Resource,
 )
+from opentelemetry.sdk.version import __version__ as sdk_version
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from heliograph.metrics.shared.workers import Workers
+
+
+def detected(attributes: Mapping[str, Any]) -> Resource:
+    """Return what `Resource.create` does, also in a thread that outlives the main thread.
+
+    That function needs a pool of threads, and pools take no work once the main thread has ended.
+    """
+    try:
+        return Resource.create(attributes)
+    except RuntimeError:
+        # The main thread gets here in an exit handler, after which nothing would send the data.
+        exiting = threading.current_thread() is threading.main_thread()
+        if exiting or os.environ.get("OTEL_EXPERIMENTAL_RESOURCE_DETECTORS"):
+            raise
+    defaults = {
+        TELEMETRY_SDK_LANGUAGE: "python",
+        TELEMETRY_SDK_NAME: "opentelemetry",
+        TELEMETRY_SDK_VERSION: sdk_version,
+        SERVICE_INSTANCE_ID: str(uuid.uuid4()),
+        SERVICE_NAME: "unknown_service",
+    }
+    return Resource({**defaults, **OTELResourceDetector().detect().attributes, **attributes})
 
 
 class ProcessResource(Resource):
