@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 from textwrap import indent
 
 import pytest
@@ -62,6 +63,117 @@ multiprocessing.get_context("fork").Process(target=work).start()
 """
     with http_receiver() as receiver:
         assert schemas(receiver, BEGIN + starts) == ["child"]
+
+
+@pytest.mark.thorough
+def test_a_child_that_is_terminated_at_once_ends_and_repeats_nothing() -> None:
+    """Python forgets a signal that comes before its hooks, unless that signal is blocked."""
+    early = """
+import signal
+
+def is_blocked():
+    return signal.SIGTERM in signal.pthread_sigmask(signal.SIG_BLOCK, ())
+
+def terminate():
+    if not is_blocked():
+        os._exit(1)
+    signal.raise_signal(signal.SIGTERM)
+
+os.register_at_fork(after_in_child=terminate)
+"""
+    forks = """
+read("parent")
+if os.fork() == 0:
+    os._exit(2)
+assert os.waitstatus_to_exitcode(os.wait()[1]) == -signal.SIGTERM
+assert not is_blocked()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + early + CONFIGURE + forks) == ["parent"]
+
+
+@pytest.mark.thorough
+def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait() -> None:
+    """A signal that another thread catches is missed like one that comes as the wait begins."""
+    pool = """
+import multiprocessing, select, signal, time
+
+def terminate(main):
+    while sys._current_frames()[main].f_code is not wait.__code__:
+        time.sleep(0.001)
+    signal.raise_signal(signal.SIGTERM)
+
+def wait():
+    select.select([], [], [], 60)
+    os._exit(1)
+
+def work():
+    read("worker")
+    threading.Thread(target=terminate, args=(threading.get_ident(),)).start()
+    sys.setswitchinterval(60)  # so that the other thread sees `wait` only when it waits
+    wait()
+
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    (worker,) = multiprocessing.active_children()
+    pool.apply_async(work)
+    assert select.select([worker.sentinel], [], [], 30)[0]
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+
+
+@pytest.mark.thorough
+def test_a_thread_that_outlives_the_main_thread_turns_the_export_on() -> None:
+    late = f"""
+from heliograph import otel
+
+def work():
+    threading.main_thread().join()
+{indent(CONFIGURE, "    ")}
+    read("late")
+
+os.environ["OTEL_SERVICE_NAME"] = "shop"
+threading.Thread(target=work).start()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + late) == ["late"]
+        (spans,) = receiver.requests("traces")[0].request.resource_spans
+
+    resource = {each.key: each.value.string_value for each in spans.resource.attributes}
+    assert resource["service.name"] == "shop"
+    assert resource.keys() >= {"service.instance.id", "telemetry.sdk.version"}
+
+
+@pytest.mark.thorough
+def test_a_child_of_a_fork_server_has_the_catalogs_of_its_parent(tmp_path: Path) -> None:
+    """The variable is set after the server has begun, and names a file of another directory."""
+    (tmp_path / "till.yaml").write_text("""
+catalog: till
+version: 0.1.0
+brief: A till
+fields:
+  card: {type: string, brief: The card, sensitivity: sensitive, examples: [x]}
+events:
+  till.paid: {brief: A customer has paid, metadata: [card]}
+""")
+    program = f"""
+import multiprocessing.forkserver
+from heliograph import otel
+
+multiprocessing.forkserver.ensure_running()
+os.chdir({str(tmp_path)!r})
+os.environ["HELIOGRAPH_CATALOGS"] = "till.yaml"
+otel.configure(sys.argv[1], exit_timeout=30)
+os.chdir("/")
+pays = "import heliograph; heliograph.execute('till.paid', dict(), dict(card='4711'))"
+multiprocessing.get_context("forkserver").Process(target=exec, args=(pays,)).start()
+"""
+    with http_receiver() as receiver:
+        schemas(receiver, BEGIN + program)
+        (record,) = receiver.taken("logs")
+
+    assert record.event_name == "till.paid"
+    assert not record.attributes
 
 
 @pytest.mark.thorough
