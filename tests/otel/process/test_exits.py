@@ -123,6 +123,22 @@ with multiprocessing.get_context("fork").Pool(1) as pool:
 
 
 @pytest.mark.thorough
+def test_a_worker_of_a_pool_goes_on_under_gevent() -> None:
+    patches = "from gevent import monkey; monkey.patch_all()"
+    starts = """
+import multiprocessing
+
+forks = multiprocessing.get_context("fork")
+worker = forks.Process(target=read, args=("worker",), name="ForkPoolWorker-1")
+worker.start()
+worker.join(30)
+worker.kill()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, patches + BEGIN + CONFIGURE + starts) == ["worker"]
+
+
+@pytest.mark.thorough
 def test_a_thread_that_outlives_the_main_thread_turns_the_export_on() -> None:
     late = f"""
 from heliograph import otel
