@@ -30,6 +30,7 @@ BIN = Path(sys.executable).parent
 REQUESTS = int(os.environ.get("HELIOGRAPH_REQUESTS", "8"))  # the documentation has a run with 1,000
 PATIENCE = 240.0 + REQUESTS / 4  # celery may start a process for each
 
+NEEDS_LAZY_APPS = sys.version_info >= (3, 13)
 # What is started, and how many orders come to those that were requested: uvicorn's processes each
 # sell one more when they are asked to stop.
 SERVERS = {
@@ -48,7 +49,8 @@ SERVERS = {
         2,
     ),
     "uWSGI": (
-        "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 2 --die-on-term",
+        "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 2 --die-on-term"
+        + " --lazy-apps" * NEEDS_LAZY_APPS,
         0,
     ),
 }
@@ -118,6 +120,8 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
             # A worker that is ended before it has started sells nothing at its end.
             started = b"Application startup complete"
             retry(lambda: (tmp_path / "log").read_bytes().count(started) >= more, server)
+            if "--lazy-apps" in command:  # a worker that still loads misses the signal to end
+                retry(lambda: (tmp_path / "log").read_bytes().count(b"WSGI app 0") >= 2, server)
             for number in range(REQUESTS):
                 url = f"http://127.0.0.1:{port}/{number}"
                 with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
@@ -135,6 +139,16 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
         sold = REQUESTS + more
 
         assert counted(receiver) == (sold, sold, sold), (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("lazy", ["", "--lazy-apps"])
+def test_the_log_says_if_uwsgi_needs_lazy_apps(lazy: str, tmp_path: Path) -> None:
+    command = f"uwsgi --http-socket 127.0.0.1:{{port}} --module shop:wsgi --master {lazy}"
+    with http_receiver() as receiver, serving(command, tmp_path, receiver) as (server, _):
+        retry(lambda: b"WSGI app 0" in (tmp_path / "log").read_bytes(), server)
+
+    warned = "Start uWSGI with --lazy-apps" in (tmp_path / "log").read_text()
+    assert warned == (NEEDS_LAZY_APPS and not lazy)
 
 
 @pytest.mark.parametrize(
