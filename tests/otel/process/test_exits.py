@@ -309,9 +309,17 @@ threading.Event().wait()
 """
 
 
+MISSES_ONE = """
+import signal
+send = signal.pthread_kill
+signal.pthread_kill = lambda *_: setattr(signal, "pthread_kill", send)
+"""
+
+
 @pytest.mark.thorough
-def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for() -> None:
-    program = f"{BEGIN}from heliograph import otel\n{INTERRUPTED}"
+@pytest.mark.parametrize("before", ["", MISSES_ONE], ids=["at once", "if Python misses it once"])
+def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(before: str) -> None:
+    program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}"
     with http_receiver() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         done = subprocess.run([sys.executable, "-c", program, url], check=False, timeout=120)
