@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -82,7 +83,8 @@ def test_all_workers_of_fastapi_are_one(kind: str, tmp_path: Path) -> None:
                 if number == REQUESTS // 2:
                     # The answer may come before its duration is recorded.
                     retry(lambda: served(get(port, "/ops/metrics")) == len(workers), server)
-                    os.kill(workers[-1], signal.SIGKILL)
+                    with suppress(ProcessLookupError):  # it has ended at its limit of requests
+                        os.kill(workers[-1], signal.SIGKILL)
             retry(lambda: served(get(port, "/ops/metrics")) == REQUESTS, server)
             # What callbacks say comes with the next report.
             retry(lambda: value(get(port, "/ops/metrics"), CPU) > 0, server)
