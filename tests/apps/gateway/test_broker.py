@@ -147,9 +147,9 @@ def test_two_gateways_with_a_device_of_one_name_are_told_so(
     asyncio.run(main())
 
 
-@pytest.mark.parametrize("leaving", [0, 1])
+@pytest.mark.parametrize(("leaving", "at_once"), [(0, False), (1, False), (1, True)])
 def test_a_device_that_moves_to_another_gateway_stays(
-    tmp_path: Path, broker: Broker, server: VirtualServer, leaving: int
+    tmp_path: Path, broker: Broker, server: VirtualServer, leaving: int, at_once: bool
 ) -> None:
     """It is in both files for a while. The one that loses it leaves the other's topics alone."""
 
@@ -160,7 +160,10 @@ def test_a_device_that_moves_to_another_gateway_stays(
             async with running(folders[0], file) as first:
                 await asyncio.to_thread(heard.until, PLACE.format("pump"))
                 async with running(folders[1], file) as second:
-                    await events.until("gateway.part.failing")
+                    if at_once:  # the second has announced itself, but has not described it yet
+                        await asyncio.to_thread(heard.until, PLACE.format("pump"), names_both)
+                    else:
+                        await events.until("gateway.part.failing")
                     there, gone = (first, second) if leaving else (second, first)
                     renamed = {**file, "devices": {"other": file["devices"]["pump"]}}
                     (folders[leaving] / "gateway.yaml").write_text(json.dumps(renamed))
@@ -171,6 +174,9 @@ def test_a_device_that_moves_to_another_gateway_stays(
                             await asyncio.sleep(0.2)
                         while (await there.state())["troubles"]:  # noqa: ASYNC110 - asked by HTTP
                             await asyncio.sleep(0.2)
+
+    def names_both(description: dict[str, Any]) -> bool:
+        return description["availability_mode"] == "any"
 
     async def kept(broker: Broker) -> dict[str, Any]:
         """What a program finds that comes now, such as Home Assistant after a restart."""
