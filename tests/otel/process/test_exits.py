@@ -233,8 +233,8 @@ thread.join()
 def test_the_first_process_of_a_container_exports_until_it_is_killed() -> None:
     ignores = """
 import signal, time, types
-from heliograph.otel.process import exits
-exits.os = types.SimpleNamespace(getpid=lambda: 1)  # whose signals the kernel ignores
+from heliograph.otel.process import signals
+signals.os = types.SimpleNamespace(getpid=lambda: 1)  # whose signals the kernel ignores
 os.kill(os.getpid(), signal.SIGTERM)
 for number in range(10_000):
     read("after")

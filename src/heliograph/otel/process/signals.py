@@ -1,0 +1,219 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Ends the export before a signal ends the process.
+
+*   SIGTERM and SIGHUP get a handler here if they have none: it ends the export, then lets the
+    signal end the process as it would have done. So does SIGINT where it raises no
+    KeyboardInterrupt: gunicorn's workers of uvicorn have its default handling.
+*   After uvicorn has handled SIGTERM and has stopped, it restores the previous handling and raises
+    the signal again. That second signal is held back until `atexit` has done its work.
+*   When gunicorn or uvicorn stops while a long request is under way, it waits for that request,
+    until something kills it. So the process exports from the signal on, too.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import sys
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph.otel.process.ending import End, end_and_wait, ends, waited_for
+from heliograph.otel.process.forks import HOME, follow_hooks
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import FrameType
+
+_DEADLY: Final = tuple(
+    getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGINT") if hasattr(signal, name)
+)
+# Seconds until a signal is tried again that came in the middle of an update.
+_AGAIN: Final = 0.01
+# Seconds between two tries of a signal that Python may have missed.
+_MISSED: Final = 0.2
+# Seconds for which a signal's handler waits before it lets the main thread go on for a moment: that
+# thread may hold the lock which the end waits for.
+_SLICE: Final = 0.5
+
+_held: Final[set[int]] = set()
+_by_signal: Final[list[End]] = []
+_on_its_way: Final[dict[int, object]] = {}
+"""The signals that `_come_back` sends until their handler runs."""
+
+
+def follow_signals() -> None:
+    """Set the handlers. Call this again when something else may have changed them."""
+    if sys.platform == "win32":
+        return  # a program that ends another one sends no signal there
+    if threading.current_thread() is not threading.main_thread():
+        return  # Python lets no other thread change how signals are handled
+    for number in _DEADLY:
+        present = signal.getsignal(number)
+        module = getattr(present, "__module__", None) or ""
+        # After uvicorn, an interrupt is an exception, but for gunicorn's workers.
+        raised_again = number != signal.SIGINT or "gunicorn.arbiter" in sys.modules
+        with suppress(ValueError):  # an interpreter beside the main one can't handle signals
+            if present is signal.SIG_DFL and not _is_handled_in_c(number):
+                signal.signal(number, _end_by)
+            elif raised_again and module.startswith("uvicorn.") and callable(present):
+                signal.signal(number, partial(_stop_by, export_first(present)))
+            elif module.startswith("gunicorn.workers.") and callable(present):
+                signal.signal(number, export_first(present))
+                signal.siginterrupt(number, False)  # as gunicorn has it
+
+
+def export_first(handler: Callable[..., None]) -> Callable[..., None]:
+    """Export from the signal on: the server waits for long requests, until something kills it."""
+
+    def handle(*arguments: Any) -> None:
+        End("killed soon")
+        handler(*arguments)
+
+    return handle
+
+
+def _is_handled_in_c(number: int) -> bool:
+    """Whether the program around Python, such as uWSGI, handles a signal; Python doesn't know."""
+    try:
+        status = Path("/proc/self/status").read_text("ascii", "replace")
+    except OSError:  # pragma: no cover - other systems
+        return False
+    caught = re.search(r"^SigCgt:\s*([0-9a-f]+)$", status, re.MULTILINE)
+    return caught is not None and bool(int(caught[1], 16) >> (number - 1) & 1)
+
+
+def _end_by(number: int, _: FrameType | None) -> None:
+    _on_its_way.pop(number, None)
+    if not HOME[0]:
+        # A child that has not begun anew has nothing to export: what waits is its parent's.
+        signal.signal(number, signal.SIG_DFL)
+        signal.raise_signal(number)
+        return
+    if waited_for or not (_by_signal or all(may_end() for _, may_end in ends)):
+        _come_back(number)
+        return
+    if os.getpid() == 1:
+        # The first process of a container: Linux ignores the default handling there. So the program
+        # goes on until it is killed, mostly ten seconds later.
+        end_and_wait("killed soon")
+        return
+    if not _by_signal:
+        _by_signal.append(End("now"))
+    if not _by_signal[0].wait(_SLICE) and _come_back(number):
+        return
+    _by_signal[0].wait()
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+
+
+def _come_back(number: int) -> bool:
+    """Let the main thread go on for a bit: the handler runs in the middle of whatever it does."""
+    if sys.platform == "win32":  # signals are not followed there
+        return False
+    main = threading.main_thread().ident or 0
+    mine = _on_its_way[number] = object()
+
+    def send() -> None:
+        # Python misses a signal that comes just as the main thread begins to wait for a lock.
+        # Without the GIL, on a busy machine, that moment lasts longer than `_AGAIN`.
+        while _on_its_way.get(number) is mine:
+            signal.pthread_kill(main, number)
+            time.sleep(_MISSED)
+            if signal.getsignal(number) is not _end_by:
+                return  # the program's own handler has it now, and must get it once
+
+    again = threading.Timer(_AGAIN, send)
+    again.daemon = True
+    try:
+        again.start()
+    except RuntimeError:  # the interpreter ends already, and starts no thread any more
+        return False
+    return True
+
+
+_wakeup: Final[list[int]] = []
+"""The socket to which Python writes the number of each signal, in a worker of a pool."""
+
+
+def repeat_sigterm() -> None:
+    """Repeat SIGTERM until its handler runs, in a worker of `multiprocessing.Pool`.
+
+    A pool takes the lock for which its workers wait, terminates them, and waits for their end.
+    A worker that has just woken up for that lock misses the signal, and waits again: Python calls
+    a handler only if the signal ends the wait. Other processes keep their one wakeup descriptor
+    for their event loops.
+    """
+    if sys.platform == "win32" or _wakeup:
+        return
+    with suppress(OSError, RuntimeError, ValueError):  # no descriptor, no thread, not the main one
+        heard, end = socket.socketpair()  # no pipe: under gevent, reading one stops all threads
+        heard.settimeout(None)
+        end.setblocking(False)
+        told = end.detach()
+        threading.Thread(target=_repeat, args=(heard,), name="heliograph-end", daemon=True).start()
+        other = signal.set_wakeup_fd(told, warn_on_full_buffer=False)
+        _wakeup.append(told)
+        if other != -1:
+            signal.set_wakeup_fd(other)
+
+
+def _repeat(heard: socket.socket) -> None:
+    while numbers := heard.recv(512):
+        if signal.SIGTERM in numbers and signal.getsignal(signal.SIGTERM) is _end_by:
+            time.sleep(_MISSED)
+            if not _by_signal:
+                _come_back(signal.SIGTERM)
+
+
+def _stop_by(handler: Callable[[int, Any], object], number: int, frame: FrameType | None) -> None:
+    if sys.platform != "win32":
+        # Blocked in this thread alone: a signal from outside still finds another one.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {number})
+    _held.add(number)
+    handler(number, frame)
+
+
+def release_signals() -> None:
+    """Let the signals through that were held back after uvicorn had handled them."""
+    if sys.platform != "win32" and _held:
+        held = _held.copy()
+        _held.clear()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, held)
+
+
+def forget_signals() -> None:
+    """Forget, in the child of a fork, the signals that the parent has got."""
+    release_signals()
+    _by_signal.clear()
+
+
+# Python forgets the signals that a child has caught in its first moments. A child that is
+# terminated at once would live on, and its parent would wait for it. So they are blocked meanwhile.
+if sys.platform != "win32":
+    _forking: Final = threading.local()
+
+    def _before_fork() -> None:
+        ours = {number for number in _DEADLY if signal.getsignal(number) is _end_by}
+        _forking.blocked = ours - signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        signal.pthread_sigmask(signal.SIG_BLOCK, _forking.blocked)
+
+    def _after_fork() -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, vars(_forking).pop("blocked", ()))
+
+    def _after_fork_in_child() -> None:
+        # Or the child's signals would be repeated to its parent.
+        if _wakeup and (other := signal.set_wakeup_fd(-1)) != _wakeup.pop():
+            signal.set_wakeup_fd(other)
+        _after_fork()
+
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child
+    )
+    follow_hooks()  # or the child's new threads would inherit the block
