@@ -178,7 +178,10 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Reply], call: Call) -> No
         url = f"http://localhost:{receiver.port}"
         result = call("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.exit_code, result.stdout) == (0, "9 items sent, 0 left\n")
-    assert len(receiver.arrived) == len(replies) + len(SIGNALS) - replies.count(Reply())
+    # On a busy machine, the store has a signal's items in two batches, which are two requests.
+    assert [each.reply for each in receiver.arrived[: len(replies)]] == replies
+    for signal in SIGNALS:
+        assert sorted(taken(receiver, signal)) == [1, 2, 3]
 
 
 @pytest.mark.usefixtures("left")
