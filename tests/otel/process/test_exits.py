@@ -7,12 +7,13 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from textwrap import indent
 
 import pytest
 
-from tests.otel.endpoints import Receiver, http_receiver
+from tests.otel.endpoints import Receiver, Reply, http_receiver
 
 BEGIN = """
 import atexit, os, sys, threading
@@ -93,7 +94,8 @@ assert not is_blocked()
 
 
 @pytest.mark.thorough
-def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait() -> None:
+@pytest.mark.parametrize("own", [False, True], ids=["no handler", "a handler of the program"])
+def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait(own: bool) -> None:
     """A signal that another thread catches is missed like one that comes as the wait begins."""
     pool = """
 import multiprocessing, select, signal, time
@@ -118,8 +120,9 @@ with multiprocessing.get_context("fork").Pool(1) as pool:
     pool.apply_async(work)
     assert select.select([worker.sentinel], [], [], 30)[0]
 """
+    handler = EXITS_AT_SIGTERM if own else ""
     with http_receiver() as receiver:
-        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+        assert schemas(receiver, BEGIN + handler + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
@@ -303,9 +306,9 @@ INTERRUPTED = """
 import os, signal
 whole = otel.configure(sys.argv[1], catalogs="modboss", tail_sampling=otel.TailSampling())
 read("ended before")
-with whole._parts.pipeline._whole_traces._lock:  # as it is while a span ends
-    os.kill(os.getpid(), signal.SIGTERM)
-threading.Event().wait()
+lock = whole._parts.pipeline._whole_traces._lock
+# As it is when the signal comes while heliograph ends a span.
+exec("with lock: os.kill(os.getpid(), signal.SIGTERM)", {**globals(), "__name__": "heliograph.x"})
 """
 
 
@@ -317,12 +320,148 @@ signal.pthread_kill = lambda *_: setattr(signal, "pthread_kill", send)
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("before", ["", MISSES_ONE], ids=["at once", "if Python misses it once"])
-def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(before: str) -> None:
-    program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}"
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [("", "threading.Event().wait()"), (MISSES_ONE, "threading.Event().wait()"), ("", "")],
+    ids=["at once", "if Python misses it once", "if the program ends meanwhile"],
+)
+def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
+    before: str, after: str
+) -> None:
+    program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}{after}"
     with http_receiver() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         done = subprocess.run([sys.executable, "-c", program, url], check=False, timeout=120)
         arrived = [span.name for span in receiver.taken("traces")]
 
     assert (done.returncode, arrived) == (-signal.SIGTERM, ["modboss.read"])
+
+
+@pytest.mark.thorough
+def test_a_program_takes_no_further_step_while_its_collector_hangs() -> None:
+    program = """
+import signal
+from heliograph import otel
+otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=1)
+read("last")
+os.kill(os.getpid(), signal.SIGTERM)
+os._exit(1)
+"""
+    receiver, late = Receiver(), threading.Event()
+    receiver.then(*[Reply(release=late)] * 9)
+    with http_receiver(receiver=receiver):
+        try:
+            schemas(receiver, BEGIN + program, -signal.SIGTERM)
+        finally:
+            late.set()
+
+
+EXITS_AT_SIGTERM = """
+import multiprocessing, select, signal, time
+from multiprocessing import util
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+"""
+
+
+@pytest.mark.thorough
+def test_a_handler_that_exits_does_not_cut_the_last_export_short() -> None:
+    """The gauge is read by that export, so the signal comes while the main thread waits for it."""
+    again = """
+from opentelemetry import metrics
+from heliograph import otel
+
+def terminate(_options):
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+    time.sleep(0.5)  # a process that does not wait has ended by then
+    return [metrics.Observation(1)]
+
+os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
+"""
+    with http_receiver() as receiver:
+        schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
+        assert "quay.depth" in [each.name for each in receiver.taken("metrics")]
+
+
+@pytest.mark.thorough
+def test_a_worker_that_ends_delivers_although_its_inherited_handler_exits() -> None:
+    """A pool tells its workers to end, and terminates them a moment later."""
+    pool = """
+def work():
+    read("worker")
+    util.Finalize(None, signal.raise_signal, (signal.SIGTERM,), exitpriority=1)
+
+pool = multiprocessing.get_context("fork").Pool(1)
+pool.apply(work)
+pool.close()
+pool.join()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + EXITS_AT_SIGTERM + CONFIGURE + pool) == ["worker"]
+
+
+@pytest.mark.thorough
+def test_a_child_that_is_started_during_the_last_export_ends_too() -> None:
+    """A pool replaces the workers that a signal to its whole group has ended."""
+    starts = """
+import multiprocessing, signal, time
+from opentelemetry import metrics
+from heliograph import otel
+
+def stay():
+    time.sleep(20)
+    print("an orphan")
+
+def replace(_options):
+    if multiprocessing.parent_process() is None:
+        multiprocessing.get_context("fork").Process(target=stay).start()
+    return []
+
+os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+metrics.get_meter("quay").create_observable_gauge("quay.depth", [replace])
+os.kill(os.getpid(), signal.SIGTERM)
+threading.Event().wait()
+"""
+    with http_receiver() as receiver:
+        command = [sys.executable, "-c", BEGIN + starts, f"http://127.0.0.1:{receiver.port}"]
+        done = subprocess.run(command, check=False, stdout=subprocess.PIPE, timeout=120)
+
+    assert (done.returncode, done.stdout) == (-signal.SIGTERM, b"")
+
+
+@pytest.mark.thorough
+def test_a_child_that_is_forked_during_the_exit_can_be_terminated() -> None:
+    forks = """
+import signal
+from opentelemetry import metrics
+from heliograph import otel
+
+exiting, ended = threading.Event(), threading.Event()
+
+def fork():
+    exiting.wait()
+    if os.fork() == 0:
+        signal.raise_signal(signal.SIGTERM)
+        os._exit(1)
+    print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)
+    ended.set()
+
+def observe(_options):
+    if not exiting.is_set():
+        exiting.set()
+        ended.wait()
+    return []
+
+os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
+threading.Thread(target=fork, daemon=True).start()
+"""
+    with http_receiver() as receiver:
+        command = [sys.executable, "-c", BEGIN + forks, f"http://127.0.0.1:{receiver.port}"]
+        done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=120)
+
+    assert int(done.stdout) == -signal.SIGTERM

@@ -89,9 +89,13 @@ def end_and_wait(when: When = "now") -> None:
     """Call the function; return when it has returned, or has had its time."""
     waited_for.append(None)
     try:
-        End(when).wait()
+        end, is_over = End(when), False
+        while not is_over:
+            # The program's handler of a signal may call `sys.exit`, and the process ends anyway.
+            with suppress(SystemExit):
+                is_over = end.wait()
     finally:
-        waited_for.pop()
+        del waited_for[-1:]  # it is empty in a child that was forked meanwhile
 
 
 def stop_thread() -> None:

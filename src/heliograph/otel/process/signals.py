@@ -21,6 +21,7 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
+from multiprocessing import active_children, util
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,6 +30,7 @@ from heliograph.otel.process.forks import HOME, follow_hooks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from multiprocessing.process import BaseProcess
     from types import FrameType
 
 _DEADLY: Final = tuple(
@@ -38,12 +40,15 @@ _DEADLY: Final = tuple(
 _AGAIN: Final = 0.01
 # Seconds between two tries of a signal that Python may have missed.
 _MISSED: Final = 0.2
-# Seconds for which a signal's handler waits before it lets the main thread go on for a moment: that
-# thread may hold the lock which the end waits for.
+# Seconds for which a signal's handler waits before it lets the main thread go on for a moment, if
+# that thread may hold the lock which the end waits for.
 _SLICE: Final = 0.5
+# The packages whose locks the end takes.
+_LOCKING: Final = {"heliograph", "opentelemetry", "prometheus_client", "logging", "importlib"}
 
 _held: Final[set[int]] = set()
-_by_signal: Final[list[End]] = []
+_by_signal: Final[list[tuple[End, int, list[BaseProcess]]]] = []
+"""The end that a signal has begun, that signal, and the children that the process had then."""
 _on_its_way: Final[dict[int, object]] = {}
 """The signals that `_come_back` sends until their handler runs."""
 
@@ -89,7 +94,7 @@ def _is_handled_in_c(number: int) -> bool:
     return caught is not None and bool(int(caught[1], 16) >> (number - 1) & 1)
 
 
-def _end_by(number: int, _: FrameType | None) -> None:
+def _end_by(number: int, frame: FrameType | None) -> None:
     _on_its_way.pop(number, None)
     if not HOME[0]:
         # A child that has not begun anew has nothing to export: what waits is its parent's.
@@ -105,10 +110,32 @@ def _end_by(number: int, _: FrameType | None) -> None:
         end_and_wait("killed soon")
         return
     if not _by_signal:
-        _by_signal.append(End("now"))
-    if not _by_signal[0].wait(_SLICE) and _come_back(number):
+        children = active_children()
+        _by_signal.append((End("now"), number, children))
+    if _may_hold_a_lock(frame) and not _by_signal[0][0].wait(_SLICE) and _come_back(number):
         return
-    _by_signal[0].wait()
+    _die()
+
+
+def _may_hold_a_lock(frame: FrameType | None) -> bool:
+    """Whether a signal has interrupted code whose locks the end needs, and not the program's."""
+    while frame is not None:
+        package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
+        if package in _LOCKING:
+            return True
+        if package and package not in sys.stdlib_module_names:
+            return False
+        frame = frame.f_back
+    return False
+
+
+def _die() -> None:
+    end, number, children = _by_signal[0]
+    end.wait()
+    # Other threads have gone on. A pool has replaced the workers that a signal to its whole group
+    # has ended, and the new ones would take tasks for a program that is gone.
+    for child in set(active_children()).difference(children):
+        child.terminate()
     signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)
 
@@ -140,6 +167,9 @@ def _come_back(number: int) -> bool:
 
 _wakeup: Final[list[int]] = []
 """The socket to which Python writes the number of each signal, in a worker of a pool."""
+_inherited: Final[list[Callable[[int, FrameType | None], object]]] = []
+"""The program's handler of SIGTERM, which a forked worker has from its parent."""
+_handled: Final[list[None]] = []
 
 
 def repeat_sigterm() -> None:
@@ -162,13 +192,25 @@ def repeat_sigterm() -> None:
         _wakeup.append(told)
         if other != -1:
             signal.set_wakeup_fd(other)
+        own = signal.getsignal(signal.SIGTERM)
+        if callable(own) and own not in (_end_by, _call_inherited):
+            _inherited[:] = [own]
+            signal.signal(signal.SIGTERM, _call_inherited)
+
+
+def _call_inherited(number: int, frame: FrameType | None) -> None:
+    _handled[:] = [None]
+    # A pool also terminates workers that are ending already. A handler that calls `sys.exit`
+    # would skip their finalizers, and with them the last export.
+    (_end_by if util.is_exiting() else _inherited[0])(number, frame)
 
 
 def _repeat(heard: socket.socket) -> None:
     while numbers := heard.recv(512):
-        if signal.SIGTERM in numbers and signal.getsignal(signal.SIGTERM) is _end_by:
+        if signal.SIGTERM in numbers:
             time.sleep(_MISSED)
-            if not _by_signal:
+            is_ours = signal.getsignal(signal.SIGTERM) in (_end_by, _call_inherited)
+            if is_ours and not _by_signal and not _handled:
                 _come_back(signal.SIGTERM)
 
 
@@ -181,7 +223,9 @@ def _stop_by(handler: Callable[[int, Any], object], number: int, frame: FrameTyp
 
 
 def release_signals() -> None:
-    """Let the signals through that were held back after uvicorn had handled them."""
+    """End by a signal that has come: one that uvicorn has handled, or that `_come_back` sends."""
+    if _by_signal:
+        _die()
     if sys.platform != "win32" and _held:
         held = _held.copy()
         _held.clear()
@@ -190,8 +234,10 @@ def release_signals() -> None:
 
 def forget_signals() -> None:
     """Forget, in the child of a fork, the signals that the parent has got."""
-    release_signals()
     _by_signal.clear()
+    _handled.clear()
+    waited_for.clear()  # or a child forked during its parent's end would put off each signal
+    release_signals()
 
 
 # Python forgets the signals that a child has caught in its first moments. A child that is
