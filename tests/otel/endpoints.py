@@ -182,6 +182,7 @@ def http_receiver(
             pass
 
     class Server(ThreadingHTTPServer):
+        request_queue_size = 128  # with the default of 5, many processes at once are reset
         daemon_threads = True
         block_on_close = False
 
