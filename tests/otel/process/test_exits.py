@@ -13,7 +13,7 @@ from textwrap import indent
 
 import pytest
 
-from tests.otel.endpoints import Receiver, Reply, http_receiver
+from tests.otel.endpoints import Receiver, Reply, http_receiver, refusing_port
 
 BEGIN = """
 import atexit, os, sys, threading
@@ -115,10 +115,11 @@ def work():
     sys.setswitchinterval(60)  # so that the other thread sees `wait` only when it waits
     wait()
 
-with multiprocessing.get_context("fork").Pool(1) as pool:
-    (worker,) = multiprocessing.active_children()
-    pool.apply_async(work)
-    assert select.select([worker.sentinel], [], [], 30)[0]
+# A real pool would replace the worker, and Python can forget a signal to a child that new.
+worker = multiprocessing.get_context("fork").Process(target=work, name="ForkPoolWorker-1")
+worker.start()
+worker.join(30)
+worker.kill()
 """
     handler = EXITS_AT_SIGTERM if own else ""
     with http_receiver() as receiver:
@@ -338,13 +339,64 @@ def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
 
 
 @pytest.mark.thorough
-def test_a_program_takes_no_further_step_while_its_collector_hangs() -> None:
+def test_a_signal_lets_the_main_thread_finish_what_a_gauge_waits_for() -> None:
     program = """
+import signal
+from opentelemetry import metrics
+from heliograph import otel
+
+lock = threading.Lock()
+
+def observe(_options):
+    with lock:
+        return [metrics.Observation(1)]
+
+os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
+otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
+metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
+with lock:
+    os.kill(os.getpid(), signal.SIGTERM)
+threading.Event().wait()
+"""
+    with http_receiver() as receiver:
+        schemas(receiver, BEGIN + program, -signal.SIGTERM)
+        assert "quay.depth" in [each.name for each in receiver.taken("metrics")]
+
+
+@pytest.mark.thorough
+def test_a_signal_lets_a_handler_of_logging_finish_so_that_the_loss_is_logged() -> None:
+    program = """
+import logging, signal
+from heliograph import otel
+
+class Handler(logging.StreamHandler):
+    def emit(self, record):
+        if record.name == "root":
+            os.kill(os.getpid(), signal.SIGTERM)
+        super().emit(record)
+
+logging.basicConfig(handlers=[Handler()])
+otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=30)
+read("last")
+logging.warning("interrupted")
+threading.Event().wait()
+"""
+    command = [sys.executable, "-c", BEGIN + program, f"http://127.0.0.1:{refusing_port()}"]
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
+
+    assert done.returncode == -signal.SIGTERM
+    assert "Lost in all: 1 span" in done.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("module", ["__main__", "opentelemetry.instrumentation.dbapi"])
+def test_a_program_takes_no_further_step_while_its_collector_hangs(module: str) -> None:
+    program = f"""
 import signal
 from heliograph import otel
 otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=1)
 read("last")
-os.kill(os.getpid(), signal.SIGTERM)
+exec("os.kill(os.getpid(), signal.SIGTERM)", dict(globals(), __name__={module!r}))
 os._exit(1)
 """
     receiver, late = Receiver(), threading.Event()
@@ -386,12 +438,41 @@ metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
 
 
 @pytest.mark.thorough
-def test_a_worker_that_ends_delivers_although_its_inherited_handler_exits() -> None:
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
+def test_a_worker_that_ends_delivers_although_its_handler_exits(method: str) -> None:
     """A pool tells its workers to end, and terminates them a moment later."""
+    works = f"""{BEGIN}{EXITS_AT_SIGTERM}
+read("worker")
+util.Finalize(None, signal.raise_signal, (signal.SIGTERM,), exitpriority=1)
+"""
+    pool = f"""
+import multiprocessing
+
+pool = multiprocessing.get_context({method!r}).Pool(1)
+pool.apply(exec, ({works!r}, dict()))
+pool.close()
+pool.join()
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+
+
+@pytest.mark.thorough
+def test_a_worker_that_waits_for_its_threads_calls_its_handler() -> None:
     pool = """
+import multiprocessing, signal
+
+stop = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: stop.set())
+
+def save():
+    threading.main_thread().join()
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+    if stop.wait(30):
+        read("saved")
+
 def work():
-    read("worker")
-    util.Finalize(None, signal.raise_signal, (signal.SIGTERM,), exitpriority=1)
+    threading.Thread(target=save).start()
 
 pool = multiprocessing.get_context("fork").Pool(1)
 pool.apply(work)
@@ -399,7 +480,7 @@ pool.close()
 pool.join()
 """
     with http_receiver() as receiver:
-        assert schemas(receiver, BEGIN + EXITS_AT_SIGTERM + CONFIGURE + pool) == ["worker"]
+        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["saved"]
 
 
 @pytest.mark.thorough

@@ -10,8 +10,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
 from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
@@ -29,6 +29,18 @@ ends: Final[list[tuple[Callable[[When], object], Callable[[], bool]]]] = []
 deadlines: Final[list[Callable[[], Callable[[], float]]]] = []
 waited_for: Final[list[None]] = []
 """Has an item for each call of `end_and_wait` that has not returned."""
+in_callbacks: Final[list[None]] = []
+"""Has an item for each thread within `calling_back`."""
+
+
+@contextmanager
+def calling_back() -> Generator[None]:
+    """Say that the export may call the program's gauges, which may wait for the main thread."""
+    in_callbacks.append(None)
+    try:
+        yield
+    finally:
+        del in_callbacks[-1:]  # it is empty in a child that was forked meanwhile
 
 
 class End:

@@ -21,16 +21,17 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
-from multiprocessing import active_children, util
+from multiprocessing import active_children
+from multiprocessing.process import BaseProcess
 from pathlib import Path
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.otel.process.ending import End, end_and_wait, ends, waited_for
+from heliograph.otel.process.ending import End, end_and_wait, ends, in_callbacks, waited_for
 from heliograph.otel.process.forks import HOME, follow_hooks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from multiprocessing.process import BaseProcess
     from types import FrameType
 
 _DEADLY: Final = tuple(
@@ -43,8 +44,10 @@ _MISSED: Final = 0.2
 # Seconds for which a signal's handler waits before it lets the main thread go on for a moment, if
 # that thread may hold the lock which the end waits for.
 _SLICE: Final = 0.5
-# The packages whose locks the end takes.
-_LOCKING: Final = {"heliograph", "opentelemetry", "prometheus_client", "logging", "importlib"}
+# The modules whose locks the end takes. An instrumentation holds none while it calls its library.
+_LOCKING: Final = re.compile(r"(heliograph|opentelemetry(?!\.instrumentation)|prometheus_client)\b")
+# These modules call the program's code while they hold such a lock.
+_LOCKING_AROUND: Final = {"logging", "importlib._bootstrap"}
 
 _held: Final[set[int]] = set()
 _by_signal: Final[list[tuple[End, int, list[BaseProcess]]]] = []
@@ -112,21 +115,19 @@ def _end_by(number: int, frame: FrameType | None) -> None:
     if not _by_signal:
         children = active_children()
         _by_signal.append((End("now"), number, children))
-    if _may_hold_a_lock(frame) and not _by_signal[0][0].wait(_SLICE) and _come_back(number):
-        return
+    while not _by_signal[0][0].wait(_SLICE):
+        if (in_callbacks or _may_hold_a_lock(frame)) and _come_back(number):
+            return
     _die()
 
 
 def _may_hold_a_lock(frame: FrameType | None) -> bool:
     """Whether a signal has interrupted code whose locks the end needs, and not the program's."""
-    while frame is not None:
-        package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
-        if package in _LOCKING:
-            return True
-        if package and package not in sys.stdlib_module_names:
-            return False
-        frame = frame.f_back
-    return False
+    modules = [str(each.f_globals.get("__name__", "")) for each, _ in walk_stack(frame)]
+    beyond_python = (
+        name for name in modules if name and name.partition(".")[0] not in sys.stdlib_module_names
+    )
+    return bool(_LOCKING.match(next(beyond_python, "")) or _LOCKING_AROUND.intersection(modules))
 
 
 def _die() -> None:
@@ -167,8 +168,6 @@ def _come_back(number: int) -> bool:
 
 _wakeup: Final[list[int]] = []
 """The socket to which Python writes the number of each signal, in a worker of a pool."""
-_inherited: Final[list[Callable[[int, FrameType | None], object]]] = []
-"""The program's handler of SIGTERM, which a forked worker has from its parent."""
 _handled: Final[list[None]] = []
 
 
@@ -192,24 +191,46 @@ def repeat_sigterm() -> None:
         _wakeup.append(told)
         if other != -1:
             signal.set_wakeup_fd(other)
-        own = signal.getsignal(signal.SIGTERM)
-        if callable(own) and own not in (_end_by, _call_inherited):
-            _inherited[:] = [own]
-            signal.signal(signal.SIGTERM, _call_inherited)
+        _follow_own(ending=False)
+        run = BaseProcess.run
+
+        def run_then_follow(self: BaseProcess) -> None:
+            try:
+                run(self)
+            finally:
+                _follow_own(ending=True)  # also a handler that the pool's initializer has set
+
+        BaseProcess.run = run_then_follow  # type: ignore[method-assign] # in this worker alone
 
 
-def _call_inherited(number: int, frame: FrameType | None) -> None:
+def _follow_own(*, ending: bool) -> None:
+    own = signal.getsignal(signal.SIGTERM)
+    if callable(own) and own is not _end_by:
+        with suppress(ValueError):  # not the main thread
+            signal.signal(signal.SIGTERM, partial(_call_own, own, ending))
+
+
+def _call_own(
+    own: Callable[[int, Any], object], ending: bool, number: int, frame: FrameType | None
+) -> None:
     _handled[:] = [None]
-    # A pool also terminates workers that are ending already. A handler that calls `sys.exit`
-    # would skip their finalizers, and with them the last export.
-    (_end_by if util.is_exiting() else _inherited[0])(number, frame)
+    try:
+        own(number, frame)
+    except SystemExit:
+        if not ending:
+            raise
+        # A pool also terminates workers that are ending already. The exception would skip their
+        # finalizers, and with them the last export.
+        signal.signal(number, _end_by)
+        _end_by(number, frame)
 
 
 def _repeat(heard: socket.socket) -> None:
     while numbers := heard.recv(512):
         if signal.SIGTERM in numbers:
             time.sleep(_MISSED)
-            is_ours = signal.getsignal(signal.SIGTERM) in (_end_by, _call_inherited)
+            handler = signal.getsignal(signal.SIGTERM)
+            is_ours = getattr(handler, "func", handler) in (_end_by, _call_own)
             if is_ours and not _by_signal and not _handled:
                 _come_back(signal.SIGTERM)
 
@@ -236,6 +257,7 @@ def forget_signals() -> None:
     """Forget, in the child of a fork, the signals that the parent has got."""
     _by_signal.clear()
     _handled.clear()
+    in_callbacks.clear()
     waited_for.clear()  # or a child forked during its parent's end would put off each signal
     release_signals()
 
