@@ -200,7 +200,8 @@ def repeat_sigterm() -> None:
             finally:
                 _follow_own(ending=True)  # also a handler that the pool's initializer has set
 
-        BaseProcess.run = run_then_follow  # type: ignore[method-assign] # in this worker alone
+        processes: Any = BaseProcess  # the class: a spawned worker does not have its object yet
+        processes.run = run_then_follow
 
 
 def _follow_own(*, ending: bool) -> None:
