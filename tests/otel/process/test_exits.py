@@ -115,7 +115,7 @@ def work():
     sys.setswitchinterval(60)  # so that the other thread sees `wait` only when it waits
     wait()
 
-# A real pool would replace the worker, and Python can forget a signal to a child that new.
+# A real pool would replace the worker, and Python can forget a signal to a new child.
 worker = multiprocessing.get_context("fork").Process(target=work, name="ForkPoolWorker-1")
 worker.start()
 worker.join(30)
@@ -492,7 +492,7 @@ from opentelemetry import metrics
 from heliograph import otel
 
 def stay():
-    time.sleep(20)
+    time.sleep(20)  # SIGTERM ends this wait; the limit lets a failing test leave no process
     print("an orphan")
 
 def replace(_options):

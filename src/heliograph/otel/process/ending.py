@@ -25,8 +25,9 @@ whether it goes on until something kills it."""
 _GRACE: Final = 0.5
 
 ends: Final[list[tuple[Callable[[When], object], Callable[[], bool]]]] = []
-"""The function, and what says whether the present thread holds nothing that it needs."""
+"""The function that ends the export, and one that says whether this thread holds no lock of it."""
 deadlines: Final[list[Callable[[], Callable[[], float]]]] = []
+"""Called when the end begins; the result gives the deadline, in seconds of the monotonic clock."""
 waited_for: Final[list[None]] = []
 """Has an item for each call of `end_and_wait` that has not returned."""
 in_callbacks: Final[list[None]] = []

@@ -8,6 +8,7 @@
     the signal again. That second signal is held back until `atexit` has done its work.
 *   When gunicorn or uvicorn stops while a long request is under way, it waits for that request,
     until something kills it. So the process exports from the signal on, too.
+*   A pool terminates its workers while they wait or end; see `repeat_sigterm`.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ _MISSED: Final = 0.2
 _SLICE: Final = 0.5
 # The modules whose locks the end takes. An instrumentation holds none while it calls its library.
 _LOCKING: Final = re.compile(r"(heliograph|opentelemetry(?!\.instrumentation)|prometheus_client)\b")
-# These modules call the program's code while they hold such a lock.
+# The modules that call the program's code while they hold a lock which the end takes.
 _LOCKING_AROUND: Final = {"logging", "importlib._bootstrap"}
 
 _held: Final[set[int]] = set()
@@ -169,6 +170,7 @@ def _come_back(number: int) -> bool:
 _wakeup: Final[list[int]] = []
 """The socket to which Python writes the number of each signal, in a worker of a pool."""
 _handled: Final[list[None]] = []
+"""Has an item once the program's handler has got SIGTERM, so that it does not get it twice."""
 
 
 def repeat_sigterm() -> None:
@@ -178,6 +180,8 @@ def repeat_sigterm() -> None:
     A worker that has just woken up for that lock misses the signal, and waits again: Python calls
     a handler only if the signal ends the wait. Other processes keep their one wakeup descriptor
     for their event loops.
+
+    The program's own handler is wrapped, so that its `sys.exit` does not skip the last export.
     """
     if sys.platform == "win32" or _wakeup:
         return
