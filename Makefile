@@ -14,7 +14,7 @@ space := $() $()
 # The modules whose every line and branch the quick tests must take: the core, the catalog, every sans-IO protocol.
 FULLY_COVERED := \
     src/heliograph/*.py \
-    src/heliograph/_files/** \
+    src/heliograph/_util/files/** \
     src/heliograph/catalog/** \
     src/heliograph/metrics/** \
     src/heliograph/erlang/** \

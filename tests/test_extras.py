@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 
 @pytest.mark.thorough

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
-from heliograph._files import filesystems as _mounts
-from heliograph._files.filesystems import filesystem, keeps_room
+from heliograph._util.files import filesystems as _mounts
+from heliograph._util.files.filesystems import filesystem, keeps_room
 
 
 def test_the_nearest_mount_says_which_file_system_it_is(tmp_path, monkeypatch):

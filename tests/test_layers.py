@@ -10,7 +10,7 @@ import pytest
 
 # What each part's extra brings; a part that is not named here makes do with the standard library.
 ALLOWED = {
-    "_files": {"yaml"},
+    "_util": {"yaml"},
     "_pyinstaller": {"PyInstaller"},  # which runs the hook
     "apps": {
         "anyio",
@@ -29,7 +29,7 @@ ALLOWED = {
     "beam": {"anyio"},
     "catalog": {"yaml"},
     "cli": {"click", "rich", "uvloop"},
-    # YAML of other programs has tags and merges, which `_files` refuses.
+    # YAML of other programs has tags and merges, which `_util.files` rejects.
     "modboss": {"openpyxl", "pymodbus", "pytest", "yaml"},
     # The exporters, which speak HTTP by requests and gRPC by grpcio, bring those and protobuf.
     "otel": {"google", "grpc", "opentelemetry", "requests", "urllib3"},

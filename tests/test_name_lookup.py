@@ -10,8 +10,8 @@ from threading import Event
 import anyio
 import pytest
 
-from heliograph import _name_lookup
-from heliograph._name_lookup import addresses
+from heliograph._util import name_lookup
+from heliograph._util.name_lookup import addresses
 
 LOCAL = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 502))]
 
@@ -65,6 +65,6 @@ def test_a_system_without_threads_is_named(silent, monkeypatch):
         def start(self):
             raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(_name_lookup, "Thread", Refused)
+    monkeypatch.setattr(name_lookup, "Thread", Refused)
     with pytest.raises(OSError, match=r"meter\.example can't be looked up: can't start new thread"):
         asyncio.run(addresses("meter.example", 502))

@@ -7,7 +7,7 @@ import pytest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric, NumberDataPoint
 
-from heliograph._otlp_requests import Frame, Series, requests
+from heliograph._util.otlp_requests import Frame, Series, requests
 
 
 @pytest.mark.parametrize(

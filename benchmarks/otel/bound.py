@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import heliograph
 from benchmarks.harness import Case, Rival
 from heliograph import Telemetry, otel
-from heliograph._binding import ever_bound
+from heliograph._core.context import ever_bound
 from heliograph.catalog import Catalog, load_text
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias
 
-from heliograph._argument_checks import COROUTINE, code_flags
+from heliograph._core.validation import COROUTINE, code_flags
 from heliograph.telemetry import EMPTY
 
 if TYPE_CHECKING:

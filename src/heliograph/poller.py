@@ -34,7 +34,7 @@ from collections.abc import Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
-from heliograph._argument_checks import check_name, takes
+from heliograph._core.validation import check_name, takes
 from heliograph._polled_measurements import (
     THREAD_NAME,
     Clock,

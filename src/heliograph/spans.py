@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph._active_span import (
+from heliograph._core.active_span import (
     EMPTY,
     SPAN_CONTEXT,
     ActiveSpan,

@@ -31,9 +31,9 @@ from itertools import count
 from threading import RLock, get_ident
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
-from heliograph._argument_checks import check_name
-from heliograph._async_waiting import pause, signal
-from heliograph._binding import with_bound
+from heliograph._core.context import with_bound
+from heliograph._core.validation import check_name
+from heliograph._util.async_waiting import pause, signal
 from heliograph.events import STREAM_OVERFLOW
 from heliograph.telemetry import HandlerNotFoundError, default
 

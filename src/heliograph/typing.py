@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias
 
 if TYPE_CHECKING:
-    from heliograph._active_span import ActiveSpan
+    from heliograph._core.active_span import ActiveSpan
 
 __all__ = ["Execute", "Handler", "Observer", "OnFailure", "OpenSpan"]
 

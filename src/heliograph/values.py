@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph._generics import ResultTypes, T_co, final
+from heliograph._core.generics import ResultTypes, T_co, final
 
 TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
 if TYPE_CHECKING:

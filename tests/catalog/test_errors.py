@@ -7,7 +7,7 @@ import pickle
 
 import pytest
 
-from heliograph._files.problems import StopReadingError, did_you_mean, shorten
+from heliograph._util.files.problems import StopReadingError, did_you_mean, shorten
 from heliograph.catalog import (
     CatalogError,
     ConfigError,

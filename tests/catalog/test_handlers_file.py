@@ -14,9 +14,9 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
-from heliograph._files.scalar_shapes import Text
-from heliograph._files.shapes import Key, Record, check_file
-from heliograph._files.yaml_tree import parse, plain
+from heliograph._util.files.scalar_shapes import Text
+from heliograph._util.files.shapes import Key, Record, check_file
+from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import Catalog, ConfigError, attach_from_config, load_text
 from heliograph.catalog.errors import Faults
 from heliograph.catalog.handlers_file import HANDLERS, plan_handlers

@@ -9,7 +9,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from heliograph._files.problems import Where
+from heliograph._util.files.problems import Where
 from heliograph.catalog.errors import CatalogError, Fault
 from heliograph.catalog.project_settings import ProjectError
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup

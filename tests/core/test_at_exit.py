@@ -8,14 +8,14 @@ import sys
 
 import pytest
 
-from heliograph import _at_exit
+from heliograph._util import at_exit
 
 
 def test_all_functions_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
     called: list[int] = []
-    monkeypatch.setattr(_at_exit, "at_last", [lambda: called.append(1), lambda: called.append(2)])
+    monkeypatch.setattr(at_exit, "at_last", [lambda: called.append(1), lambda: called.append(2)])
 
-    _at_exit._call()
+    at_exit._call()
 
     assert called == [1, 2]
 
@@ -23,9 +23,9 @@ def test_all_functions_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_they_run_after_what_was_registered_before_them() -> None:
     program = """
 import atexit
-import heliograph._at_exit
+import heliograph._util.at_exit
 atexit.register(print, "the library's")
-heliograph._at_exit.at_last.append(lambda: print("ours"))
+heliograph._util.at_exit.at_last.append(lambda: print("ours"))
 """
     done = subprocess.run(
         [sys.executable, "-c", program], check=True, capture_output=True, text=True

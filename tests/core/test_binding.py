@@ -18,8 +18,8 @@ import anyio
 import pytest
 
 import heliograph
-from heliograph import Telemetry, _binding
-from heliograph._binding import MOST_FIELDS, HandledRequest, bound_as_baggage
+from heliograph import Telemetry
+from heliograph._core.context import MOST_FIELDS, HandledRequest, bound_as_baggage
 
 Seen = list[Mapping[str, Any]]
 
@@ -250,7 +250,7 @@ def test_only_what_says_so_goes_to_the_next_service() -> None:
 
 def test_what_the_sender_has_bound_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
     sender: dict[str, Any] = {}
-    monkeypatch.setattr(_binding, "received", [lambda: sender])
+    monkeypatch.setattr("heliograph._core.context.received", [lambda: sender])
     heliograph.bind(user=7)
     assert heliograph.bound() == {"user": 7}
 

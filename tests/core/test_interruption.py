@@ -21,7 +21,7 @@ import pytest
 
 from heliograph import HandlerNotFoundError, Observation, Telemetry
 from heliograph import telemetry as core
-from heliograph._attached_handler import Attached
+from heliograph._core.handlers import Attached
 
 NAMES = ("a.a", "a.b", "a.c", "a.new", "never.attached")
 FAILING = (Attached.failed.__code__, Attached._log_failure.__code__)

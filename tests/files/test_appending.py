@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph._files.appending import lock, open_to_append
+from heliograph._util.files.appending import lock, open_to_append
 
 
 def test_an_open_file_can_be_renamed_and_goes_on(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph._files.reading_and_writing import (
+from heliograph._util.files.reading_and_writing import (
     MAX_BYTES,
     MAX_DEPTH,
     decoded,

@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from heliograph._files.scalar_shapes import Choice, Flag, Number, Text, Whole
-from heliograph._files.shapes import Key, Record, check_values
+from heliograph._util.files.scalar_shapes import Choice, Flag, Number, Text, Whole
+from heliograph._util.files.shapes import Key, Record, check_values
 from heliograph.catalog.errors import Faults
 
 PUMP = Record(

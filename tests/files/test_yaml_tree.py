@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import yaml
 
-from heliograph._files import yaml_tree
-from heliograph._files.reading_and_writing import MAX_BYTES, MAX_DEPTH
-from heliograph._files.yaml_tree import MAX_NODES, parse, plain, read
+from heliograph._util.files import yaml_tree
+from heliograph._util.files.reading_and_writing import MAX_BYTES, MAX_DEPTH
+from heliograph._util.files.yaml_tree import MAX_NODES, parse, plain, read
 from heliograph.catalog.errors import Faults
 
 

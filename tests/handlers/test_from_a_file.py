@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from heliograph import Telemetry
-from heliograph._files.shapes import check_file
+from heliograph._util.files.shapes import check_file
 from heliograph.catalog import ConfigError, attach_from_config
 from heliograph.catalog.errors import Faults
 from heliograph.catalog.handlers_file import HANDLERS, plan_handlers

@@ -195,7 +195,7 @@ def test_without_a_folder_it_works_in_the_process(tmp_path: Path) -> None:
 
 KILLED = """
     import itertools, os, sys, threading, time
-    from heliograph._files import filesystems as _mounts
+    from heliograph._util.files import filesystems as _mounts
     from heliograph.store import Keep, Store, segment_files
     from tests.store.test_journal import FRAME, head, item
 

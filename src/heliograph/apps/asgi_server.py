@@ -33,7 +33,7 @@ from urllib.parse import unquote
 
 import h11
 
-from heliograph._forks.sockets import keep_from_children
+from heliograph._util.forks.sockets import keep_from_children
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]

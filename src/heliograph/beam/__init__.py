@@ -13,7 +13,7 @@ Nothing is installed on the node. The cookie gives full control of it: protect i
 
 from __future__ import annotations
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 with Extra("beam", "heliograph.beam"):
     from heliograph.beam.cluster_connection import through

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from heliograph._files.problems import FileProblem, did_you_mean
+from heliograph._util.files.problems import FileProblem, did_you_mean
 from heliograph.catalog import Catalog
 from heliograph.catalog import load as load_any
 from heliograph.catalog.errors import UnknownCatalogError

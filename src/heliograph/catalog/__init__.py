@@ -12,7 +12,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from heliograph._files.problems import FileProblem, Where
+from heliograph._util.files.problems import FileProblem, Where
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import (
     CatalogError,

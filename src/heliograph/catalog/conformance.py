@@ -17,7 +17,7 @@ from traceback import StackSummary
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, get_args
 
-from heliograph._files.problems import did_you_mean, listing, nearest, shorten
+from heliograph._util.files.problems import did_you_mean, listing, nearest, shorten
 from heliograph.catalog.errors import ConformanceError, Violation
 from heliograph.telemetry import Error, Ok
 

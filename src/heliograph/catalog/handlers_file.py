@@ -22,16 +22,16 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from heliograph import telemetry as core
-from heliograph._argument_checks import COROUTINE, code_flags, config_check, makes_callables, takes
-from heliograph._files.problems import (
+from heliograph._core.validation import COROUTINE, code_flags, config_check, makes_callables, takes
+from heliograph._util.files.problems import (
     FileProblem,
     FileProblems,
     StopReadingError,
     did_you_mean,
     shorten,
 )
-from heliograph._files.scalar_shapes import Anything, Cell, Choice, Text
-from heliograph._files.shapes import Either, Key, ListOf, Record, check_file
+from heliograph._util.files.scalar_shapes import Anything, Cell, Choice, Text
+from heliograph._util.files.shapes import Either, Key, ListOf, Record, check_file
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
 from heliograph.catalog.find import is_path, load
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     import os
     from collections.abc import Mapping
 
-    from heliograph._files.problems import Where
-    from heliograph._files.scalar_shapes import Entry
+    from heliograph._util.files.problems import Where
+    from heliograph._util.files.scalar_shapes import Entry
     from heliograph.typing import Handler, OnFailure
 
 _DOTTED: Final = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"

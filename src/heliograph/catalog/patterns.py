@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING
 
-from heliograph._files.problems import did_you_mean, listing
+from heliograph._util.files.problems import did_you_mean, listing
 
 if TYPE_CHECKING:
     from collections.abc import Collection

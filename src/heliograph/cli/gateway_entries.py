@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from heliograph._files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.cli.exit_codes import ExitCode
 
 if TYPE_CHECKING:

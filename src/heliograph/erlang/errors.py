@@ -7,7 +7,7 @@ from os import strerror
 from socket import gaierror
 from ssl import SSLError
 
-from heliograph._hosts import why_no_tls
+from heliograph._util.hosts import why_no_tls
 
 __all__ = [
     "DecodeError",

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from heliograph._binding import with_bound
+from heliograph._core.context import with_bound
 from heliograph.spans import EMPTY
 from heliograph.telemetry import FAILURE
 

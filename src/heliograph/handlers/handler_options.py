@@ -6,8 +6,8 @@ from __future__ import annotations
 from inspect import Parameter, signature
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from heliograph._argument_checks import config_check
-from heliograph._files.problems import did_you_mean
+from heliograph._core.validation import config_check
+from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

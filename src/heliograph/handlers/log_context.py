@@ -6,7 +6,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Any
 
-from heliograph._binding import bound
+from heliograph._core.context import bound
 
 if TYPE_CHECKING:
     from collections.abc import MutableMapping

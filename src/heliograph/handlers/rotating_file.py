@@ -19,7 +19,7 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from heliograph._files.appending import lock, open_to_append
+from heliograph._util.files.appending import lock, open_to_append
 
 MAX_BYTES: Final = 16 * 2**20
 """Bytes of a file of events, by default."""

@@ -9,8 +9,8 @@ from itertools import pairwise
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from heliograph._argument_checks import check_name
-from heliograph._files.problems import shorten
+from heliograph._core.validation import check_name
+from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import ERROR_TYPE
 from heliograph.catalog.units import conversion, mistaken_for, same_family

@@ -31,7 +31,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import did_you_mean
+from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType

@@ -12,7 +12,7 @@ from contextlib import suppress
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, overload
 
-from heliograph._async_waiting import running
+from heliograph._util.async_waiting import running
 from heliograph.modboss.engine.attempts import Raised
 from heliograph.modboss.engine.operation_options import Options
 from heliograph.modboss.engine.read_operation import reading

@@ -6,7 +6,7 @@
 `heliograph.partisan.protocol` the protocol without any I/O.
 """
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 with Extra("cluster", "heliograph.partisan"):
     from heliograph.partisan.channels import Channel

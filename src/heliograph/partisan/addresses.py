@@ -6,8 +6,8 @@ from __future__ import annotations
 from ipaddress import ip_address
 from typing import Final
 
-from heliograph._hosts import is_host
-from heliograph._name_lookup import addresses
+from heliograph._util.hosts import is_host
+from heliograph._util.name_lookup import addresses
 from heliograph.partisan.wire import ListenAddr
 
 NEEDS_ZONE: Final = (

@@ -31,10 +31,10 @@ import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
-from heliograph._files.problems import FileProblems
-from heliograph._files.reading_and_writing import parse_toml, read_bytes
-from heliograph._files.scalar_shapes import Choice, Number, Text, Whole
-from heliograph._files.shapes import Key, ListOf, Record, check_values
+from heliograph._util.files.problems import FileProblems
+from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
+from heliograph._util.files.scalar_shapes import Choice, Number, Text, Whole
+from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

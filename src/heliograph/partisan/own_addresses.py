@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import anyio
 
-from heliograph._name_lookup import addresses
+from heliograph._util.name_lookup import addresses
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import NEEDS_ZONE, is_wildcard, needs_zone, resolve
 from heliograph.partisan.errors import ListenError

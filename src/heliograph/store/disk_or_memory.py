@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.filesystems import keeps_room
+from heliograph._util.files.filesystems import keeps_room
 from heliograph.store.folders import LINK, Claim, claim, memory_folder, memory_left
 from heliograph.store.segment import MOST_BYTES, SUFFIX, Segment
 from heliograph.store.segment_files import Disk, Memory, Young, is_gone

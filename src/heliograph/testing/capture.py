@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Literal, overload
 
-from heliograph._async_waiting import running, signal
+from heliograph._util.async_waiting import running, signal
 from heliograph.stream import Snapshot
 from heliograph.telemetry import SPAN_CONTEXT, default
 from heliograph.testing.event_matching import LISTED_NAMES, Expectation, listing, matcher

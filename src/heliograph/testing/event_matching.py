@@ -8,7 +8,7 @@ import sys
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._argument_checks import EventNameError, check_name
+from heliograph._core.validation import EventNameError, check_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -131,7 +131,7 @@ def _show(wanted: Any) -> str:
 
 def _suggest(pattern: str, snapshots: Sequence[Snapshot]) -> str:
     """Offer a captured name that looks like the one expected."""
-    from heliograph._files.problems import did_you_mean
+    from heliograph._util.files.problems import did_you_mean
 
     near = did_you_mean(pattern, dict.fromkeys(each.event for each in snapshots))
     return f"; {near}" if near else ""

@@ -233,7 +233,7 @@ class _Run:
         return Coverage(documents, self._watch.emitted, untouched_count=bool(self._catalogs))
 
     def _write(self, path: Path, text: str) -> None:
-        from heliograph._files.reading_and_writing import write_bytes
+        from heliograph._util.files.reading_and_writing import write_bytes
 
         try:
             path.parent.mkdir(parents=True, exist_ok=True)

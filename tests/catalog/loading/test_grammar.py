@@ -11,8 +11,8 @@ from typing import Any
 import jsonschema
 import pytest
 
-from heliograph._files.problems import Where
-from heliograph._files.yaml_tree import parse, plain
+from heliograph._util.files.problems import Where
+from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import format_reference, json_schema, load_text
 from heliograph.catalog.errors import Faults
 from heliograph.catalog.loading.grammar import CATALOG

@@ -12,10 +12,10 @@ import yaml
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from heliograph._files.problems import Where
-from heliograph._files.scalar_shapes import Shape
-from heliograph._files.shapes import Either, ListOf, MapOf, Record
-from heliograph._files.yaml_tree import parse, plain
+from heliograph._util.files.problems import Where
+from heliograph._util.files.scalar_shapes import Shape
+from heliograph._util.files.shapes import Either, ListOf, MapOf, Record
+from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import CatalogError, json_schema, load_text
 from heliograph.catalog.errors import Faults
 from heliograph.catalog.loading.grammar import CATALOG

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph._files import filesystems as _mounts
+from heliograph._util.files import filesystems as _mounts
 from heliograph.metrics.shared import folder as module
 from heliograph.metrics.shared.folder import FolderError, _foreign, open_folder
 

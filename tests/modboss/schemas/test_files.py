@@ -14,7 +14,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from heliograph._files.reading_and_writing import MAX_BYTES
+from heliograph._util.files.reading_and_writing import MAX_BYTES
 from heliograph.modboss import Schema, SchemaError
 from heliograph.modboss.schemas import files
 from heliograph.modboss.schemas.csv_files import COLUMNS, MAX_LINES

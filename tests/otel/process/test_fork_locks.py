@@ -14,7 +14,7 @@ import pytest
 from opentelemetry.sdk.metrics import MeterProvider
 
 from heliograph import Telemetry
-from heliograph._forks import locks
+from heliograph._util.forks import locks
 from heliograph.metrics import Aggregate, counter, histogram
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.metrics import MeterBridge

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 with Extra("beam", "heliograph.apps.beam"):
     from heliograph.apps.beam.config import (

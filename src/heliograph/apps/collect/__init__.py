@@ -13,7 +13,7 @@ Needs the extra `otel`; for gRPC also `otel-grpc`.
 
 from __future__ import annotations
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 with Extra("otel", "heliograph.apps.collect"):
     from heliograph.apps.collect.decoding import MalformedError, decode

@@ -19,7 +19,7 @@ from google.rpc.code_pb2 import (  # type: ignore[import-untyped]  # it has no a
 )
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it has no annotations
 
-from heliograph._hosts import is_loopback, reachable
+from heliograph._util.hosts import is_loopback, reachable
 from heliograph.apps import asgi_server as _http
 from heliograph.apps.collect.bodies import BodyError, CutOffError, inflated, read_body
 from heliograph.apps.collect.decoding import MalformedError, accepted

@@ -6,7 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
-from heliograph._hosts import is_host, is_loopback
+from heliograph._util.hosts import is_host, is_loopback
 from heliograph.apps.collect.bodies import MAX_BODY
 from heliograph.apps.collect.http_server import HttpServer, Origins
 from heliograph.apps.collect.intake import Intake

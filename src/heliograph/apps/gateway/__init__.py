@@ -9,7 +9,7 @@ Needs the extra `gateway`. It belongs to asyncio, as Modbus links do.
 
 from __future__ import annotations
 
-from heliograph._import_errors import Extra
+from heliograph._util.import_errors import Extra
 
 with Extra("gateway", "heliograph.apps.gateway"):
     from heliograph.apps.gateway.alarms import Alarm, Alarms

@@ -9,7 +9,7 @@ import logging
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.reading_and_writing import parse_json, read_bytes, write_bytes
+from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway.alarms import Alarm
 
 if TYPE_CHECKING:

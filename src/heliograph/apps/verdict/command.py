@@ -17,7 +17,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._hosts import reachable
+from heliograph._util.hosts import reachable
 from heliograph.apps.collect.started_program import sitecustomize
 
 if TYPE_CHECKING:

@@ -31,7 +31,7 @@ from heliograph.catalog.span_names import template_of_attributes
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from heliograph._files.problems import Where
+    from heliograph._util.files.problems import Where
     from heliograph.catalog.exported import Attribute
     from heliograph.catalog.model import (
         Deprecation,

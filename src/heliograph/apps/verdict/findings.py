@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.problems import shorten
-from heliograph._files.reading_and_writing import write_bytes
+from heliograph._util.files.problems import shorten
+from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.apps.verdict.finding_levels import RULES
 
 if TYPE_CHECKING:

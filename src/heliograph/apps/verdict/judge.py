@@ -16,7 +16,7 @@ from collections import Counter
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, get_args
 
-from heliograph._files.problems import listing
+from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
 from heliograph.apps.verdict.expected import TYPES, nearest, squeezed
 from heliograph.apps.verdict.findings import LIMIT, Findings

@@ -15,8 +15,8 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import FileProblem, FileProblems, Where
-from heliograph._files.yaml_tree import Items, Table, plain, read
+from heliograph._util.files.problems import FileProblem, FileProblems, Where
+from heliograph._util.files.yaml_tree import Items, Table, plain, read
 from heliograph.apps.verdict.expected import Expectations, Expected, KnownAttribute, pattern
 from heliograph.catalog import semconv
 from heliograph.catalog.errors import CatalogError

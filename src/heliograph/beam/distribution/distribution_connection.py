@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Final
 import anyio
 from anyio.abc import SocketAttribute
 
-from heliograph._forks.sockets import keep_from_children
-from heliograph._hosts import why_no_tls
-from heliograph._name_lookup import addresses
+from heliograph._util.forks.sockets import keep_from_children
+from heliograph._util.hosts import why_no_tls
+from heliograph._util.name_lookup import addresses
 from heliograph.beam.distribution.distribution_protocol import (
     EPMD_PORT,
     TICK,

@@ -9,8 +9,8 @@ from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from heliograph._active_span import named_in_modules
-from heliograph._files.problems import did_you_mean
+from heliograph._core.active_span import named_in_modules
+from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
-from heliograph._files.problems import did_you_mean, listing
+from heliograph._util.files.problems import did_you_mean, listing
 from heliograph.catalog import semconv
 from heliograph.catalog.checks.alert_lint import lint_alert
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
@@ -29,7 +29,7 @@ from heliograph.catalog.units import conversion, meant
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-    from heliograph._files.problems import Where
+    from heliograph._util.files.problems import Where
     from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, Use
 
 Level: TypeAlias = Literal["error", "warning", "info"]

@@ -10,7 +10,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.problems import Where, did_you_mean
+from heliograph._util.files.problems import Where, did_you_mean
 from heliograph.catalog.checks import python_modules as _sources
 from heliograph.catalog.checks.events_in_source import executions
 from heliograph.catalog.checks.lint import LEVELS, LintFinding, refuse_unknown_rules

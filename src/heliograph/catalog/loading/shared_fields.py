@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.problems import FileProblem
+from heliograph._util.files.problems import FileProblem
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.installed_catalogs import installed, is_path, reach, unknown
 from heliograph.catalog.loading.entry_rules import CHOOSE
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from zipfile import Path as ZipPath
 
-    from heliograph._files.scalar_shapes import Cell
+    from heliograph._util.files.scalar_shapes import Cell
     from heliograph.catalog.loading.entry_rules import DocumentReading
     from heliograph.catalog.model import Document, FieldSpec
 

@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import write_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from heliograph.catalog.model import Deprecation
 
 if TYPE_CHECKING:
-    from heliograph._files.problems import FileProblem, Where
+    from heliograph._util.files.problems import FileProblem, Where
     from heliograph.catalog.checks.diff import CatalogChange
     from heliograph.catalog.checks.events_in_source import Execution
     from heliograph.catalog.checks.lint import LintFinding

@@ -138,7 +138,7 @@ def _of_files(ctx: click.Context, old: str, new: str) -> Diff:
 
 def _single(given: str, beside: str) -> Document | None:
     """Return a catalog; None for an empty file, as `git show` gives for one that is not there."""
-    from heliograph._files.reading_and_writing import read_bytes
+    from heliograph._util.files.reading_and_writing import read_bytes
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.find import is_path
     from heliograph.catalog.loading.loader import load_text

@@ -64,7 +64,7 @@ def draft(
 def _observe(folder: Path, output: Output) -> None:
     """Note the events until the very end of the process, and write the catalogs then."""
     from heliograph import observe
-    from heliograph._at_exit import at_last
+    from heliograph._util.at_exit import at_last
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.find import load_installed

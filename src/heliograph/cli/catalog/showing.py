@@ -56,7 +56,7 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     That is its fields, its span, its metrics and its attributes, with code that executes it and
     code that handles it. An old name leads to the new one. Exits with 1 if there is no such event.
     """
-    from heliograph._files.problems import did_you_mean, shorten
+    from heliograph._util.files.problems import did_you_mean, shorten
     from heliograph.catalog import project_settings as project
 
     catalog = project.catalogs(catalogs)

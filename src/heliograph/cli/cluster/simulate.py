@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from heliograph._files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.new_files import NewFile
 from heliograph.cli.output import json_option, plural

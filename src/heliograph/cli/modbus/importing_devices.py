@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph._files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.cli.gateway_entries import add_devices
 from heliograph.cli.modbus.imported_values import UNCHECKED, UNKNOWN, WRONG, Checked, check
 from heliograph.cli.modbus.target import reached

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph._hosts import is_loopback
+from heliograph._util.hosts import is_loopback
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema
 from heliograph.cli.modbus.target import SECONDS, need_serial, schema_option
 from heliograph.cli.modbus.values import assignments, clock, parse_script

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph._files.problems import did_you_mean, listing
+from heliograph._util.files.problems import did_you_mean, listing
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema, schema_of_addresses
 from heliograph.cli.seconds import Seconds
 

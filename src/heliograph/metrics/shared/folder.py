@@ -16,9 +16,9 @@ from typing import Final
 if sys.platform != "win32":  # where `open_folder` refuses
     import fcntl
 
-from heliograph._files.filesystems import REMOTE, filesystem, keeps_room
-from heliograph._files.reading_and_writing import write_bytes
-from heliograph._forks.locks import hold
+from heliograph._util.files.filesystems import REMOTE, filesystem, keeps_room
+from heliograph._util.files.reading_and_writing import write_bytes
+from heliograph._util.forks.locks import hold
 
 FORMAT: Final = 1
 """Raised with each change of what the files hold."""

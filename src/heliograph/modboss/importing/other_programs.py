@@ -6,7 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.reading_and_writing import decoded, read_bytes
+from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph.modboss.importing import esphome, evcc, home_assistant, telegraf, thingsboard
 from heliograph.modboss.importing.sheets import TableError
 

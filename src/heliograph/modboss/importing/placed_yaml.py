@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads the YAML of other programs, and keeps the line of each key.
 
-Device files and catalogs are read by `heliograph._files.yaml_tree`, which refuses tags and merge
+Device files and catalogs are read by `_util.files.yaml_tree`, which refuses tags and merge
 keys. Other programs live by them: `!include`, `!secret`, `!lambda`, `<<: *common`.
 """
 
@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.yaml_tree import explained
-from heliograph._import_errors import Extra
+from heliograph._util.files.yaml_tree import explained
+from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.sheets import TableError
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph._files.reading_and_writing import decoded, read_bytes
-from heliograph._import_errors import Extra
+from heliograph._util.files.reading_and_writing import decoded, read_bytes
+from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.headings import headings_of
 from heliograph.modboss.importing.text_tables import aligned, divided
 

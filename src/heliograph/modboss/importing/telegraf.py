@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
-from heliograph._files.reading_and_writing import parse_toml
+from heliograph._util.files.reading_and_writing import parse_toml
 from heliograph.modboss.importing.configured_devices import Collected, distinct_names
 from heliograph.modboss.importing.go_durations import seconds_in
 from heliograph.modboss.importing.sheets import TableError

@@ -11,9 +11,9 @@ import ssl
 import sys
 from typing import TYPE_CHECKING, Any
 
-from heliograph._forks.sockets import keep_from_children, of_transport
-from heliograph._hosts import why_refused
-from heliograph._name_lookup import addresses
+from heliograph._util.forks.sockets import keep_from_children, of_transport
+from heliograph._util.hosts import why_refused
+from heliograph._util.name_lookup import addresses
 from heliograph.modboss.faults import UnreachableError
 from heliograph.modboss.transports import Serial, Tls, Udp
 

@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import did_you_mean
+from heliograph._util.files.problems import did_you_mean
 
 if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema

@@ -12,7 +12,7 @@ from collections.abc import Mapping as MappingOf
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 
-from heliograph._files.problems import did_you_mean
+from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.arrays import Array
 from heliograph.modboss.codecs.base import Codec
 from heliograph.modboss.codecs.bits import Part, Raw

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from decimal import Context, Decimal
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
-from heliograph._files.problems import did_you_mean
+from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.base import Codec
 from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.errors import CodecError, EncodeError, Fault, shown

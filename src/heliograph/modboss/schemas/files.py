@@ -13,11 +13,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import FileProblems, StopReadingError, Where
-from heliograph._files.reading_and_writing import parse_toml, read_bytes
-from heliograph._files.scalar_shapes import Anything, Entry, Text
-from heliograph._files.shapes import Either, Key, MapOf, Record, check_file, check_values
-from heliograph._files.yaml_tree import Table
+from heliograph._util.files.problems import FileProblems, StopReadingError, Where
+from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
+from heliograph._util.files.scalar_shapes import Anything, Entry, Text
+from heliograph._util.files.shapes import Either, Key, MapOf, Record, check_file, check_values
+from heliograph._util.files.yaml_tree import Table
 from heliograph.modboss.errors import Fault, SchemaError
 from heliograph.modboss.object_types import OBJECT_TYPES
 from heliograph.modboss.schemas.csv_files import read_table
@@ -26,7 +26,7 @@ from heliograph.modboss.schemas.notation import address, bits, by_number, refere
 from heliograph.modboss.schemas.settings import OPTIONS, Settings
 
 if TYPE_CHECKING:
-    from heliograph._files.scalar_shapes import Cell
+    from heliograph._util.files.scalar_shapes import Cell
     from heliograph.modboss.object_types import ObjectType
 
 _SECTIONS: Final[dict[str, ObjectType]] = {f"{each}s": each for each in OBJECT_TYPES}

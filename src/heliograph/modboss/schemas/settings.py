@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, fields, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import did_you_mean
+from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.base import Order
 from heliograph.modboss.errors import Fault, shown
 from heliograph.modboss.object_types import OBJECT_TYPES, READ_LIMITS, REGISTERS, WRITE_LIMITS

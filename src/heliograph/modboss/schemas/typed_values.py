@@ -6,7 +6,7 @@ from __future__ import annotations
 from datetime import UTC, date, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.reading_and_writing import parse_json
+from heliograph._util.files.reading_and_writing import parse_json
 from heliograph.modboss.errors import BadValueError, ModbossError
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from opentelemetry.trace import get_current_span
 
-from heliograph._binding import bound, ever_bound
+from heliograph._core.context import bound, ever_bound
 from heliograph.otel.recording.exceptions import span_left_by
 
 _OUTSIDE: Final[dict[str, Any]] = {

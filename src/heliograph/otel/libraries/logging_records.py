@@ -24,7 +24,7 @@ from opentelemetry.context import get_current
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import NonRecordingSpan, get_current_span, set_span_in_context
 
-from heliograph._binding import bound, ever_bound
+from heliograph._core.context import bound, ever_bound
 from heliograph.catalog.exported import (
     EXCEPTION_MESSAGE,
     EXCEPTION_STACKTRACE,

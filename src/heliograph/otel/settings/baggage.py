@@ -26,7 +26,7 @@ from opentelemetry.propagators.textmap import (
     default_setter,
 )
 
-from heliograph._binding import bound_as_baggage, ever_bound, received
+from heliograph._core.context import bound_as_baggage, ever_bound, received
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import anyio
 
-from heliograph._name_lookup import addresses
+from heliograph._util.name_lookup import addresses
 from heliograph.partisan.addresses import parse_address
 from heliograph.partisan.discovery.sources import Found, Source
 

@@ -10,16 +10,16 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import FileProblems
-from heliograph._files.reading_and_writing import parse_toml, read_bytes
-from heliograph._files.scalar_shapes import Choice, Flag, Text, Whole
-from heliograph._files.shapes import Key, ListOf, Record, check_values
+from heliograph._util.files.problems import FileProblems
+from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
+from heliograph._util.files.scalar_shapes import Choice, Flag, Text, Whole
+from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
-    from heliograph._files.scalar_shapes import Shape
+    from heliograph._util.files.scalar_shapes import Shape
 
 KINDS: Final = {
     "broadcast": "broadcasts without failures, and what they cost",

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import anyio
 import anyio.abc
 
-from heliograph._forks.sockets import keep_from_children
+from heliograph._util.forks.sockets import keep_from_children
 
 if TYPE_CHECKING:
     from anyio.abc import ByteStream, SocketStream

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import anyio
 
-from heliograph._files.reading_and_writing import read_bytes, write_bytes
+from heliograph._util.files.reading_and_writing import read_bytes, write_bytes
 from heliograph.partisan.errors import DecodeError, StateError
 from heliograph.partisan.protocol.membership import MembershipState
 from heliograph.partisan.wire import decode, encode

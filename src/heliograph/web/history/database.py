@@ -16,7 +16,7 @@ import zlib
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
-from heliograph._files.filesystems import keeps_room
+from heliograph._util.files.filesystems import keeps_room
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

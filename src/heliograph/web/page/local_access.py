@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from heliograph._hosts import is_loopback
+from heliograph._util.hosts import is_loopback
 from heliograph.web.routes import Response
 
 if TYPE_CHECKING:

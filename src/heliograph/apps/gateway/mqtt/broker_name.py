@@ -7,7 +7,7 @@ import json
 import secrets
 from typing import TYPE_CHECKING
 
-from heliograph._files.reading_and_writing import parse_json, read_bytes, write_bytes
+from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway.state_files import place_of
 
 if TYPE_CHECKING:

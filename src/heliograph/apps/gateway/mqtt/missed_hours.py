@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from websockets.asyncio.client import connect
 from websockets.exceptions import WebSocketException
 
-from heliograph._files.reading_and_writing import parse_json, read_bytes, write_bytes
+from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -22,7 +22,7 @@ import sys
 from contextvars import ContextVar
 from types import MappingProxyType
 
-from heliograph._active_span import EMPTY
+from heliograph._core.active_span import EMPTY
 
 TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from ipaddress import ip_address
 from threading import Thread
 from typing import Final, TypeAlias, cast
 
-from heliograph._async_waiting import signal
+from heliograph._util.async_waiting import signal
 
 Found: TypeAlias = "list[tuple[int, int, int, str, tuple[str, int]]]"
 """What `socket.getaddrinfo` returns; an IPv6 address has two more numbers at its end."""

@@ -14,8 +14,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from heliograph._files.problems import StopReadingError, Where, did_you_mean, nearest, shorten
-from heliograph._files.scalar_shapes import (
+from heliograph._util.files.problems import StopReadingError, Where, did_you_mean, nearest, shorten
+from heliograph._util.files.scalar_shapes import (
     BROKEN,
     NOWHERE,
     Cell,
@@ -23,16 +23,16 @@ from heliograph._files.scalar_shapes import (
     Shape,
     wrong,
 )
-from heliograph._files.yaml_tree import Items, Scalar, Table, read, unplaced
+from heliograph._util.files.yaml_tree import Items, Scalar, Table, read, unplaced
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from heliograph._files.problems import FileProblems
-    from heliograph._files.scalar_shapes import (
+    from heliograph._util.files.problems import FileProblems
+    from heliograph._util.files.scalar_shapes import (
         Text,
     )
-    from heliograph._files.yaml_tree import Member, Node
+    from heliograph._util.files.yaml_tree import Member, Node
 
 
 @dataclass(frozen=True, slots=True)

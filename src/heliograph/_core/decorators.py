@@ -7,7 +7,7 @@ import sys
 from functools import wraps
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from heliograph._argument_checks import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
+from heliograph._core.validation import ASYNC_GENERATOR, COROUTINE, GENERATOR, code_flags
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

@@ -13,14 +13,14 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._files.problems import Where, did_you_mean, shorten
-from heliograph._files.yaml_tree import Items, Scalar, plain
+from heliograph._util.files.problems import Where, did_you_mean, shorten
+from heliograph._util.files.yaml_tree import Items, Scalar, plain
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from heliograph._files.problems import FileProblems
-    from heliograph._files.yaml_tree import Node
+    from heliograph._util.files.problems import FileProblems
+    from heliograph._util.files.yaml_tree import Node
 
 
 @dataclass(frozen=True, slots=True)

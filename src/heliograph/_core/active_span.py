@@ -9,7 +9,7 @@ from time import monotonic_ns
 from time import time_ns as _time_ns
 from types import MappingProxyType
 
-from heliograph._generics import SD, SM, SpanTypes
+from heliograph._core.generics import SD, SM, SpanTypes
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -167,7 +167,7 @@ class ActiveSpan(SpanTypes[SM, SD]):
             TypeError: A time is neither of these.
             ValueError: A time has no time zone, or is out of range; or the end is before the start.
         """
-        from heliograph._given_times import interval
+        from heliograph._core.timestamps import interval
 
         past: _PastSpan[SM, SD] = _PastSpan()
         for name in ActiveSpan.__slots__:

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from _thread import RLock, _local
 
-from heliograph._active_span import EMPTY, now, stacktrace
-from heliograph._forks.locks import hold
+from heliograph._core.active_span import EMPTY, now, stacktrace
+from heliograph._util.forks.locks import hold
 
 TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
 if TYPE_CHECKING:

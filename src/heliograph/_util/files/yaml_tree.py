@@ -19,13 +19,13 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from heliograph._files.problems import FileProblem, StopReadingError, Where, shorten
-from heliograph._files.reading_and_writing import MAX_DEPTH, decoded, read_bytes
+from heliograph._util.files.problems import FileProblem, StopReadingError, Where, shorten
+from heliograph._util.files.reading_and_writing import MAX_DEPTH, decoded, read_bytes
 
 if TYPE_CHECKING:
     from typing import NoReturn
 
-    from heliograph._files.problems import FileProblems
+    from heliograph._util.files.problems import FileProblems
 
 
 MAX_NODES: Final = 200_000
