@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import itertools
 import multiprocessing
 import sys
 import threading
@@ -319,6 +320,39 @@ class TestRequests:
             return request
 
         assert 0 < len(asyncio.run(handle()).bound()) <= MOST_FIELDS
+
+    def test_entering_a_binding_tolerates_a_bind_during_garbage_collection(self) -> None:
+        # On Python 3.11, any allocation can start a collection, whose finalizers run Python code
+        # and let other threads run. The callback stands in for such a thread.
+        def work() -> None:
+            heliograph.bind({f"field {number}": number for number in range(MOST_FIELDS)})
+            binding = heliograph.bind()
+            other_thread = contextvars.copy_context()
+            names = (f"late {number}" for number in itertools.count())
+            # Empty the free list of pairs, because reusing one doesn't start a collection.
+            pairs = [(number, number) for number in range(5000)]
+
+            def bind_elsewhere(*_: object) -> None:
+                other_thread.run(heliograph.bind, {next(names): True})
+
+            thresholds = gc.get_threshold()
+            gc.collect(0)
+            gc.callbacks.append(bind_elsewhere)
+            gc.set_threshold(MOST_FIELDS // 2)
+            try:
+                with binding:
+                    gc.set_threshold(*thresholds)
+                    assert heliograph.bound()["field 127"] == 127
+            finally:
+                gc.set_threshold(*thresholds)
+                gc.callbacks.remove(bind_elsewhere)
+                pairs.clear()
+
+        async def handle() -> None:
+            HandledRequest()
+            await anyio.to_thread.run_sync(work)
+
+        asyncio.run(handle())
 
     def test_an_awaited_function_binds_for_the_code_that_waits_for_it(self) -> None:
         def find_tenant() -> None:

@@ -140,7 +140,7 @@ class HandledRequest:
     def _keep_to_itself(self, version: int) -> None:
         """Take back what a function has bound for all: it was for a `with` of its own."""
         if self.for_all and _is_awaited_function():
-            for name, entry in [*self.for_all.items()]:  # other threads may bind meanwhile
+            for name, entry in self.for_all.copy().items():  # other threads may bind meanwhile
                 if entry[0] == version:
                     self.for_all.pop(name, None)
 
