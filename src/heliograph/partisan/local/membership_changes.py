@@ -129,7 +129,7 @@ class Changes:
         while not self._items:
             if self._closed:
                 raise StopAsyncIteration
-            self._waiter = anyio.Event()
+            self._waiter = self._waiter or anyio.Event()  # shared by all waiting readers
             await self._waiter.wait()
         return self._items.popleft()
 
@@ -156,6 +156,7 @@ class Changes:
     def _wake(self) -> None:
         if self._waiter is not None:
             self._waiter.set()
+            self._waiter = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,6 +229,7 @@ class Watchers:
         self._callbacks: dict[object, tuple[Callable[[Change], bool], Callable[[Change], object]]]
         self._callbacks = {}
         self._streams: list[Changes] = []
+        self._closed = False
 
     def call(
         self, wanted: Callable[[Change], bool], callback: Callable[[Change], object]
@@ -265,6 +267,8 @@ class Watchers:
         """Make a stream of all changes."""
         changes = Changes(capacity, self._streams.remove)
         self._streams.append(changes)
+        if self._closed:
+            changes.close()
         return changes
 
     def monitor(self, node: str, *, connected: bool) -> NodeMonitor:
@@ -300,6 +304,7 @@ class Watchers:
 
     def close(self) -> None:
         """End all streams and monitors, and forget the callbacks."""
+        self._closed = True
         for node in [*self._monitors]:
             self._end_monitors(node, "shutdown")
         self._callbacks.clear()
