@@ -35,6 +35,7 @@ from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
 from heliograph._util.files.scalar_shapes import Choice, Number, Text, Whole
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
+from heliograph.partisan.limits import as_tuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -104,6 +105,10 @@ class Fault:
     groups: tuple[tuple[str, ...], ...] = ()
 
     def __post_init__(self) -> None:
+        # A string in place of a group is one name. Otherwise `in` would match its substrings.
+        for name in ("between", "groups"):
+            if groups := getattr(self, name):
+                object.__setattr__(self, name, tuple(map(as_tuple, as_tuple(groups))))
         if self.kind not in _KINDS:
             raise ValueError(f"kind is {self.kind!r}; it must be one of {', '.join(_KINDS)}")
         if not 0 <= self.begin < self.end:

@@ -3,13 +3,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
-from ipaddress import IPv4Network, IPv6Network, ip_address
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from math import inf, isnan
 from numbers import Real
-from typing import TypeAlias
+from typing import Any, TypeAlias
+
+from heliograph.partisan.addresses import check_node_name
 
 Network: TypeAlias = IPv4Network | IPv6Network
+
+
+def as_tuple(value: object) -> tuple[Any, ...]:
+    """Convert a collection or a single item to a tuple. Strings and networks are single items."""
+    if isinstance(value, str | bytes | Network) or not isinstance(value, Iterable):
+        return (value,)
+    return tuple(value)
+
+
+def _parse_network(value: object) -> Network:
+    if not isinstance(value, str | Network):
+        raise TypeError(f"invalid network {value!r}: expected a network such as '10.0.0.0/8'")
+    return ip_network(value)
 
 
 def check_seconds(name: str, value: object) -> float:
@@ -36,6 +52,13 @@ class Admission:
 
     peers: frozenset[str] | None = None
     networks: tuple[Network, ...] | None = None
+
+    def __post_init__(self) -> None:
+        if self.peers is not None:
+            object.__setattr__(self, "peers", frozenset(map(check_node_name, as_tuple(self.peers))))
+        if self.networks is not None:
+            networks = tuple(map(_parse_network, as_tuple(self.networks)))
+            object.__setattr__(self, "networks", networks)
 
     def admits_peer(self, name: str) -> bool:
         """Return whether a node of this name may take part."""

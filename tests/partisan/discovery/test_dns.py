@@ -49,6 +49,14 @@ def test_addresses_of_both_families(run: Run, server: NameServer) -> None:
     assert six == [Found("[::1]:7000")]
 
 
+def test_nameservers_accepts_a_single_string(run: Run, server: NameServer) -> None:
+    server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
+
+    source = DnsSource("orders.test", 7000, family="a", nameservers=server.address)
+
+    assert look(run, source) == [Found("127.0.0.1:7000")]
+
+
 def test_a_name_server_may_be_a_host(run: Run, server: NameServer) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
     port = server.address.rpartition(":")[2]

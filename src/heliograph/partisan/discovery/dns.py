@@ -11,6 +11,7 @@ import anyio
 from heliograph._util.name_lookup import addresses
 from heliograph.partisan.addresses import parse_address
 from heliograph.partisan.discovery.sources import Found, Source
+from heliograph.partisan.limits import as_tuple
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -120,7 +121,7 @@ class _Servers:
     """Asks name servers, or the system."""
 
     def __init__(self, nameservers: Sequence[str]) -> None:
-        self._given = [_server(each) for each in nameservers]
+        self._given = [_server(each) for each in as_tuple(nameservers or ())]
         if self._given:
             _dnspython()
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 import anyio
 
 from heliograph.partisan.addresses import check_node_name, parse_address
+from heliograph.partisan.limits import as_tuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -79,7 +80,7 @@ class ListSource(Source):
     """
 
     def __init__(self, nodes: Iterable[str]) -> None:
-        nodes = [each.strip() for each in nodes]
+        nodes = [each.strip() for each in as_tuple(nodes)]
         self._found = [parse_found(each) for each in nodes]
         if not nodes:
             raise ValueError("the list of nodes to find is empty; give host:port, or leave it out")
