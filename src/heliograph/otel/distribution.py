@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`OTEL_PYTHON_DISTRO=heliograph opentelemetry-instrument python app.py`: all telemetry, no code.
+"""The distro for zero-code auto-instrumentation with `opentelemetry-instrument` (the launcher).
 
-OpenTelemetry's launcher finds distributions by the entry point `opentelemetry_distro`. Without the
-variable it takes the first one that it finds, in no certain order. `distribution` is therefore only
-one if the variable names it: programs that use another one, or none, stay as they are.
+    OTEL_PYTHON_DISTRO=heliograph opentelemetry-instrument python app.py
+
+`heliograph._entry_points` imports this module only if that environment variable selects it.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ from heliograph.otel.setup import configure
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
 
-_CONFIGURATOR: Final = "OTEL_PYTHON_CONFIGURATOR"
-_LAUNCHER: Final = "opentelemetry.instrumentation.auto_instrumentation._load"
+_CONFIGURATOR_ENV_VAR: Final = "OTEL_PYTHON_CONFIGURATOR"
+_LAUNCHER_LOGGER: Final = "opentelemetry.instrumentation.auto_instrumentation._load"
 
 
 class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has no types
-    """Sets up what `configure(everything=True)` does; OpenTelemetry's variables say the rest."""
+    """Calls `configure(everything=True)`, which reads its settings from environment variables."""
 
     def _configure(self, **_: Any) -> None:
-        # Else the configurator of another distribution would set up a second export. The launcher
-        # warns of each one that it leaves out.
-        os.environ.setdefault(_CONFIGURATOR, "heliograph")
-        logging.getLogger(_LAUNCHER).addFilter(_is_not_of_configurators)
+        # Otherwise, another distro's configurator would set up a second export pipeline. The filter
+        # hides the warning that the launcher logs for each configurator it skips.
+        os.environ.setdefault(_CONFIGURATOR_ENV_VAR, "heliograph")
+        logging.getLogger(_LAUNCHER_LOGGER).addFilter(_is_unrelated_to_configurators)
         configure(everything=True).launched = True
 
     def load_instrumentor(self, entry_point: EntryPoint, **_: Any) -> None:
-        """Do nothing: `configure` has turned on all instrumentations."""
+        """Do nothing, because `configure` has already enabled all instrumentations."""
 
 
-def _is_not_of_configurators(record: logging.LogRecord) -> bool:
-    return _CONFIGURATOR not in record.getMessage()
+def _is_unrelated_to_configurators(record: logging.LogRecord) -> bool:
+    return _CONFIGURATOR_ENV_VAR not in record.getMessage()
 
 
 def distribution() -> HeliographDistribution | None:
-    """The distribution, if the variable OTEL_PYTHON_DISTRO names it."""
-    wanted = os.environ.get("OTEL_PYTHON_DISTRO") == "heliograph"
-    return HeliographDistribution() if wanted else None
+    """Return the distro for editable installs whose metadata still has the old entry point."""
+    selected = os.environ.get("OTEL_PYTHON_DISTRO") == "heliograph"
+    return HeliographDistribution() if selected else None

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bridge for `opentelemetry-instrument python app.py`, without a line of code.
+"""The instrumentor for auto-instrumentation with `opentelemetry-instrument` (the launcher).
 
-OpenTelemetry's launcher sets up its providers, finds this class by the entry point
-`opentelemetry_instrumentor`, and calls its `instrument`.
+It exports events through the launcher's own providers. `heliograph._entry_points` imports this
+module only if an environment variable opts in.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
 
 
 class HeliographInstrumentor(BaseInstrumentor):  # type: ignore[misc] # its module has no types
-    """Turns the bridge on and off; the keyword arguments are those of `instrument`."""
+    """Starts and stops the bridge. It takes the keyword arguments of `otel.instrument`."""
 
     _bridge: Bridge | None = None
 
     def instrumentation_dependencies(self) -> Collection[str]:
-        """Nothing has to be there beside the bridge itself."""
+        """Return no requirements, because no third-party library is instrumented."""
         return ()
 
     def _instrument(self, **kwargs: Any) -> None:

@@ -1,0 +1,70 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Entry points for auto-instrumentation with `opentelemetry-instrument` (the launcher).
+
+The launcher loads the entry points of every installed package, and abandons its setup if one of
+them raises. heliograph may be installed only as a library's dependency, next to any version of the
+SDK. These factories therefore import `heliograph.otel` only if an environment variable opts in.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from typing import Any
+
+from heliograph._util.launcher import record_launcher_providers
+
+
+class _NoOpInstrumentor:
+    """Takes the place of an instrumentor that was not requested or can't be loaded."""
+
+    def instrument(self, **_: Any) -> None:
+        """Do nothing."""
+
+    def uninstrument(self, **_: Any) -> None:
+        """Do nothing."""
+
+
+def create_distro() -> object | None:
+    """Return heliograph's distro if `OTEL_PYTHON_DISTRO` selects it.
+
+    Without that variable, the launcher uses the first distro that it finds, but it skips None.
+    """
+    if os.environ.get("OTEL_PYTHON_DISTRO") != "heliograph":
+        return None
+    from heliograph.otel.distribution import HeliographDistribution
+
+    return HeliographDistribution()
+
+
+def create_instrumentor() -> object:
+    """Return the instrumentor that exports events through the launcher's providers."""
+    if not _is_requested():
+        record_launcher_providers()
+        return _NoOpInstrumentor()
+    try:
+        from heliograph.otel.instrumentor import HeliographInstrumentor
+    except Exception as error:  # noqa: BLE001 - an unsupported SDK may raise anything
+        logging.getLogger("heliograph.otel").error(
+            "Events are not exported because heliograph.otel can't be imported: %r. "
+            'Run pip install --upgrade "heliograph[otel]"',
+            error,
+        )
+        return _NoOpInstrumentor()
+    return HeliographInstrumentor()
+
+
+def create_pymodbus_instrumentor() -> object:
+    """Return the instrumentor for pymodbus, which `otel.configure(everything=True)` also loads."""
+    if not (_is_requested() or "heliograph.otel" in sys.modules):
+        return _NoOpInstrumentor()
+    from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor
+
+    return PymodbusInstrumentor()
+
+
+def _is_requested() -> bool:
+    return os.environ.get("OTEL_PYTHON_DISTRO") == "heliograph" or bool(
+        os.environ.get("HELIOGRAPH_CATALOGS", "").strip()
+    )
