@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rule about foreign tools: skipped with the reason, or a failure where all are required."""
+"""The shared test configuration: missing external tools, and which tests may be retried."""
 
 from __future__ import annotations
 
@@ -70,3 +70,57 @@ def test_with_the_variable_every_skip_is_a_failure(
     pytester.path.joinpath("test_module.py").unlink()
     result = pytester.runpytest_subprocess("-p", "no:randomly")
     result.assert_outcomes(passed=1, failed=1, errors=1, xfailed=1)
+
+
+FAILS_ONCE = """
+    from pathlib import Path
+
+    import pytest
+
+    {marker}
+    def test_race():
+        assert Path("ran").exists() or Path("ran").touch()
+"""
+WITH_REASON = '@pytest.mark.flaky(reason="waits for a process")'
+
+
+@pytest.mark.slow
+def test_unmarked_test_is_not_retried(pytester, monkeypatch):
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(test_unstable=FAILS_ONCE.format(marker=""))
+
+    pytester.runpytest_subprocess().assert_outcomes(failed=1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_marked_test_is_retried_and_listed(pytester, monkeypatch, workers):
+    listing = pytester.path / "retried"
+    monkeypatch.setenv("RETRIED_TESTS", str(listing))
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(test_unstable=FAILS_ONCE.format(marker=WITH_REASON))
+
+    result = pytester.runpytest_subprocess("-n", workers)
+
+    result.assert_outcomes(passed=1)
+    result.stdout.fnmatch_lines("RETRIED test_unstable.py::test_race")
+    assert listing.read_text("utf-8") == "test_unstable.py::test_race\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", ["0", "1"])
+@pytest.mark.parametrize(
+    ("path", "marker", "message"),
+    [
+        ("tests/otel/test_unstable", "@pytest.mark.flaky", "needs reason="),
+        ("tests/core/test_unstable", WITH_REASON, "must be deterministic"),
+    ],
+)
+def test_flaky_marker_is_validated(pytester, path, marker, message, workers):
+    pytester.makeconftest(CONFTEST)
+    pytester.makepyfile(**{path: FAILS_ONCE.format(marker=marker)})
+
+    result = pytester.runpytest_subprocess("-n", workers)
+
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(f"*{message}*")

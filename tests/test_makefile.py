@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`make test` and `make test-all` say how far they are, and at the end whether all is well."""
+"""The Makefile and its scripts report progress, failures and retried tests."""
 
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -13,107 +12,86 @@ from pathlib import Path
 
 import pytest
 
+ROOT = Path(__file__).parents[1]
+RUN_STEPS = [ROOT / "scripts" / "run-steps", "try"]
+
+# One process prints and sleeps. A shell could start `sleep` just after the signal, and miss it.
 STEPS = f"""\
-include {Path(__file__).parents[1] / "Makefile"}
-
-try:
-	$(call in_turn,$(STEPS))
-
 fine:
-	@echo it runs
+	@echo running
 
 broken:
 	@false
 
 unstable:
-	@$(call run_tests,test_unstable.py)
+	@echo test_unstable.py::test_race >>"$$RETRIED_TESTS"
 
 long:
-	@{sys.executable} -c 'import time; print("it waits", flush=True); time.sleep(300)'
-"""
-# A shell that said so could start `sleep` just after the signal, which then goes on without it.
-
-
-# Fails beside others, and passes when it runs again.
-UNSTABLE = """
-from pathlib import Path
-
-def test_race():
-    assert Path("ran").exists() or Path("ran").touch()
-
-def test_steady():
-    pass
+	@{sys.executable} -c 'import time; print("waiting", flush=True); time.sleep(300)'
 """
 
 
 @pytest.fixture
-def command(tmp_path: Path) -> list[str]:
+def project(tmp_path: Path) -> Path:
     (tmp_path / "Makefile").write_text(STEPS, "utf-8")
-    return ["make", "-C", str(tmp_path), "--no-print-directory", "try"]
+    return tmp_path
 
 
-def test_all_steps_are_made_and_the_end_says_which_failed(command: list[str]) -> None:
-    well, ill = (
-        subprocess.run([*command, f"STEPS={steps}"], check=False, capture_output=True, text=True)
-        for steps in ("fine fine", "broken fine")
-    )
-
-    assert (well.returncode, well.stdout.splitlines()[-1]) == (0, "make try: all is well")
-    assert "== 2 of 2: make fine\nit runs\n" in ill.stdout
-    assert ill.returncode != 0
-    assert ill.stdout.splitlines()[-1].startswith("make try: FAILED: broken. ")
+def run(*command, cwd):
+    return subprocess.run(command, cwd=cwd, check=False, capture_output=True, text=True)
 
 
-def test_the_end_names_what_passed_only_at_the_second_run(
-    command: list[str], tmp_path: Path
-) -> None:
-    shutil.copy(Path(__file__).with_name("conftest.py"), tmp_path)
-    (tmp_path / "test_unstable.py").write_text(UNSTABLE, "utf-8")
-    python = f"BIN={Path(sys.executable).parent}"
+def test_steps_continue_after_a_failure_and_the_summary_names_it(project: Path) -> None:
+    passed = run(*RUN_STEPS, "fine", "fine", cwd=project)
+    failed = run(*RUN_STEPS, "broken", "fine", cwd=project)
 
-    first, second = (
-        subprocess.run(
-            [*command, python, "WORKERS=0", "STEPS=unstable fine"],
-            check=False,
-            capture_output=True,
-            text=True,
-            env={**os.environ, "MAKELEVEL": "0"},
-        ).stdout
-        for _ in range(2)
-    )
-
-    assert first.endswith(
-        "\nPassed only at the second run:\ntest_unstable.py::test_race\n\nmake try: all is well\n"
-    )
-    assert "second run" not in second
+    assert (passed.returncode, passed.stdout.splitlines()[-1]) == (0, "make try: OK")
+    assert "== 2 of 2: make fine\nrunning\n" in failed.stdout
+    assert failed.returncode != 0
+    assert failed.stdout.splitlines()[-1].startswith("make try: FAILED: broken. ")
 
 
-def test_an_interrupted_run_does_not_look_complete(command: list[str]) -> None:
+def test_summary_lists_the_tests_retried_in_this_run(project: Path) -> None:
+    first = run(*RUN_STEPS, "unstable", "fine", cwd=project).stdout
+    second = run(*RUN_STEPS, "fine", cwd=project).stdout
+
+    assert first.endswith("\nRetried tests:\ntest_unstable.py::test_race\n\nmake try: OK\n")
+    assert "Retried" not in second
+
+
+def test_interrupted_run_does_not_look_complete(project: Path) -> None:
     with subprocess.Popen(
-        [*command, "STEPS=fine long"], stdout=subprocess.PIPE, text=True, start_new_session=True
+        [*RUN_STEPS, "fine", "long"],
+        cwd=project,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
     ) as process:
-        assert process.stdout is not None
-        while process.stdout.readline() != "it waits\n":
+        while process.stdout.readline() != "waiting\n":
             assert process.poll() is None
         os.killpg(process.pid, signal.SIGINT)  # as a terminal does
         rest = process.stdout.read()
 
     assert process.returncode != 0
-    assert rest.splitlines()[-1] == "make try: INTERRUPTED in step 2 of 2. Not all was checked."
+    assert rest.splitlines()[-1] == "make try: INTERRUPTED in step 2 of 2"
+
+
+def test_coverage_gate_names_only_existing_files() -> None:
+    lines = (ROOT / "scripts" / "full-coverage.txt").read_text("utf-8").splitlines()
+    patterns = [line for line in lines if not line.startswith("#")]
+
+    assert [pattern for pattern in patterns if not any(ROOT.glob(pattern))] == []
 
 
 @pytest.mark.slow
-def test_a_release_is_built_and_runs_the_first_program_of_the_readme() -> None:
-    folder = Path(__file__).parents[1]
-    version = tomllib.loads((folder / "pyproject.toml").read_text("utf-8"))["project"]["version"]
+def test_release_is_built_and_runs_the_programs_of_the_readme() -> None:
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["version"]
 
-    made = subprocess.run(
-        ["make", "release"], cwd=folder, check=False, capture_output=True, text=True
-    )
+    made = run("make", "release", cwd=ROOT)
 
     assert made.returncode == 0, made.stdout + made.stderr
     assert f"dist/ has version {version}, and it works." in made.stdout
-    assert {path.name for path in (folder / "dist").iterdir()} == {
+    assert {path.name for path in (ROOT / "dist").iterdir()} == {
         f"heliograph-{version}.tar.gz",
         f"heliograph-{version}-py3-none-any.whl",
     }

@@ -57,7 +57,3 @@ def tree(error: type, found: dict[type, str], indent: str) -> list[str]:
     lines = [f"{indent}- `{error.__name__}` (`{built_in}`{home}): {brief}"]
     below = sorted((e for e in found if parent(e, found) is error), key=lambda e: e.__name__)
     return lines + [line for each in below for line in tree(each, found, f"{indent}  ")]
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")

@@ -111,7 +111,3 @@ def below(name: str, module: str) -> str:
 def source(module: str) -> list[ast.stmt]:
     importlib.import_module(module)
     return ast.parse(inspect.getsource(sys.modules[module])).body
-
-
-if __name__ == "__main__":
-    PAGE.write_text(page(), encoding="utf-8")

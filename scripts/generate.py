@@ -1,0 +1,39 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Write the generated files that `heliograph catalog generate` doesn't cover.
+
+Run `python -m scripts.generate` in the repository's root. With the argument `catalog-cache`, only
+the cache of validated catalogs is written.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from heliograph import catalog
+from heliograph.apps import gateway
+from heliograph.catalog.checked_copies import write_copies
+from heliograph.catalog.outputs import vmui
+from heliograph.modboss import profiles
+from tests.docs import exceptions, names
+
+
+def write_files() -> None:
+    """Write the reference pages, and the device dashboard in VictoriaMetrics' format."""
+    dashboard = Path("catalogs/devices/dashboard.json").read_text(encoding="utf-8")
+    contents = {
+        "catalogs/devices/vmui.json": vmui.converted(dashboard),
+        "docs/reference/catalog-format.md": catalog.format_reference(),
+        "docs/reference/exceptions.md": exceptions.page(),
+        "docs/reference/gateway-file.md": gateway.format_reference(),
+        "docs/reference/names.md": names.page(),
+        "docs/reference/profiles.md": profiles.format_reference(),
+    }
+    for path, content in contents.items():
+        Path(path).write_text(content, encoding="utf-8")
+
+
+if __name__ == "__main__":
+    write_copies(Path("catalogs"))
+    if sys.argv[1:] != ["catalog-cache"]:
+        write_files()
