@@ -413,6 +413,7 @@ class TestShop:
     def test_the_demo_is_plain_in_a_pipe(self, demo: str) -> None:
         assert "\x1b" not in demo
 
+    @pytest.mark.medium
     def test_the_demo_counts_every_event_of_the_shop(self, demo: str) -> None:
         catalog = load(EXAMPLES / "shop" / "shop.yaml")
         summary = demo.partition("What happened")[2]

@@ -66,5 +66,6 @@ def test_a_transport_is_imported_without_what_reads_devices():
     assert own == {"heliograph.modboss.timing", "heliograph.modboss.transports"}
 
 
+@pytest.mark.medium
 def test_a_gateway_loads_the_models_of_sunspec_only_for_those_devices():
     assert not {each for each in loaded("import heliograph.apps.gateway") if "sunspec" in each}

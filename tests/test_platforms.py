@@ -103,6 +103,7 @@ def test_events_are_printed_and_written_to_files_that_rotate(
     assert [each["measurements"]["amount"] for each in written] == [*range(300)]
 
 
+@pytest.mark.medium
 def test_a_catalog_is_drafted_and_what_is_exported_is_shown(tmp_path: Path) -> None:
     (tmp_path / "till.py").write_text(SALE)
     python(tmp_path, "-m", "heliograph", "catalog", "draft", "till.py")
@@ -111,6 +112,7 @@ def test_a_catalog_is_drafted_and_what_is_exported_is_shown(tmp_path: Path) -> N
     assert "till.sale" in python(tmp_path, *receive, sys.executable, "till.py")
 
 
+@pytest.mark.medium
 def test_a_generated_module_exports_each_signal_of_its_catalog(tmp_path: Path) -> None:
     (tmp_path / "shared").mkdir()
     files = {"till.yaml": CATALOG, "shared/common.yaml": COMMON, "pyproject.toml": PROJECT}
@@ -127,6 +129,7 @@ def test_a_generated_module_exports_each_signal_of_its_catalog(tmp_path: Path) -
     assert (verdict["result"], came) == ("passed", {"till.sale", "till.opened", "till.sales"})
 
 
+@pytest.mark.medium
 def test_the_live_page_shows_a_span(tmp_path: Path) -> None:
     (tmp_path / "till.py").write_text(PAGE, "utf-8")
     assert python(tmp_path, "till.py") == "shown\n"

@@ -85,6 +85,7 @@ def grind_a_sack(telemetry: Telemetry) -> None:
         telemetry.execute("mill.sack", {"sack": 17})
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_all_signals_go_through_both_tiers(protocol: str, tmp_path: Path) -> None:
     with FarSide() as far, two_tiers(tmp_path, far) as (_, agent):
@@ -105,6 +106,7 @@ def test_all_signals_go_through_both_tiers(protocol: str, tmp_path: Path) -> Non
         assert each.source.resource["deployment.environment.name"] == "production"
 
 
+@pytest.mark.medium
 def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
     impatient = {
         "ROTEL_OTLP_EXPORTER_RETRY_INITIAL_BACKOFF": "100ms",

@@ -421,6 +421,7 @@ class TestOverflow:
         read, dropped = run(main)
         assert read + dropped == 8 * each
 
+    @pytest.mark.medium
     @given(
         capacity=st.integers(1, 6),
         steps=st.lists(st.one_of(st.integers(1, 8), st.none()), max_size=30),

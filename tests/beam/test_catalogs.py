@@ -105,6 +105,7 @@ async def test_a_transaction_without_a_table_and_a_wrapped_exception(shop) -> No
     assert type(failed.metadata["reason"]).__name__ == "ArgumentError"
 
 
+@pytest.mark.medium
 @pytest.mark.anyio
 async def test_a_misspelt_catalog_gets_the_right_name(shop) -> None:
     async with shop.connect() as node:

@@ -71,6 +71,7 @@ async def test_handlers_and_relays_are_gone_after_the_block(shop) -> None:
         assert int(shop.do(relays)) == 0
 
 
+@pytest.mark.medium
 def test_the_handlers_are_gone_after_the_observer_was_killed(shop, observer) -> None:
     assert int(shop.do(HANDLERS)) == 8
 
@@ -150,6 +151,7 @@ async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
     assert 0 < until - since < 120e9
 
 
+@pytest.mark.medium
 async def test_a_replica_waits_for_an_exporter_whose_handlers_are_gone(shop) -> None:
     shop.do("register(heliograph_exporter, spawn(fun() -> receive stop -> ok end end))")
     try:
@@ -212,6 +214,7 @@ async def test_a_relay_that_was_killed_ends_the_observation_and_its_handler(shop
     assert int(shop.do(HANDLERS)) == 0
 
 
+@pytest.mark.medium
 async def test_a_node_that_ends_is_reported(nodes) -> None:
     shop = nodes()
     with pytest.raises(UnreachableError, match="closed the connection"):  # noqa: PT012
@@ -288,6 +291,7 @@ async def test_connecting_again_makes_no_new_atom(shop) -> None:
     assert [await once() for _ in range(3)] == [first] * 3
 
 
+@pytest.mark.medium
 async def test_what_a_killed_observer_had_not_handled_is_reported_to_the_next(
     shop, observer
 ) -> None:

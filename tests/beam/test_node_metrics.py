@@ -131,6 +131,7 @@ async def test_the_last_counts_come_when_telemetry_ends(nodes, monkeypatch) -> N
                     await anyio.sleep(0.01)
 
 
+@pytest.mark.medium
 async def test_the_totals_of_a_node_that_was_restarted_are_still_exported(nodes) -> None:
     telemetry = Telemetry()
     aggregate = counting(telemetry)
@@ -201,6 +202,7 @@ async def test_the_counts_come_on_after_a_node_stood_still(nodes, monkeypatch) -
                         await anyio.sleep(0.01)
 
 
+@pytest.mark.medium
 async def test_series_beyond_the_limit_are_one(shop) -> None:
     async with shop.connect() as node:
         orders = metrics.counter("orders", event="sales.item", tags=["item"], cardinality_limit=2)

@@ -25,6 +25,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", NAMES)
 def test_a_copy_says_what_its_catalog_says_wherever_it_lies(
     name: str, folder: Path, tmp_path_factory: pytest.TempPathFactory
@@ -90,6 +91,7 @@ def test_names_that_are_imported_late_are_listed_and_others_are_not_there() -> N
     assert not hasattr(catalog, "load_documents")
 
 
+@pytest.mark.medium
 def test_the_export_is_imported_without_the_code_that_checks_catalogs():
     program = "import sys, heliograph.otel.bridge, heliograph.otel.setup; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()

@@ -81,6 +81,7 @@ def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) ->
     assert sorted(each.name for each in (folder / "kept").iterdir()) == ["1"]
 
 
+@pytest.mark.medium
 def test_it_says_how_long_draining_takes(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -165,6 +166,7 @@ def test_it_sends_what_a_process_has_left(call: Call) -> None:
     assert {each.headers["x-token"] for each in receiver.arrived} == {"abc"}
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("left")
 @pytest.mark.parametrize(
     "replies",
@@ -184,6 +186,7 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Reply], call: Call) -> No
         assert sorted(taken(receiver, signal)) == [1, 2, 3]
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_it_takes_no_part_in_the_service_of_its_container(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch

@@ -232,6 +232,7 @@ def test_for_programs_each_thing_is_one_object_on_a_line() -> None:
     assert collector.process.returncode == ExitCode.OK
 
 
+@pytest.mark.medium
 def test_it_ends_by_itself_when_nothing_more_arrives() -> None:
     with collecting(*ANYWHERE, "--until-idle", "0.01") as collector:
         send(addresses(collector.said())[0])

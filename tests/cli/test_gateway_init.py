@@ -112,6 +112,7 @@ def test_every_device_of_a_line_is_found(
     assert {each.address for each in found.values()} == {f"{over}://127.0.0.1:{line.port}"}
 
 
+@pytest.mark.medium
 def test_the_gateway_speaks_to_a_line_as_the_search_did(call: Call, folder: Path) -> None:
     meters = VirtualDevice(named_schema("eastron/sdm630"), THREE), VirtualDevice(Boiler, unit=2)
     with VirtualServer(*meters, over="rtu") as line:
@@ -130,6 +131,7 @@ def test_a_device_that_answers_at_id_0_alone_is_found(call: Call, folder: Path) 
     assert [each.unit for each in load("gateway.yaml").devices.values()] == [0]
 
 
+@pytest.mark.medium
 def test_a_device_that_answers_whatever_the_id_is_one(call: Call, folder: Path) -> None:
     schema = named_schema("eastron/sdm630")
     with VirtualServer(*(VirtualDevice(schema, METER, unit=n) for n in range(1, 248))) as server:
@@ -153,6 +155,7 @@ health: "127.0.0.1:8080"
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("before", "wanted"),
     [

@@ -58,6 +58,7 @@ def test_what_needs_no_catalog_imports_none(arguments: list[str]) -> None:
     assert result.stderr.splitlines()[-1] == "heavy: []"
 
 
+@pytest.mark.medium
 def test_rows_in_a_pipe_need_no_rich() -> None:
     code = """
         import sys

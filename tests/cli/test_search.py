@@ -57,6 +57,7 @@ def service(folder: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
     subprocess.run([sys.executable, "-c", SERVICE, *named], check=True)
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("service")
 @pytest.mark.parametrize("service", [False, True], indirect=True, ids=["own folder", "named"])
 def test_a_failed_request_has_its_stack_trace_and_its_log_lines(call: Call) -> None:
@@ -84,6 +85,7 @@ def test_a_logged_exception_is_printed_once(call: Call, tmp_path: Path, in_span:
     assert found.output.count("    fees.Overdue: 3 days") == 1
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("service")
 def test_words_select_and_scripts_get_json(call: Call) -> None:
     (request,) = json.loads(call("search", "order.id=15", "--json").stdout)["requests"]
@@ -93,6 +95,7 @@ def test_words_select_and_scripts_get_json(call: Call) -> None:
     assert call("search", "order.id=16").exit_code == ExitCode.FINDINGS
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("service")
 def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
     assert call("search", "closing").output.endswith("  closing\n")
@@ -101,12 +104,14 @@ def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
     assert call("search", "closing", "--failed").exit_code == ExitCode.FINDINGS
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("service")
 def test_what_exceeds_the_limit_is_mentioned(call: Call) -> None:
     assert "These are the newest 1." in call("search", "orders", "--limit", "1").stderr
     assert call("search", "orders", "--limit", "2").stderr == ""
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("service")
 def test_a_service_is_found_by_the_folder_in_which_it_was_started(
     folder: Path, monkeypatch: pytest.MonkeyPatch, call: Call

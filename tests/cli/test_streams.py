@@ -31,6 +31,7 @@ def test_a_file_is_written_and_nothing_else_gets_into_it(tmp_path: Path, closed:
     assert (checked.returncode, "Traceback" in checked.stderr) == (0, False)
 
 
+@pytest.mark.medium
 def test_a_receiver_listens_and_ends(tmp_path: Path) -> None:
     listen = "--http 127.0.0.1:0 --grpc off --duration 0.1"
 

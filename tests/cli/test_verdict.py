@@ -134,6 +134,7 @@ def test_a_failed_command_fails_the_run(shop: Path) -> None:
     assert run.returncode == ExitCode.FINDINGS
 
 
+@pytest.mark.medium
 def test_an_empty_run_is_no_success(shop: Path) -> None:
     run = collect(shop, "--catalog", "shop.yaml", "--coverage", "--", sys.executable, "-c", "")
 
@@ -276,6 +277,7 @@ while True:
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("everyone", [True, pytest.param(False, marks=pytest.mark.slow)])
 def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: bool) -> None:
     (shop / "sleeper.py").write_text(SLEEPER, encoding="utf-8")
@@ -298,6 +300,7 @@ def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: boo
     assert process.returncode == ExitCode.INTERRUPTED
 
 
+@pytest.mark.medium
 def test_a_command_that_takes_too_long_is_ended(shop: Path) -> None:
     run = collect(
         shop,

@@ -152,6 +152,7 @@ def _hand_over(fields: Mapping[str, Any], queue: Any) -> None:
     queue.put(dict(heliograph.bound()))
 
 
+@pytest.mark.medium
 def test_a_process_gets_them_as_an_argument() -> None:
     heliograph.bind(tenant="acme")
     context = multiprocessing.get_context("spawn")
@@ -176,6 +177,7 @@ def test_generators_that_take_turns_leave_nothing_behind() -> None:
     assert heliograph.bound() == {}
 
 
+@pytest.mark.medium
 def test_an_async_generator_that_is_left_early_leaves_nothing_behind() -> None:
     async def rows(tenant: str) -> AsyncIterator[int]:
         with heliograph.bind(tenant=tenant):

@@ -88,6 +88,7 @@ OPERATIONS = st.lists(
 )
 
 
+@pytest.mark.medium
 @settings(max_examples=15, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(scripts=st.lists(OPERATIONS, min_size=THREADS, max_size=THREADS))
 def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]]) -> None:
@@ -136,6 +137,7 @@ def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]])
     check(telemetry, called)
 
 
+@pytest.mark.medium
 def test_who_is_attached_throughout_gets_every_event_once_while_others_come_and_go(
     telemetry: Telemetry,
 ) -> None:

@@ -331,6 +331,7 @@ class TestEndOfTheStack:
         yield
         gc.enable()
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("depth", range(40))
     def test_it_fails_once_and_is_detached(
         self, telemetry: Telemetry, failures: list[Any], depth: int

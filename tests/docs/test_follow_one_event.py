@@ -20,6 +20,7 @@ SOURCE = Path(heliograph.__file__).parent
 PAGE = SOURCE.parents[1] / "docs" / "contributing" / "follow-one-event.md"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("keeps", [False, True])
 def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> None:
     way, with_keep, _ = PAGE.read_text("utf-8").split("\n## ")

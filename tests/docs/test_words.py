@@ -31,6 +31,7 @@ def texts() -> list[Path]:
     return [*found, *pages]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("part", NEVER)
 def test_texts_use_the_usual_words(part: str) -> None:
     findings = [

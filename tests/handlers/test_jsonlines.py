@@ -316,6 +316,7 @@ class TestTheFile:
             4,
         ]
 
+    @pytest.mark.medium
     def test_is_closed_when_nobody_holds_the_handler(self, path: Path) -> None:
         lines = JsonLines(path)
         emit(lines, 1)

@@ -170,6 +170,7 @@ def test_an_event_that_cannot_fail_has_no_error_type(shop: Catalog) -> None:
     ]
 
 
+@pytest.mark.medium
 def test_installed_catalogs_become_what_is_said_to_be_exported() -> None:
     catalog = load()
     definitions = by_name(from_catalog(catalog))

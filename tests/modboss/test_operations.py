@@ -648,6 +648,7 @@ def test_reads_can_be_awaited_in_trio_too() -> None:
     assert captured[-1].metadata["kind"] == "cancelled"
 
 
+@pytest.mark.medium
 def test_a_coroutine_function_is_refused_where_a_plain_one_is_needed() -> None:
     with warnings.catch_warnings(action="error"):
         with capture() as captured, pytest.raises(TypeError, match="use aread and awrite"):

@@ -244,6 +244,7 @@ with ModbusTcpClient("127.0.0.1", port=int(sys.argv[1]), timeout=30) as client:
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("launcher", [False, True])
 def test_everything_exports_requests_of_pymodbus(
     server: VirtualServer, tmp_path: Path, launcher: bool

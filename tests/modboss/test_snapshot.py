@@ -182,6 +182,7 @@ def cells(most: int) -> st.SearchStrategy[dict[int, int]]:
     )
 
 
+@pytest.mark.medium
 @given(
     st.fixed_dictionaries({}, optional={"holding_register": cells(0xFFFF), "coil": cells(1)}).map(
         lambda found: {kind: each for kind, each in found.items() if each}

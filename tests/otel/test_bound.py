@@ -81,6 +81,7 @@ with heliograph.bind(tenant="acme", region="north"):
 """
 
 
+@pytest.mark.medium
 def test_one_request_has_its_fields_everywhere(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP)
     with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:

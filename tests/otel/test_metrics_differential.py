@@ -178,6 +178,7 @@ def facts(point: Any, exemplars: bool) -> dict[str, Any]:
     return said
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("temporality", ["cumulative", "delta"])
 def test_our_pipeline_says_what_instruments_by_hand_say(catalog: Catalog, temporality: Any) -> None:
     rng = random.Random(7)

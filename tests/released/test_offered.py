@@ -23,6 +23,7 @@ def kept(release: Path, name: str) -> Any:
     return json.loads((release / name).read_text("utf-8"))
 
 
+@pytest.mark.medium
 def test_programs_find_what_they_use(release: Path) -> None:
     assert [*missing(kept(release, "offered.json"))] == []
 

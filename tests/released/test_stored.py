@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 import asyncio
 import json
 import re
@@ -23,6 +25,7 @@ from tests.ports import free_port
 VALUES = {"flow_temp": 55.5, "return_temp": 40.0, "setpoint": 60.0, "serial": "AB12"}
 
 
+@pytest.mark.medium
 def test_catalogs_and_what_they_declare(release: Path) -> None:
     offered = json.loads((release / "offered.json").read_text("utf-8"))["catalogs"]
     for path in (release / "catalogs").glob("*.yaml"):

@@ -378,6 +378,7 @@ def in_a_small_disk(script: str, tmp_path: Path, mebibytes: int = 2) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.medium
 def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> None:
     in_a_small_disk(
         """
@@ -453,6 +454,7 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
     )
 
 
+@pytest.mark.medium
 def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
     in_a_small_disk(
         """
@@ -690,6 +692,7 @@ def test_a_removed_folder_is_made_again_long_before_the_next_sync(
         time.sleep(0.01)
 
 
+@pytest.mark.medium
 def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_path: Path) -> None:
     program = textwrap.dedent(
         """

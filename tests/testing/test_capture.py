@@ -116,6 +116,7 @@ class TestCapturing:
 
         assert events.names == names
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("pattern", ["", "a..b", "a.B", "a b", "a.9", "a.**.", "ä"])
     def test_a_pattern_that_can_match_nothing_is_refused(self, pattern: str) -> None:
         with pytest.raises(EventNameError, match="can match no event: it must be segments of a-z"):
@@ -336,6 +337,7 @@ class TestAssertEvent:
 
         assert "<Unshowable instance at" in failure(events.assert_event, "q")[-1]
 
+    @pytest.mark.medium
     def test_pytest_shows_the_line_of_the_test(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             """

@@ -57,6 +57,7 @@ def test_the_coverage_is_what_it_says(reader: pytest.Pytester) -> None:
     reader.runpytest("--telemetry-coverage").stdout.fnmatch_lines(shown[1:], consecutive=True)
 
 
+@pytest.mark.medium
 def test_a_failed_assertion_says_what_it_says(reader: pytest.Pytester) -> None:
     (shown,) = [block.splitlines() for language, block in BLOCKS if language == "text"]
     (reader.path / "test_shop.py").write_text(

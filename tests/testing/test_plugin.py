@@ -116,6 +116,7 @@ class TestUnasked:
 
         pytester.runpytest().assert_outcomes(passed=1)
 
+    @pytest.mark.medium
     def test_the_plugin_does_not_import_the_catalog(self) -> None:
         program = (
             "import sys, heliograph.testing.plugin; print('heliograph.catalog' in sys.modules)"
@@ -484,6 +485,7 @@ class TestCoverage:
 
 
 class TestCatalogs:
+    @pytest.mark.medium
     def test_without_configuration_all_installed_ones_are_known_and_those_in_use_count(
         self, pytester: pytest.Pytester
     ) -> None:

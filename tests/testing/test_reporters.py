@@ -39,6 +39,7 @@ def reporter(read: str = "reported(self.aggregate.collect())", close: str = "") 
     return REPORTER.format(read=read, close=close or "self.aggregate.detach()")
 
 
+@pytest.mark.medium
 def test_a_sound_reporter_passes(pytester: pytest.Pytester) -> None:
     outcomes = run(pytester, reporter())
     assert set(outcomes) == {"passed"}

@@ -33,6 +33,7 @@ def test_it_has_the_numbers_of_the_process_in_both_formats() -> None:
     assert openmetrics.content_type.startswith("application/openmetrics-text")
 
 
+@pytest.mark.medium
 def test_a_process_without_metrics_says_so() -> None:
     program = (
         "from heliograph.web.metrics_endpoint import show_metrics\n"

@@ -90,6 +90,7 @@ def test_a_feed_is_told_from_others() -> None:
     assert Feed({}).run != Feed({}).run
 
 
+@pytest.mark.medium
 @given(
     puts=st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 5), st.integers(0, 3))),
     looks=st.lists(st.integers(0, 60), max_size=5),

@@ -89,6 +89,7 @@ def device(address: str) -> dict[str, Any]:
 
 
 class TestDevices:
+    @pytest.mark.medium
     def test_one_that_answers(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
 
@@ -98,6 +99,7 @@ class TestDevices:
         assert found.text.startswith("returned pump in ")
         assert len(virtual.requests) == 1
 
+    @pytest.mark.medium
     def test_one_whose_device_file_is_wrong(self, look: Look) -> None:
         meter = profile("eastron/sdm120").schema
         values = {"active_power": 1200, "voltage": 230, "current": 6, "frequency": 500}
@@ -108,6 +110,7 @@ class TestDevices:
         assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
         assert "device file" in found.mend
 
+    @pytest.mark.medium
     def test_one_that_is_silent(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
 
@@ -117,6 +120,7 @@ class TestDevices:
         assert (found.status, found.text) == ("failed", "no answer within 0.3 s")
         assert "unit id" in found.mend
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(("wrong", "right"), [("tcp", "rtu+tcp"), ("rtu+tcp", "tcp")])
     def test_a_serial_server_that_is_taken_for_another_kind(
         self, look: Look, boiler: tuple[VirtualDevice, str], wrong: str, right: Any
@@ -130,6 +134,7 @@ class TestDevices:
         assert found.mend == f"write its address as {right}://{address}"
         assert {request.function for request in boiler[0].requests} == {1}
 
+    @pytest.mark.medium
     def test_one_that_is_not_there(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         found = look(devices=device(f"tcp://127.0.0.1:{free_port()}"))["device"]
 
@@ -137,6 +142,7 @@ class TestDevices:
         assert "no connection" in found.text
         assert found.mend
 
+    @pytest.mark.medium
     def test_one_that_only_takes(self, look: Look, tmp_path: Path) -> None:
         (tmp_path / "boiler.yaml").write_text("coils: {reset: {address: 7, mode: w}}")
 
@@ -182,6 +188,7 @@ class TestDevices:
 
 
 class TestCollector:
+    @pytest.mark.medium
     def test_one_that_takes_everything(self, look: Look) -> None:
         arrived: list[Batch] = []
         with Receiver(arrived.append) as receiver:
@@ -191,6 +198,7 @@ class TestCollector:
         assert found.text.startswith("takes logs, in ")
         assert [batch for batch in arrived if batch.spans or batch.metrics or batch.logs] == []
 
+    @pytest.mark.medium
     def test_none_at_all(self, look: Look) -> None:
         found = look(otlp={"endpoint": f"http://127.0.0.1:{free_port()}"})["collector"]
 
@@ -198,6 +206,7 @@ class TestCollector:
         assert found.text.startswith("logs: ")
         assert "start the collector" in found.mend
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("status", "text", "mend"),
         [
@@ -228,6 +237,7 @@ class TestCollector:
         assert (found.status, found.text) == ("failed", text)
         assert found.mend.startswith(mend)
 
+    @pytest.mark.medium
     def test_nothing_to_export_is_no_fault(self, look: Look) -> None:
         assert look()["collector"].status == "absent"
 
@@ -244,6 +254,7 @@ class TestCluster:
             **more,
         }
 
+    @pytest.mark.medium
     def test_peers_and_ports(self, look: Look) -> None:
         with running("g2@127.0.0.1") as port:
             cluster = self.cluster(port)
@@ -259,6 +270,7 @@ class TestCluster:
         assert gone.status == "failed"
         assert "start it" in gone.mend
 
+    @pytest.mark.medium
     def test_a_peer_that_is_another_node(self, look: Look) -> None:
         with running("g3@127.0.0.1") as port:
             found = look(cluster=self.cluster(port))["peer"]
@@ -266,6 +278,7 @@ class TestCluster:
         assert (found.status, found.text) == ("failed", "g3@127.0.0.1 listens there")
         assert found.mend == "correct its name or its address in cluster.seeds"
 
+    @pytest.mark.medium
     def test_a_peer_that_says_nothing(self, look: Look) -> None:
         with closing(socket.create_server(("127.0.0.1", 0))) as peer:
             found = look(cluster=self.cluster(peer.getsockname()[1]), timeout=0.1)["peer"]
@@ -273,12 +286,14 @@ class TestCluster:
         assert (found.status, found.text) == ("failed", "no answer within 0.1 s")
         assert "what listens there" in found.mend
 
+    @pytest.mark.medium
     def test_an_address_that_is_not_this_machines(self, look: Look) -> None:
         found = look(health="192.0.2.1:80")["port"]
 
         assert found.status == "failed"
         assert "name an address of this machine" in found.mend
 
+    @pytest.mark.medium
     def test_a_peer_of_another_authority(self, look: Look, tmp_path: Path) -> None:
         ours, others = trustme.CA(), trustme.CA()
         issued = ours.issue_cert("g1@127.0.0.1")
@@ -304,6 +319,7 @@ class TestCluster:
         assert found.status == "failed"
         assert found.mend == "give both sides certificates of the same authority"
 
+    @pytest.mark.medium
     def test_certificates_that_are_not_there(self, look: Look, tmp_path: Path) -> None:
         ca = trustme.CA()
         issued = ca.issue_cert("g1@127.0.0.1")
@@ -324,6 +340,7 @@ class TestCluster:
         # What the gateway itself lacks is no fault of the other one.
         assert all("start it" in each["peer"].mend for each in (missing, wrong, right))
 
+    @pytest.mark.medium
     def test_a_folder_for_the_state(self, look: Look, tmp_path: Path) -> None:
         assert look(cluster=self.cluster(1, state="state"))["state"].status == "ok"
 
@@ -335,6 +352,7 @@ class TestCluster:
 class TestStore:
     OTLP: ClassVar[dict[str, str]] = {"endpoint": "http://127.0.0.1:9"}
 
+    @pytest.mark.medium
     def test_a_folder_that_can_be_written(self, look: Look, tmp_path: Path) -> None:
         found = look(otlp=self.OTLP)["store"]
 
@@ -342,6 +360,7 @@ class TestStore:
         assert " are free, it takes up to 2.0 GB" in found.text
         assert not (tmp_path / "gateway.kept").exists(), "it would belong to who looks"
 
+    @pytest.mark.medium
     def test_one_that_is_a_file(self, look: Look, tmp_path: Path) -> None:
         (tmp_path / "taken").write_text("x")
 
@@ -350,6 +369,7 @@ class TestStore:
         assert (found.status, found.text) == ("failed", "cannot be written: Not a directory")
         assert "keep.folder" in found.mend
 
+    @pytest.mark.medium
     def test_a_full_disk(self, look: Look, monkeypatch: pytest.MonkeyPatch) -> None:
         def full(folder: Path) -> None:
             raise OSError(errno.ENOSPC, "No space left on device", str(folder))
@@ -360,10 +380,12 @@ class TestStore:
         assert (found.status, found.mend) == ("failed", "make room on the disk")
         assert "No space left on device" in found.text
 
+    @pytest.mark.medium
     def test_none(self, look: Look) -> None:
         assert look(otlp=self.OTLP, keep=False)["store"].status == "absent"
         assert "store" not in look(), "nothing is exported"
 
+    @pytest.mark.medium
     def test_what_has_waited_for_long(self, look: Look, tmp_path: Path) -> None:
         store = Store(Keep(tmp_path / "gateway.kept"))
         store.put("metrics", b"request", 5000, time.time_ns() - 3600 * 10**9)
@@ -374,6 +396,7 @@ class TestStore:
         assert found.status == "failed"
         assert found.text.startswith("5,000 items of metrics wait for the collector, the oldest si")
 
+    @pytest.mark.medium
     def test_what_a_running_gateway_says(self, look: Look, tmp_path: Path) -> None:
         state = {
             "devices": {},
@@ -413,6 +436,7 @@ class TestStore:
 
 
 class TestCommand:
+    @pytest.mark.medium
     def test_without_a_file_it_looks_at_what_is_installed(
         self, call: Call, call_json: Callable[..., Any]
     ) -> None:
@@ -428,6 +452,7 @@ class TestCommand:
         (celery,) = [each for each in document["findings"] if each["subject"] == "celery"]
         assert "opentelemetry-instrumentation-celery" in celery["mend"]
 
+    @pytest.mark.medium
     def test_what_fails_is_told_with_its_mend(
         self, call: Call, call_json: Callable[..., Any], folder: Path
     ) -> None:
@@ -442,6 +467,7 @@ class TestCommand:
         assert line.endswith("; correct the file")
         assert call_json("doctor", "gateway.yaml", code=1)["failed"] == 1
 
+    @pytest.mark.medium
     def test_a_file_that_is_not_there(self, call: Call) -> None:
         result = call("doctor", "nowhere.yaml")
 

@@ -74,6 +74,7 @@ def test_a_gateway_keeps_a_name_that_no_other_has(
     assert broker_name(nowhere, "gateway@pi") == broker_name(nowhere, "gateway@pi")
 
 
+@pytest.mark.medium
 def test_two_gateways_of_one_machine_leave_each_other_alone(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:
@@ -147,6 +148,7 @@ def test_two_gateways_with_a_device_of_one_name_are_told_so(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("leaving", "at_once"), [(0, False), (1, False), (1, True)])
 def test_a_device_that_moves_to_another_gateway_stays(
     tmp_path: Path, broker: Broker, server: VirtualServer, leaving: int, at_once: bool

@@ -20,6 +20,7 @@ DOUBT = (
 )
 
 
+@pytest.mark.medium
 def test_a_doubt_is_an_event_in_the_state_and_on_the_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -103,6 +103,7 @@ def test_what_a_broker_forgets_at_night_is_described_again(tmp_path: Path, broke
     asyncio.run(main())
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("in_use", [False, True])
 def test_each_value_has_an_id_of_its_own_that_stays(
     tmp_path: Path, broker: Broker, *, in_use: bool

@@ -341,6 +341,7 @@ def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
     assert traffic.present() == {}
 
 
+@pytest.mark.medium
 def test_it_says_what_waits_for_a_collector_that_is_away(tmp_path: Path) -> None:
     async def main() -> None:
         with kept_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
@@ -517,6 +518,7 @@ def test_the_wait_behind_a_silent_device_is_not_counted_for_its_neighbour() -> N
     assert observed.requests(("converter", 502, 2))["requests"] == 0
 
 
+@pytest.mark.medium
 def test_a_curve_grows_to_six_hours() -> None:
     curves = Curves()
     for value in range(10_000):

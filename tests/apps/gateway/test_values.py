@@ -381,6 +381,7 @@ def test_what_a_handler_of_the_gateway_raises_ends_it(
             asyncio.run(asyncio.wait_for(gateway.run(), 120))
 
 
+@pytest.mark.medium
 def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
     found: list[float] = []
     arrived = threading.Event()
@@ -421,6 +422,7 @@ def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.medium
 def test_values_end_while_a_device_is_asked_for_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -126,6 +126,7 @@ def test_a_span_that_only_failed():
     assert "lines" in {use.key for use in shop.spans["shop.checkout"].stop.measurements}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("values", "kind"),
     [
@@ -149,6 +150,7 @@ def test_types(values, kind):
     assert field(*values).type == kind
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("key", "values", "examples"),
     [

@@ -56,6 +56,7 @@ def test_the_translation_of_the_specification(
     assert metric_name(name, unit, instrument) == expected
 
 
+@pytest.mark.medium
 @given(name=st.text(), unit=st.text(), instrument=st.sampled_from(get_args(OtelInstrument)))
 def test_a_metric_name_is_always_valid(name: str, unit: str, instrument: OtelInstrument) -> None:
     translated = metric_name(name, unit, instrument)

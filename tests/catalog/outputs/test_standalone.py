@@ -91,6 +91,7 @@ def test_it_has_the_licence_of_the_library_and_no_other(folder: Path) -> None:
     assert "Apache" not in text
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("length", ["79", "88", "120"])
 def test_a_linter_and_a_formatter_leave_it_alone(folder: Path, length: str) -> None:
     options = ("--isolated", "--no-cache", "--config", f"line-length={length}")

@@ -123,6 +123,7 @@ def test_the_program_may_be_a_strict_run_of_pytest(run, tmp_path):
     assert made.stderr.startswith("Wrote shop.yaml\n")
 
 
+@pytest.mark.medium
 def test_a_server_that_is_terminated_leaves_its_draft(run, tmp_path):
     (tmp_path / "server.py").write_text(
         "import heliograph, os, signal\n"
@@ -135,6 +136,7 @@ def test_a_server_that_is_terminated_leaves_its_draft(run, tmp_path):
     assert "mail.sent" in load_document(tmp_path / "mail.yaml").events
 
 
+@pytest.mark.medium
 def test_events_that_no_catalog_can_declare_are_named(run, tmp_path):
     (tmp_path / "odd.py").write_text(
         "import heliograph\n"
@@ -148,6 +150,7 @@ def test_events_that_no_catalog_can_declare_are_named(run, tmp_path):
     assert "Left out: mail.Sent, mail.user.17. A catalog can declare them if" in said
 
 
+@pytest.mark.medium
 def test_a_program_without_events(run, tmp_path):
     (tmp_path / "nothing.py").write_text("")
 

@@ -156,6 +156,7 @@ def test_an_exception_counts_for_its_own_project(call: Call, repository: Path) -
     assert [line.split(":")[0] for line in result.stdout.splitlines()] == ["orders/orders.yaml"]
 
 
+@pytest.mark.medium
 def test_all_are_compared_with_a_branch(
     call: Call, call_json: Callable[..., Any], repository: Path
 ) -> None:
@@ -225,6 +226,7 @@ def test_a_project_that_moves_is_compared_with_itself(call: Call, repository: Pa
     assert changes(call, "HEAD") == []
 
 
+@pytest.mark.medium
 def test_what_others_have_merged_since_is_no_change(call: Call, repository: Path) -> None:
     edit(repository / "bills" / "bills.yaml", "events: {", "events: {bills.paid: {brief: Paid}, ")
     git(repository, "branch", "feature")
@@ -240,6 +242,7 @@ def test_what_others_have_merged_since_is_no_change(call: Call, repository: Path
     assert len(changes(call, "theirs~0")) == 1
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("shared", ["outside", "linked", "submodule"])
 def test_fields_may_come_from_another_repository(
     shared: str, call: Call, repository: Path, tmp_path_factory: pytest.TempPathFactory

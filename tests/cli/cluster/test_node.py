@@ -199,6 +199,7 @@ def test_a_node_finds_another_and_says_what_is_no_source() -> None:
     assert "source 'mdns:here' is none of list:HOST:PORT" in said
 
 
+@pytest.mark.medium
 def test_what_it_prints_for_reading() -> None:
     with command("--name", "py1@127.0.0.1") as process:
         assert process.stderr is not None
@@ -228,6 +229,7 @@ def test_a_node_that_cannot_be_joined_ends_the_command() -> None:
     assert "cannot join b@127.0.0.1" in said
 
 
+@pytest.mark.medium
 def test_an_address_in_use_ends_the_command() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"

@@ -156,6 +156,7 @@ def test_a_float_has_no_more_digits_than_the_device_knows(call: Call) -> None:
     assert "energy_import\t2314087.0\tW.h" in found.stdout
 
 
+@pytest.mark.medium
 def test_a_profile_of_which_the_device_has_nothing_is_doubted(call: Call) -> None:
     with VirtualServer(Snapshot.load(DATA / "goodwe-et.json").virtual()) as server:
         arguments = ("-s", "Huawei/SUN2000", "--unit", "247")

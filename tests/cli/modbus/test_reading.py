@@ -368,6 +368,7 @@ def test_a_missing_extra_is_one_clear_line(
     assert done.returncode == ExitCode.INVALID
 
 
+@pytest.mark.medium
 def test_only_serial_lines_need_pymodbus() -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: 7}})) as server:
         code = (

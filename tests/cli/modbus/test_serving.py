@@ -57,6 +57,7 @@ def serving(*arguments: str) -> Iterator[Served]:
             process.kill()
 
 
+@pytest.mark.medium
 def test_a_schema_is_served_with_values_and_faults() -> None:
     options = ("--schema", "boiler:Boiler", "--port", "0", "--unit", "3")
     values = ("--set", "flow_temp=steps(55, 56)", "--set", "label=Keller")

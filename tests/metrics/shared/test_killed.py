@@ -18,6 +18,7 @@ from tests.metrics.shared.service import Worker
 LIVING = 4
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("kills", [6, pytest.param(150, marks=pytest.mark.slow)])
 def test_no_confirmed_event_is_missing_and_no_total_goes_back(kills: int, tmp_path: Path) -> None:
     confirmed = memoryview(mmap.mmap(-1, 8 * (kills + LIVING))).cast("q")

@@ -31,12 +31,14 @@ def trip(each: Codec[Any], value: Any, count: int) -> Any:
     return back
 
 
+@pytest.mark.medium
 @given(st.lists(st.integers(-(2**31), 2**31 - 1), min_size=1, max_size=20))
 def test_integers_come_back(values: list[int]) -> None:
     for word_order in ("big", "little"):
         assert trip(array("int32", word_order=word_order), values, 2 * len(values)) == values
 
 
+@pytest.mark.medium
 @given(st.lists(st.floats(width=32, allow_nan=False, allow_infinity=False), min_size=1, max_size=9))
 def test_floats_come_back(values: list[float]) -> None:
     assert trip(array("float32", len(values)), values, 2 * len(values)) == values

@@ -302,6 +302,7 @@ def test_a_bit_field_must_fit_the_registers() -> None:
 # -- Bits -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @given(
     st.integers(1, 3).flatmap(lambda n: st.lists(st.booleans(), min_size=16 * n, max_size=16 * n))
 )

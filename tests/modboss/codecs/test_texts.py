@@ -51,6 +51,7 @@ ascii_texts = st.text(st.characters(min_codepoint=1, max_codepoint=126), max_siz
 texts = st.text(st.characters(blacklist_characters="\0", blacklist_categories=["Cs"]), max_size=8)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("byte_order", ["big", "little"])
 @given(text=ascii_texts)
 def test_ascii_comes_back(byte_order: str, text: str) -> None:
@@ -173,6 +174,7 @@ def test_registers_are_filled_up_with_nul_or_spaces() -> None:
 # -- Bytes ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("word_order", "byte_order"), ORDERS)
 @given(data=st.binary(min_size=8, max_size=8))
 def test_bytes_come_back(word_order: str, byte_order: str, data: bytes) -> None:

@@ -240,6 +240,7 @@ def test_a_sheet_that_there_is_not_is_refused(tmp_path: Path) -> None:
         propose(workbook(tmp_path, "inverter"), ["Main"])
 
 
+@pytest.mark.medium
 def test_a_workbook_that_unpacks_to_too_much_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "x.xlsx"
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:

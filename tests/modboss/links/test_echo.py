@@ -27,6 +27,7 @@ WRITES: dict[int, Callable[[Unit], Awaitable[None]]] = {
 KNOWN = (1, 3, *WRITES)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("way", LINES)
 @pytest.mark.parametrize("function", WRITES)
 @in_loop

@@ -25,6 +25,7 @@ answers = st.one_of(
 )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("framing", ["mbap", "rtu", "ascii"])
 @given(unit=units, number=st.integers(0, 0xFFFF), pdu=answers)
 def test_both_libraries_make_and_read_the_same_frames(
@@ -42,6 +43,7 @@ def test_both_libraries_make_and_read_the_same_frames(
     assert ours.decode(noisy, (unit, pdu[0] & 0x7F)) == (len(noisy) - 1, expected)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("framing", ["mbap", "rtu", "ascii"])
 @given(unit=units, pdu=answers, data=st.data())
 def test_a_part_of_a_frame_is_none(

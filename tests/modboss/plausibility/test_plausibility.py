@@ -53,6 +53,7 @@ def meter(**options: dict[str, Any]) -> type[Schema]:
     return Schema.from_mappings("Meter", mappings)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", [each.name for each in profiles()])
 def test_a_right_device_file_is_not_doubted_in_a_week(name: str) -> None:
     found = profile(name)
@@ -60,6 +61,7 @@ def test_a_right_device_file_is_not_doubted_in_a_week(name: str) -> None:
         assert week(found, found.schema, site, 15000) == (41, [])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("unsaid", UNSAID)
 @pytest.mark.parametrize("name", ["eastron/sdm630", "huawei/sun2000", "victron/gx"])
 def test_a_right_device_file_without_units_is_not_doubted(
@@ -84,6 +86,7 @@ def test_mistakes_are_named_as_the_page_says(name: str, tmp_path: Path) -> None:
             assert is_right(changes, mistake), (mistake, changes)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("name", "mistake", "doubted"),
     [
@@ -107,6 +110,7 @@ def test_a_counter_shows_a_mistake_within_hours(
     assert watch.doubts[doubted].change == MISTAKES[mistake][1]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("path", sorted(DUMPS.glob("*.expected.json")), ids=lambda each: each.name)
 def test_registers_of_real_devices_are_not_doubted(path: Path) -> None:
     about = json.loads(path.read_text("utf-8"))
@@ -547,6 +551,7 @@ def test_a_broken_power_does_not_change_the_scale_of_its_counter(
     assert {name: each.change for name, each in watch.doubts.items()} == {doubted: ""}
 
 
+@pytest.mark.medium
 def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
     said = {each for _, each in breakdowns(profile("eastron/sdm120"), HOURS[1])}
 

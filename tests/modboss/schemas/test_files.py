@@ -377,6 +377,7 @@ def test_every_column_may_be_there(tmp_path: Path) -> None:
     assert list(Schema.from_file(write(tmp_path, "x.csv", text)).mappings) == ["x"]
 
 
+@pytest.mark.medium
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
 @given(
     st.one_of(

@@ -349,6 +349,7 @@ def hardened() -> Iterator[dict[Over, VirtualServer]]:
         yield servers
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp", "ascii+tcp", "udp"])
 @given(noise=st.lists(st.binary(min_size=1, max_size=600), max_size=4))
 @settings(max_examples=30)
@@ -469,6 +470,7 @@ def test_a_server_comes_back_on_its_port() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_it_may_end_while_connections_are_being_made() -> None:
     for number in range(20):
         server = VirtualServer(make())

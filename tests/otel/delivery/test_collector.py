@@ -55,6 +55,7 @@ def bakery() -> Catalog:
     return Catalog([load_text(CATALOG, "bakery.yaml")])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("onward", ["http", "grpc"])
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_all_signals_arrive_behind_the_collector(
@@ -137,6 +138,7 @@ def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Pat
     assert [point.value for point in points if isinstance(point, NumberPoint)] == [1, 2]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_what_is_sent_after_an_outage_arrives_and_what_was_dropped_is_counted(
     protocol: Protocol, tmp_path: Path

@@ -226,6 +226,7 @@ class TestAnswers:
             ]
             assert sizes[:3] == [8, 4, 2]
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("keeps", [False, True])
     @pytest.mark.parametrize("when", ["0", "Wed, 21 Oct 2015 07:28:00 GMT", "empty"])
     def test_a_busy_collector_that_names_no_time_is_asked_after_a_pause(

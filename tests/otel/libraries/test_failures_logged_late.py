@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 SERVICE = """
 import asyncio
 import logging
@@ -43,6 +45,7 @@ except LookupError as failure:
 """
 
 
+@pytest.mark.medium
 def test_a_late_record_of_an_exception_is_in_its_trace(run):
     spans, logs = run(SERVICE)
 

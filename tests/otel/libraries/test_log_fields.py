@@ -93,6 +93,7 @@ def run(program: str, folder: Path, **variables: str) -> str:
     return done.stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("everything", [True, False])
 def test_formats_with_the_trace_never_break_a_line(everything: bool, tmp_path: Path) -> None:
     said = run(PROGRAM.replace("EVERYTHING", str(everything)), tmp_path)
@@ -108,6 +109,7 @@ logging.getLogger("shop").info("placed")
 """
 
 
+@pytest.mark.medium
 def test_the_variable_of_log_correlation_sets_a_format(tmp_path: Path) -> None:
     said = run(CORRELATED, tmp_path, OTEL_PYTHON_LOG_CORRELATION="true")
     chosen = run(

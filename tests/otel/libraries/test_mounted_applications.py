@@ -53,6 +53,7 @@ assert re.findall("^http_server_active_requests.* (.+)$", metrics, re.M) == ["0"
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("names", ["", "http"])
 def test_a_request_is_counted_by_the_outermost_application(run, names):
     """With today's names, FastAPI observes its requests itself."""

@@ -51,6 +51,7 @@ def test_what_a_library_emits_at_exit_arrives() -> None:
     assert arrived == ["library", "program"]
 
 
+@pytest.mark.medium
 def test_a_child_of_multiprocessing_that_turns_the_export_on_delivers() -> None:
     """Python 3.13 and newer forget there what the parent has registered with `atexit`."""
     starts = f"""

@@ -258,6 +258,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
 
 
+@pytest.mark.medium
 def test_a_child_exports_only_when_grpc_is_ready_there() -> None:
     with grpc_receiver() as receiver:
         child = subprocess.run(

@@ -44,6 +44,7 @@ def forked(work):
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
 
+@pytest.mark.medium
 def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch):
     monkeypatch.setattr(locks, "PATIENCE", 1000.0)  # so that a deadlock is one
     telemetry, provider, numbers = Telemetry(), MeterProvider(shutdown_on_exit=False), count()

@@ -207,6 +207,7 @@ def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -
             pass
 
 
+@pytest.mark.medium
 def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_when_it_ends(
     start: Start, receiver: Receiver, tmp_path: Path
 ) -> None:
@@ -235,6 +236,7 @@ def test_a_worker_waits_while_another_one_exports(
     assert set(orders(receiver)) == {2}
 
 
+@pytest.mark.medium
 def test_no_total_goes_back_whichever_workers_export(
     start: Start, receiver: Receiver, tmp_path: Path
 ) -> None:

@@ -148,6 +148,7 @@ def test_it_chooses_its_share_behind_a_sampler_that_says_nothing():
     assert {span.trace_state for span in found} == {""}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("sent", "exported"),
     [

@@ -65,6 +65,7 @@ def test_the_projects_own_table_names_it(folder):
     assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
 
 
+@pytest.mark.medium
 def test_it_is_found_from_any_working_directory(folder, tmp_path_factory):
     (folder / "pyproject.toml").write_text(TABLE)
     (folder / "own.yaml").write_text(SECRET)

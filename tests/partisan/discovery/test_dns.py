@@ -183,6 +183,7 @@ def test_what_cannot_be_looked_up_is_refused_at_once() -> None:
         SrvSource("orders", nameservers=["here:there"])
 
 
+@pytest.mark.medium
 def test_without_the_extra_it_says_which() -> None:
     code = (
         "import sys; sys.modules['dns.resolver'] = None\n"

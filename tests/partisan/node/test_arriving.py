@@ -169,6 +169,7 @@ def test_a_peer_may_reset_its_connections_as_it_is_removed(
     run_asyncio(main)
 
 
+@pytest.mark.medium
 def test_others_have_their_turn_between_two_large_messages(run_asyncio: Run) -> None:
     """Else a message on another channel waits for one of each program that sends large ones."""
     sent = 0

@@ -98,6 +98,7 @@ def test_down_because_the_connections_broke(run_asyncio: Run, telemetry_events: 
     run_asyncio(main)
 
 
+@pytest.mark.medium
 def test_down_because_pings_are_not_answered(run_asyncio: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         # Only the first pings, or the other one might be quicker to give up.

@@ -50,6 +50,7 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_a_connection_that_breaks_and_one_that_is_silent(run_asyncio: Run) -> None:
     async def main(harm: str, reason: str) -> None:
         async with (

@@ -117,6 +117,7 @@ def converged(seed: int) -> Replicas:
     return replicas
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(10))
 def test_all_nodes_have_the_same_data_after_restarts_and_splits(seed: int) -> None:
     converged(seed)

@@ -12,6 +12,7 @@ from heliograph.partisan.errors import FrameError
 from heliograph.partisan.wire import FRAME_LIMIT, FrameReader, frame
 
 
+@pytest.mark.medium
 @given(st.lists(st.binary(max_size=40)), st.data())
 def test_frames_come_out_as_they_went_in_however_they_are_cut(
     payloads: list[bytes], data: st.DataObject
@@ -29,6 +30,7 @@ def test_frames_come_out_as_they_went_in_however_they_are_cut(
     assert found == payloads
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("piece", [1, 3, 4096, 5000, 70_000])
 def test_a_large_frame_comes_in_pieces(piece: int) -> None:
     payload = bytes(range(256)) * 800

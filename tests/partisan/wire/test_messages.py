@@ -25,6 +25,7 @@ def recorded() -> list[Term]:
     ]
 
 
+@pytest.mark.medium
 def test_every_recorded_message_is_known_and_is_itself_again() -> None:
     counts: Counter[str] = Counter()
     for term in recorded():

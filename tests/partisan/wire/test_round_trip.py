@@ -111,6 +111,7 @@ def test_what_is_written_in_erlangs_syntax_reads_the_same(term: Term) -> None:
     assert same(parse_term(format_term(term)), term)
 
 
+@pytest.mark.medium
 @given(leaves, st.integers(0, 40))
 def test_what_is_shown_can_be_cut(term: Term, limit: int) -> None:
     whole = format_term(term)

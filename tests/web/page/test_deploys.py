@@ -95,6 +95,7 @@ def test_a_failure_is_gone_if_the_requests_since_would_have_had_it(history: Hist
     assert (gone["kind"], gone["text"], gone["before"]) == ("gone", "Often", 10)
 
 
+@pytest.mark.medium
 def test_after_a_day_without_a_restart_it_compares_with_yesterday(
     history: History, monkeypatch: pytest.MonkeyPatch
 ) -> None:

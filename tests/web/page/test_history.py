@@ -91,6 +91,7 @@ def test_only_what_has_changed_is_read_again(history: History) -> None:
     assert [each["name"] for _, each in news["logs"]] == ["two"]
 
 
+@pytest.mark.medium
 def test_nothing_is_missed_that_several_workers_write(history: History) -> None:
     """A page asks for what came after the last number, also while other workers write."""
     ended = threading.Event()
@@ -283,6 +284,7 @@ def test_the_file_stays_within_its_size(tmp_path: Path) -> None:
     assert names(history, "kept") == ["failed"]
 
 
+@pytest.mark.medium
 def test_what_has_no_room_at_all_is_refused(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite", size=2**20)
     logs = [log(body=f"{number}" * 80) for number in range(9000)]

@@ -149,6 +149,7 @@ def test_what_belongs_to_the_page_is_left_out(recording: Recorder, often: None) 
     assert len(recording._ignored) == recorder._IGNORED
 
 
+@pytest.mark.medium
 def test_a_child_writes_what_it_does(
     history: History, recording: Recorder, buy: Callable[[int], None]
 ) -> None:

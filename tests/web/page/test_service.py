@@ -120,6 +120,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browse
         page.wait("document.querySelector('#waterfall').innerText.includes('no longer kept')")
 
 
+@pytest.mark.medium
 def test_the_page_leaves_its_own_requests_out(service: Service) -> None:
     service.get("/ops/telemetry/latest")
     service.get("/orders/1")
@@ -160,6 +161,7 @@ def test_an_address_without_the_slash_leads_to_the_page(kiosk: Service, service:
     assert b"<title>heliograph" in service.get("/ops/telemetry")
 
 
+@pytest.mark.medium
 def test_an_address_may_have_a_user_and_a_password(service: Service, chromium: Browser) -> None:
     """Browsers refuse to fetch anything by such an address."""
     address = service.url.replace("http://", "http://ann:pass@")

@@ -79,6 +79,7 @@ def test_each_kind_of_meter_has_the_values_of_the_device(tmp_path):
     serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
 
+@pytest.mark.medium
 def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
     async def test(_, eastron, gavazzi):
         async with AsyncModbusTcpClient("127.0.0.1", port=gavazzi) as client:
@@ -105,6 +106,7 @@ def test_one_phase_is_the_first_of_three(tmp_path):
     serve(tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, fresh=30)(test)
 
 
+@pytest.mark.medium
 def test_an_old_value_is_not_given_out(tmp_path):
     async def test(device, port):
         async with AsyncModbusTcpClient("127.0.0.1", port=port) as client:

@@ -117,6 +117,7 @@ def test_partial_views_bear_whatever_peers_say(inputs: list[on.Input], seed: int
     assert not overlay.passive.keys() & {*overlay.neighbors, ME.name}
 
 
+@pytest.mark.medium
 @settings(max_examples=60, deadline=None)
 @given(st.lists(happened, max_size=40), st.integers(0, 99))
 def test_other_overlays_do_so_too(inputs: list[on.Input], seed: int) -> None:

@@ -909,6 +909,7 @@ def test_whatever_happens_views_stay_within_bounds_and_agree_with_what_was_told(
         assert symmetric(pool)
 
 
+@pytest.mark.medium
 def test_messages_go_over_the_wire_as_they_are() -> None:
     pool = joined(8, 1)
     kinds = set()

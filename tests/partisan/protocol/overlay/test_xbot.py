@@ -230,6 +230,7 @@ def cost(pool: Pool, distances: Distances) -> float:
     )
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(3))
 def test_links_become_shorter_and_views_stay_full_and_symmetric(seed: int) -> None:
     chance = random.Random(seed)
