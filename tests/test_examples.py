@@ -23,12 +23,13 @@ from typing import Any
 import pytest
 
 from heliograph.catalog import load
-from tests.otel.receiver import PATIENCE, FarSide
+from tests.otel.receiver import PATIENCE, FarSide, Rotel
 from tests.ports import free_port
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
 # What this run has set for itself.
 IGNORED = ("COVERAGE", "COV_", "FORCE_COLOR", "HELIOGRAPH", "OTEL_", "PYTEST")
+MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modboss.write_callback")
 
 
 def surroundings(**more: str) -> dict[str, str]:
@@ -339,6 +340,36 @@ def test_two_nodes_make_one_trace() -> None:
     assert len({each.trace_id for each in spans.values()}) == 1
 
 
+class TestToolkit:
+    FOLDER = EXAMPLES / "toolkit"
+    SPANS = frozenset({*MODBUS_SPANS, "partisan.rpc.call", "partisan.rpc.serve"})
+    METRICS = frozenset(
+        {"modboss.read.duration", "modboss.write.duration", "partisan.rpc.call.duration"}
+    )
+
+    @pytest.mark.medium
+    def test_signals_of_both_catalogs_reach_a_collector(self, tmp_path: Path) -> None:
+        with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+            endpoint = collector.endpoint("http/protobuf")
+            printed = run("remote_boiler.py", cwd=self.FOLDER, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
+            far.wait(lambda: len(far.spans) >= len(self.SPANS))
+            far.wait(lambda: {metric.name for metric in far.metrics} >= self.METRICS)
+
+        assert sorted(span.name for span in far.spans) == sorted(self.SPANS)
+        assert len({span.trace_id for span in far.spans}) == 1
+        assert "new setpoint: 65.5" in printed
+        for attached_in_code in ("modboss.read.stop took", "partisan.rpc.call.stop took"):
+            assert attached_in_code in printed
+        for attached_from_file in ("INFO modboss.write.stop", "INFO partisan.membership.peer.up"):
+            assert attached_from_file in printed
+
+    @pytest.mark.slow
+    def test_example_runs_under_collect(self) -> None:
+        command = ("-m", "heliograph", "collect", "--", sys.executable, "remote_boiler.py")
+
+        assert "Received 6 spans" in run(*command, cwd=self.FOLDER)
+
+
 class TestStrictTests:
     @pytest.fixture
     def folder(self, tmp_path: Path) -> Path:
@@ -438,9 +469,6 @@ class TestShop:
         assert {"shop.orders", "shop.checkout.duration"} == {metric.name for metric in far.metrics}
         assert len(refused) == 2
         assert "Ada" not in repr((far.spans, far.logs)), "who buys is sensitive"
-
-
-MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modboss.write_callback")
 
 
 @pytest.mark.slow
