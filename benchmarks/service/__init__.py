@@ -70,7 +70,6 @@ class Service:
             "OTEL_EXPORTER_OTLP_ENDPOINT": collector,
             "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
             "OTEL_SERVICE_NAME": kind,
-            "OTEL_SEMCONV_STABILITY_OPT_IN": "http",
             # The launcher finds heliograph as well, which is here.
             "OTEL_PYTHON_DISTRO": "distro",
             "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "heliograph",
