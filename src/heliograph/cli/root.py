@@ -113,4 +113,4 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, wanted: bool
     help="Print the version and exit.",
 )
 def root() -> None:
-    """Describe events, see what programs export, and read devices."""
+    """A telemetry toolkit for Python, modeled on Erlang's :telemetry."""
