@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from inspect import signature
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -43,6 +44,12 @@ if TYPE_CHECKING:
 
 _OUTPUT = "heliograph"
 """The key under which a worker of pytest-xdist hands its part to the controller."""
+
+# Every pytest run imports this module, so the import must succeed with an old pluggy too.
+_HAS_HOOK_WRAPPERS = "wrapper" in signature(pytest.hookimpl).parameters
+_hook_wrapper = (
+    pytest.hookimpl(wrapper=True, tryfirst=True) if _HAS_HOOK_WRAPPERS else pytest.hookimpl()
+)
 
 
 @pytest.fixture
@@ -114,6 +121,8 @@ def pytest_configure(config: pytest.Config) -> None:
         with suppress(OSError):  # which fails the run at its end
             (config.invocation_params.dir / path).parent.mkdir(parents=True, exist_ok=True)
     if any(config.getoption(f"telemetry_{option}") not in (False, None) for option in asked):
+        if not _HAS_HOOK_WRAPPERS:
+            raise pytest.UsageError("the --telemetry options require pluggy 1.2 or later")
         config.pluginmanager.register(_Run(config), "heliograph-run")
 
 
@@ -137,7 +146,7 @@ class _Run:
 
     # -- Tests ------------------------------------------------------------------------------------
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    @_hook_wrapper
     def pytest_runtest_protocol(self) -> Generator[None, object, object]:
         findings = self._watch.current = self._new_findings()
         try:
@@ -147,7 +156,7 @@ class _Run:
             # Between its last phase and now another thread may have gone on emitting.
             self._outside.merge(findings.found)
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    @_hook_wrapper
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
         # What was found in setting up fails the call, so that the test itself is still run.
         try:
@@ -156,11 +165,11 @@ class _Run:
             self._add_section(item, "setup")
             raise
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    @_hook_wrapper
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
         yield from self._phase(item, "call")
 
-    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    @_hook_wrapper
     def pytest_runtest_teardown(self, item: pytest.Item) -> Generator[None, None, None]:
         yield from self._phase(item, "teardown")
 
