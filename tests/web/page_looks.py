@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from tests.apps.demo.browser import Page
 
-__all__ = ["WIDTHS", "assert_fits", "assert_readable", "in_sight"]
+__all__ = ["WIDTHS", "assert_fits", "assert_readable", "in_sight", "wait_across_reload"]
 
 WIDTHS: Final = (390, 640, 1024, 1280)
 """Pixels of a phone, a tablet, a small window and a large one."""
@@ -108,3 +108,13 @@ def assert_readable(page: Page) -> None:
         page.prefer(dark=dark)
         page.wait(f"matchMedia('(prefers-color-scheme: dark)').matches === {str(dark).lower()}")
         assert (dark, page.do(_PALE)) == (dark, [])
+
+
+def wait_across_reload(page, condition):
+    """Wait for a condition across the reload that follows a login."""
+    for _ in range(5):
+        try:
+            return page.wait(condition)
+        except RuntimeError:  # the navigation destroyed the script's context
+            continue
+    return page.wait(condition)

@@ -4,11 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import parse_qsl
 
-from heliograph.web.routes import WebRequest, answer
+from heliograph.web.routes import METRICS_ROUTE, WebRequest, answer
 
 if TYPE_CHECKING:
     from heliograph.web.routes import Routes
@@ -17,11 +18,18 @@ _Start: TypeAlias = Callable[..., Any]
 WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _Start], Iterable[bytes]]
 
 
-def application(routes: Routes) -> WsgiApplication:
-    """Return a WSGI application that answers with a table of routes."""
+def application(
+    routes: Routes, authorize: Callable[[Mapping[str, Any]], bool] | None = None
+) -> WsgiApplication:
+    """Return a WSGI application that serves `routes`.
+
+    The result of `authorize` is passed to the routes as `WebRequest.authorized`.
+    """
 
     def serve(environ: Mapping[str, Any], start_response: _Start) -> Iterable[bytes]:
         request = _request(environ)
+        if authorize is not None and request.route_name != METRICS_ROUTE:
+            request = replace(request, authorized=authorize(environ))
         response = answer(routes, request)
         status = HTTPStatus(response.status)
         headers = {
@@ -48,4 +56,6 @@ def _request(environ: Mapping[str, Any]) -> WebRequest:
         dict(parse_qsl(environ.get("QUERY_STRING", ""))),
         headers,
         environ.get("REMOTE_ADDR", ""),
+        environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
+        environ.get("wsgi.url_scheme", "http"),
     )

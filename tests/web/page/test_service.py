@@ -16,7 +16,7 @@ import pytest
 
 from tests.apps.demo.browser import Browser
 from tests.web.page.services import Service
-from tests.web.page_looks import in_sight
+from tests.web.page_looks import in_sight, wait_across_reload
 
 SIZES = pytest.mark.parametrize("width", [1280, 390])
 ORDERS = 30
@@ -172,7 +172,8 @@ def test_an_address_may_have_a_user_and_a_password(service: Service, chromium: B
 
 
 @pytest.mark.slow
-def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
+def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser, monkeypatch) -> None:
+    monkeypatch.setenv("HELIOGRAPH_PAGE_TOKEN", "the-token-of-the-guide")
     guide = Path(__file__).parents[3] / "docs" / "how-to" / "live-page.md"
     _, _, program = guide.read_text("utf-8").partition("```python\n# shop.py\n")
     (tmp_path / "shop.py").write_text(program.partition("```")[0], "utf-8")
@@ -181,8 +182,8 @@ def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser) -> None:
         tmp_path, command, "Application startup complete", "/telemetry/", begins_in=tmp_path
     ) as service:
         service.get("/orders/7")
-        with chromium.page(service.url) as page:
-            page.wait("document.querySelector('#waterfall .span.failed')")
+        with chromium.page(f"{service.url}#token=the-token-of-the-guide") as page:
+            wait_across_reload(page, "document.querySelector('#waterfall .span.failed')")
             assert "LookupError: order 7 has no customer" in page.text("#trouble-list")
             page.wait(in_sight("#waterfall .stack .code", "raise LookupError"))
 

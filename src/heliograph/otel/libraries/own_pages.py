@@ -22,6 +22,13 @@ OWN_PAGE: Final = "heliograph.own_page"
 METRICS: Final = "http.server."
 """How the names of metrics begin that are about requests."""
 _ACTIVE: Final = "http.server.active_requests"
+# Instrumentations set these if header capture is enabled.
+_CREDENTIAL_ATTRIBUTES: Final = (
+    "http.request.header.authorization",
+    "http.request.header.cookie",
+    "http.request.header.heliograph_token",
+    "http.request.header.heliograph-token",
+)
 
 
 class _CountedRequest:
@@ -40,6 +47,11 @@ def leave_out_request() -> None:
     # A span that has ended would log a warning with each scrape.
     if (span := get_current_span()).is_recording():
         span.set_attribute(OWN_PAGE, True)
+        # The span is still exported if it fails, or if the application has its own provider.
+        attributes = getattr(span, "attributes", None) or {}
+        for name in _CREDENTIAL_ATTRIBUTES:
+            if name in attributes:
+                span.set_attribute(name, ["[REDACTED]"])
     request = _present.get()
     # A page that no instrumentation has seen may be answered by the thread of an earlier request.
     if request is not None and not request.is_ours and not request.is_over:

@@ -1,44 +1,46 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Only browsers on the same machine see a page without a login."""
+"""Localhost-only access control, shared by the live page, the gateway's page and `collect --web`.
+
+A reverse proxy on the same host also connects from loopback, so the rule rejects every request
+that shows a sign of one. An HTTP/1.1 proxy that adds no header, or a TCP forwarder, shows none.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.hosts import is_loopback
-from heliograph.web.routes import Response
+from heliograph.web.routes import restrict
 
 if TYPE_CHECKING:
-    from heliograph.web.routes import Route, Routes, WebRequest
+    from heliograph.web.routes import Routes, WebRequest
 
-_REFUSED: Final = (
-    "This page shows what your customers do, so only browsers on this machine can see it.\n"
-    "If your application authenticates its users, say so in web.asgi or web.wsgi:\n"
-    "page=heliograph.web.Page(authenticated=True)\n"
-)
-# What proxies add. Behind one, all clients seem to be on this machine.
-_FORWARDED: Final = frozenset({"forwarded", "via", "x-forwarded-for", "x-real-ip"})
+_PROXY_HEADERS: Final = frozenset({"via", "cdn-loop", "x-real-ip", "x-scheme"})
+_PROXY_HEADER_PREFIXES: Final = ("forwarded", "x-forwarded", "x-original-", "x-envoy-")
+_PROXY_HEADER_SUFFIXES: Final = ("client-ip", "connecting-ip")
 
 
-def only_local(routes: Routes, refused: str = _REFUSED) -> Routes:
-    """Return the same table, for browsers on this machine; all others get the text `refused`."""
-
-    def guarded(route: Route) -> Route:
-        def serve(request: WebRequest) -> Response:
-            return route(request) if is_local(request) else Response(refused.encode(), status=403)
-
-        return serve
-
-    return {name: guarded(route) for name, route in routes.items()}
+def only_local(routes: Routes, message: str) -> Routes:
+    """Restrict `routes` to direct local requests. Others get a 403 response with `message`."""
+    return restrict(routes, is_local, message)
 
 
 def is_local(request: WebRequest) -> bool:
-    """Return whether a browser on this machine asks, by the machine's own name or address.
-
-    A foreign site whose name resolves to this machine could read the page otherwise.
-    """
-    if not is_loopback(request.client) or _FORWARDED.intersection(request.headers):
+    """Return whether a request comes directly from a client on this machine."""
+    # nginx forwards requests as HTTP/1.0 by default, whereas no browser uses that version.
+    if not is_loopback(request.client) or request.http_version == "1.0":
         return False
+    if any(map(_is_proxy_header, request.headers)):
+        return False
+    # Checking the Host header prevents DNS rebinding, where another site's name resolves to us.
     host = request.headers.get("host", "")
     name = host if host.endswith("]") else host.rpartition(":")[0] or host
     return is_loopback(name)
+
+
+def _is_proxy_header(name: str) -> bool:
+    return (
+        name in _PROXY_HEADERS
+        or name.startswith(_PROXY_HEADER_PREFIXES)
+        or name.endswith(_PROXY_HEADER_SUFFIXES)
+    )

@@ -97,13 +97,15 @@ let lostAt = null;
 
 function show({ state, error }) {
   const off = error?.message.startsWith(OFF);
+  const denied = error?.status === 401 || error?.status === 403;
   lostAt = state === "lost" ? (lostAt ?? Date.now()) : null;
-  say(at("stream"), lostAt === null ? state : `${off ? "off" : "no answer"} since ${clock(lostAt).slice(0, 5)}, trying again`);
+  const reason = denied ? "logged out" : off ? "off" : "no answer";
+  say(at("stream"), lostAt === null ? state : `${reason} since ${clock(lostAt).slice(0, 5)}, trying again`);
   at("stream").className = `stream ${state}`;
   document.body.className = state;
   at("kept-said").hidden = state === "lost"; // the page no longer knows which workers live, or what they drop
   const trouble = store.one("head")?.trouble;
-  const cause = off ? error.message : trouble && `The page misses new requests: ${trouble}`;
+  const cause = off || denied ? error.message : trouble && `The page misses new requests: ${trouble}`;
   at("trouble-said").hidden = !cause;
   say(at("trouble-said"), cause || "");
 }

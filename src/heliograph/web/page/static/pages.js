@@ -12,6 +12,8 @@ const PARTS = {
 
 /** Shows the parts of the page that the address names. The search finds requests and log events, and shows both. */
 export function showPage() {
+  // A login link was opened while already logged in. Remove the token so that it isn't shared by accident.
+  if (location.hash.startsWith("#token=")) history.replaceState(null, "", location.pathname + location.search);
   const name = location.hash.slice(1);
   if (name === "main" && document.querySelector("nav [aria-current]")) return; // the link that skips the menu
   const page = Object.hasOwn(PARTS, name) ? name : "requests";

@@ -18,7 +18,8 @@ export async function ask(name, signal = undefined) {
   for (const [key, value] of new URLSearchParams(location.search)) wanted.searchParams.append(key, value);
   const answer = await fetch(wanted, { signal: signal ? AbortSignal.any([signal, patience]) : patience });
   if (answer.ok) return answer.json();
-  throw new Error((await answer.text()).trim().slice(0, 400) || `the service answers ${answer.status}`);
+  const message = (await answer.text()).trim().slice(0, 400) || `the service answers ${answer.status}`;
+  throw Object.assign(new Error(message), { status: answer.status });
 }
 
 /** A function that does a task, but for a fiftieth of the time at most, since it costs the service something. */

@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: Apache-2.0
+"""ASGI and WSGI applications that mount the live page once for each access setting."""
+
+from __future__ import annotations
+
+import os
+
+from fastapi import FastAPI
+from flask import Flask
+from werkzeug.middleware.dispatcher import DispatcherMiddleware
+
+from heliograph import otel, web
+
+otel.configure("none", everything=True, service_name="shop")
+SETTINGS = {
+    "/default": {},
+    "/token": {"token": "correct+horse/battery=staple"},
+    "/denied": {"authorize": lambda _: False},
+    "/authenticated": {"authenticated": True},
+}
+PAGES = {path: web.Page(folder=os.environ["FOLDER"], **each) for path, each in SETTINGS.items()}
+
+asgi = FastAPI()
+for path, page in PAGES.items():
+    asgi.mount(path, web.asgi(page=page))
+wsgi = DispatcherMiddleware(
+    Flask(__name__), {path: web.wsgi(page=page) for path, page in PAGES.items()}
+)

@@ -1,0 +1,154 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Access control of the live page with real servers, a real nginx and a real browser."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import time
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
+
+import pytest
+import trustme
+
+from heliograph.apps.collect.receiver import Address
+from heliograph.apps.page import ReceivedPage
+from tests.web.page.services import Service
+from tests.web.page_looks import wait_across_reload
+
+pytestmark = pytest.mark.slow
+
+TOKEN = "correct+horse/battery=staple"
+SERVERS = {
+    "uvicorn": ("uvicorn tests.web.page.locked_shop:asgi --workers 2 --port 0", "startup complete"),
+    "gunicorn": (
+        "gunicorn tests.web.page.locked_shop:wsgi -b 127.0.0.1:0 -w 2 --preload --access-logfile -",
+        "Booting worker",
+    ),
+}
+PROXIES = {
+    "HTTP/1.0": "",
+    "HTTP/1.1": "proxy_http_version 1.1;",
+    "HTTP/1.1 with a header": "proxy_http_version 1.1; proxy_set_header X-Forwarded-Host $host;",
+}
+
+
+@pytest.fixture(scope="module", params=SERVERS)
+def service(request, tmp_path_factory):
+    command, ready = SERVERS[request.param]
+    folder = tmp_path_factory.mktemp(request.param)
+    with Service(folder, command.split(), ready, "") as running:
+        running.folder = folder
+        yield running
+
+
+@pytest.fixture
+def nginx(foreign_tool, tmp_path):
+    """Start nginx with one `location` block, and return its URL."""
+    program = foreign_tool("nginx", "nginx-light")
+
+    @contextmanager
+    def run(location, tls):
+        trustme.CA().issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(
+            tmp_path / "tls.pem"
+        )
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        (tmp_path / "nginx.conf").write_text(f"""
+            daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
+            http {{
+                access_log access.log;
+                {" ".join(f"{kind}_temp_path {kind};" for kind in kinds)}
+                ssl_certificate tls.pem; ssl_certificate_key tls.pem;
+                server {{ listen 127.0.0.1:{port} {"ssl" if tls else ""}; location {location} }}
+            }}""")
+        command = [program, "-p", tmp_path, "-c", tmp_path / "nginx.conf", "-e", "stderr"]
+        with subprocess.Popen(command) as process:
+            try:
+                while not (tmp_path / "nginx.pid").exists():  # written once nginx listens
+                    assert process.poll() is None
+                    time.sleep(0.02)
+                yield f"{'https' if tls else 'http'}://127.0.0.1:{port}"
+            finally:
+                process.terminate()
+
+    with ExitStack() as stack:
+        yield lambda location, tls=False: stack.enter_context(run(location, tls))
+
+
+def status(url, **headers):
+    parts = urlsplit(url)
+    with closing(HTTPConnection(parts.netloc, timeout=60)) as connection:
+        connection.request("GET", parts.path, headers=headers)
+        return connection.getresponse().status
+
+
+@pytest.mark.parametrize(
+    ("proxy", "default"),
+    # The page can't detect the plain HTTP/1.1 proxy, which is why it warns at startup.
+    [(None, 200), ("HTTP/1.0", 403), ("HTTP/1.1", 200), ("HTTP/1.1 with a header", 403)],
+)
+def test_status_of_each_setting(service, nginx, proxy, default):
+    url = service.root
+    if proxy:
+        url = nginx(f"/ {{ proxy_pass {url}; {PROXIES[proxy]} }}")
+    expected = {"default": default, "token": 401, "denied": 403, "authenticated": 200}
+
+    assert {name: status(f"{url}/{name}/latest") for name in expected} == expected
+    assert status(f"{url}/token/latest", Authorization=f"Bearer {TOKEN}") == 200
+    assert {status(f"{url}/{name}/metrics") for name in expected} == {200}
+
+
+def test_collect_page_rejects_default_nginx(nginx):
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        assert status(f"{page.url}latest") == 200
+        assert status(nginx(f"/ {{ proxy_pass {page.url}; }}") + "/latest") == 403
+
+
+LIVE = "document.body.className === 'live'"
+
+
+@pytest.mark.parametrize("tls", [False, True])
+def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_path, tls):
+    # nginx strips a prefix and doesn't report the scheme, so only the browser knows either.
+    url = nginx(f"/ops/ {{ proxy_pass {service.root}/; }}", tls) + "/ops/token/"
+    with chromium.page("about:blank") as page:
+        page.call("Network.clearBrowserCookies")
+        page.call("Security.setIgnoreCertificateErrors", {"ignore": True})
+        page.call("Page.navigate", {"url": f"{url}#token={TOKEN}"})
+        wait_across_reload(page, LIVE)
+        assert page.do("location.href") == url
+        (cookie,) = page.call("Network.getCookies")["cookies"]
+        attributes = [cookie[key] for key in ("path", "httpOnly", "sameSite", "secure")]
+        assert attributes == ["/ops/token", True, "Lax", tls]
+
+        page.do(f"location.hash = 'token={TOKEN}'")  # the same link, when already logged in
+        page.wait("location.hash === ''")
+        page.call("Network.clearBrowserCookies")
+        page.wait("document.querySelector('#trouble-said').innerText.includes('Reload the page')")
+
+    assert "/ops/token/login" in (tmp_path / "access.log").read_text()
+    assert "/token/login" in (service.folder / "server.log").read_text()
+    for file in (tmp_path / "access.log", *service.folder.iterdir()):
+        assert b"battery" not in file.read_bytes(), file
+
+
+def test_form_logs_in_and_keeps_the_requested_view(service, chromium):
+    url = f"{service.root}/token/#metrics"
+    with chromium.page("about:blank") as page:
+        page.call("Network.clearBrowserCookies")
+        page.call("Page.navigate", {"url": url})
+        wait_across_reload(
+            page, "document.readyState === 'complete' && document.querySelector('#login')"
+        )
+        page.write("#token", "not-the-right-token")
+        page.press("Enter")
+        page.wait("document.querySelector('#error').innerText === 'Invalid token.'")
+        page.write("#token", TOKEN)
+        page.click("button")
+        wait_across_reload(page, LIVE)
+        assert page.do("location.href") == url
+        assert [each for each in page.errors if "401" not in each] == []
