@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import threading
 import time
@@ -19,9 +18,8 @@ from typing import Any
 import pytest
 
 from heliograph.apps.collect import Batch, Receiver
-from heliograph.apps.gateway import Gateway, load
+from heliograph.apps.gateway import load
 from heliograph.apps.gateway.devices import polls
-from heliograph.apps.gateway.devices.values import Values
 from heliograph.catalog import ConfigError
 from heliograph.modboss import Link, Schema, Tcp
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer
@@ -366,21 +364,6 @@ def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) -> None:
         asyncio.run(main())
 
 
-def test_what_a_handler_of_the_gateway_raises_ends_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def fail(*_: Any, **__: Any) -> None:
-        raise RuntimeError("a fault of the gateway's own")
-
-    monkeypatch.setattr(Values, "take", fail)
-
-    with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
-        (tmp_path / "gateway.yaml").write_text(json.dumps(document), encoding="utf-8")
-        gateway = Gateway(load(tmp_path / "gateway.yaml"))
-        with pytest.raises(RuntimeError, match="own"):
-            asyncio.run(asyncio.wait_for(gateway.run(), 120))
-
-
 @pytest.mark.medium
 def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
     found: list[float] = []
@@ -462,7 +445,7 @@ def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
 
 
 def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
-    line = polls.DeviceLine(Link(Tcp("127.0.0.1")))
+    line = polls.DeviceLine("key", Link(Tcp("127.0.0.1")))
     line.count(due=120, left_out=60)
     line.judge(59)
     assert line.problem is None

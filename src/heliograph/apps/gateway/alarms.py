@@ -17,6 +17,7 @@ from heliograph.apps.gateway.events import (
     DEVICE_ALARM,
     STATE_ALARM,
 )
+from heliograph.apps.gateway.fault_isolation import FaultIsolator
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -225,6 +226,7 @@ class AlarmWatch:
         for alarm in kept:
             self.alarms.note(alarm)
         self._keep = keep
+        self._faults = FaultIsolator()
         self._gateway = gateway
         self._config = config
         self._share = share
@@ -276,10 +278,10 @@ class AlarmWatch:
 
     def look(self) -> None:
         """Raise the alarms whose values have been beyond their limits for long enough."""
-        news = self.alarms.due(time.monotonic())
-        self._emit(news)
-        for alarm in news:
-            self._show(alarm.key)
+        for alarm in self.alarms.due(time.monotonic()):
+            with self._faults.isolate(alarm.device, "alarms"):
+                self._emit([alarm])
+                self._show(alarm.key)
 
     def _emit(self, news: list[Alarm]) -> None:
         for alarm in news:
@@ -309,7 +311,8 @@ class AlarmWatch:
             return
         # A value that was read here is newer than the message of the gateway that polled before.
         if not self._knows(alarm) and self.alarms.note(alarm):
-            self._execute(alarm)
+            with self._faults.isolate(alarm.device, "alarms"):
+                self._execute(alarm)
 
     def reminded(self, alarm: Alarm) -> None:
         """Handle another gateway's word that an alarm is still raised."""
@@ -340,7 +343,8 @@ class AlarmWatch:
     def reloaded(self) -> None:
         """Clear the alarms that have lost their device or their limit."""
         for alarm in self.alarms.keep(self._config().limited):
-            self._execute(alarm)
+            with self._faults.isolate(alarm.device, "alarms"):
+                self._execute(alarm)
 
     def _execute(self, alarm: Alarm) -> None:
         self._keep(self.alarms)

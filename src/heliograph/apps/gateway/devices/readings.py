@@ -3,14 +3,13 @@
 
 from __future__ import annotations
 
-import logging
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from heliograph.apps.gateway.fault_isolation import FaultIsolator
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-_log: Final = logging.getLogger("heliograph.gateway")
 
 
 Value: TypeAlias = "int | float | str | frozenset[str]"
@@ -40,13 +39,12 @@ class DeviceReading:
 class Takers:
     """The parts that get each reading, as soon as its events were executed.
 
-    If one of them fails, the others still get the reading. The log names the failure once for each
-    device, until that part has taken a reading of it again.
+    If one of them fails, the exception is logged once and the others still get the reading.
     """
 
     def __init__(self) -> None:
         self._takers: dict[str, Callable[[DeviceReading], object]] = {}
-        self._failing: set[tuple[str, str]] = set()
+        self._faults = FaultIsolator()
 
     def __bool__(self) -> bool:
         return bool(self._takers)
@@ -64,9 +62,5 @@ class Takers:
         """Let one part take what is new of a device."""
         try:
             take(*arguments)
-        except Exception:  # noqa: BLE001 - a fault of one part, of whatever kind
-            if (name, device) not in self._failing:
-                self._failing.add((name, device))
-                _log.exception("%s: %s failed to take a reading; the others have it", device, name)
-        else:
-            self._failing.discard((name, device))
+        except Exception as error:  # noqa: BLE001 - `isolate` would be too slow for every value
+            self._faults.log(device, name, error)

@@ -16,7 +16,8 @@ from heliograph.apps.gateway.events import (
     CLIENT_REFUSED,
     CLIENT_SERVED,
 )
-from heliograph.apps.gateway.exception_codes import NO_ANSWER, RefusedError
+from heliograph.apps.gateway.exception_codes import DEVICE_FAILURE, NO_ANSWER, RefusedError
+from heliograph.apps.gateway.fault_isolation import FaultIsolator
 from heliograph.modboss.links.request_pdus import refuse
 from heliograph.modboss.links.served_requests import reported
 
@@ -70,6 +71,7 @@ class ModbusServer:
         self.targets: Mapping[int | None, Target] = {}
         self.allowed: Collection[IPv4Network | IPv6Network] = ()
         self._server: asyncio.Server | None = None
+        self._faults = FaultIsolator()
         self._clients: dict[asyncio.Task[None], str] = {}
         """The one that was silent for longest comes first."""
         self._reported: dict[tuple[str, str], None] = {}
@@ -189,6 +191,9 @@ class ModbusServer:
             source, answer = await target.answer(pdu, client)
         except RefusedError as refusal:
             source, answer = "refused", refuse(pdu, refusal.code)
+        except Exception as error:  # noqa: BLE001 - the connection may serve other devices too
+            self._faults.log(target.device, "serving", error)
+            source, answer = "refused", refuse(pdu, DEVICE_FAILURE)
         if CLIENT_SERVED.handlers:
             CLIENT_SERVED.execute(
                 {"answer_time": time.monotonic_ns() - began},
