@@ -473,7 +473,7 @@ class TestFailing:
         assert [metadata["policy"] for _, metadata in failures(seen)] == ["remove"]
         assert poller.measurements() == []
         assert [record.message for record in caplog.records] == [
-            "measurement 'a.b' failed; it is removed"
+            "measurement 'a.b' failed; it was removed"
         ]
 
     def test_one_that_goes_on_failing_is_logged_when_that_begins(
@@ -489,7 +489,7 @@ class TestFailing:
         outcomes = [poller.poll()["a.b"] for _ in range(4)]
         assert outcomes == ["error", "error", "ok", "error"]
         assert [record.message for record in caplog.records] == [
-            "measurement 'a.b' failed; it is tried again when it is next due"
+            "measurement 'a.b' failed; it will run again on schedule"
         ] * 2
 
     @pytest.mark.parametrize(
@@ -769,7 +769,7 @@ class TestRunningInAsyncio:
 
         asyncio.run(main())
         assert [record.message for record in caplog.records] == [
-            "measurements that did not end within 0.05 s keep running in their threads: a.b"
+            "measurements still running in their threads after 0.05 s: a.b"
         ]
         # It returns when its loop is closed, and nobody minds.
         release.set()
@@ -860,7 +860,7 @@ class TestRunningInAThread:
         assert blocking.wait(120)
         (thread,) = pollers_threads()
         poller.stop()
-        assert "the poller ends without its thread" in caplog.text
+        assert "abandoning the poller's thread" in caplog.text
         with pytest.raises(RuntimeError, match="already running"):
             poller.start()
         release.set()
@@ -944,7 +944,7 @@ class TestBadInput:
     @pytest.mark.parametrize(
         ("options", "error", "message"),
         [
-            ({"period": 0}, ValueError, "period is 0; it must be a number of seconds above 0"),
+            ({"period": 0}, ValueError, "period is 0; it must be a positive number of seconds"),
             ({"period": -1}, ValueError, "period is -1"),
             ({"period": math.inf}, ValueError, "period is inf"),
             ({"period": math.nan}, ValueError, "period is nan"),
@@ -969,7 +969,12 @@ class TestBadInput:
             (("A.b", measuring()), {}, EventNameError, "measurement name 'A.b' is malformed"),
             (("a.b", measuring()), {"event": "B"}, EventNameError, "event name 'B' is malformed"),
             (("a.b", 17), {}, TypeError, "measurement 'a.b' is not callable: 17"),
-            (("a.b", lambda one: one), {}, TypeError, "measurement 'a.b' needs arguments"),
+            (
+                ("a.b", lambda one: one),
+                {},
+                TypeError,
+                "measurement 'a.b' must be callable without arguments",
+            ),
             (("a.b", measuring()), {"period": 0}, ValueError, "period of 'a.b' is 0"),
             (("a.b", measuring()), {"timeout": 0}, ValueError, "timeout of 'a.b' is 0"),
             (("a.b", measuring()), {"on_failure": "detach"}, ValueError, "'keep' or 'remove'"),
@@ -989,14 +994,14 @@ class TestBadInput:
 
     def test_a_name_is_one_measurements_own(self, poller: Poller) -> None:
         poller.add("a.b", measuring())
-        with pytest.raises(ValueError, match=r"measurement 'a\.b' is there already"):
+        with pytest.raises(ValueError, match=r"measurement 'a\.b' already exists"):
             poller.add("a.b", measuring())
 
     def test_removing_what_is_not_there_names_what_is(self, poller: Poller) -> None:
-        with pytest.raises(LookupError, match=r"no measurement 'x\.y'; there are: none"):
+        with pytest.raises(LookupError, match=r"no measurement 'x\.y'; known measurements: none"):
             poller.remove("x.y")
         poller.add("a.b", measuring())
-        with pytest.raises(LookupError, match=r"no measurement 'x\.y'; there are: a\.b"):
+        with pytest.raises(LookupError, match=r"no measurement 'x\.y'; known measurements: a\.b"):
             poller.remove("x.y")
 
 

@@ -66,7 +66,7 @@ def test_memory_without_proc_is_the_largest_so_far(monkeypatch: pytest.MonkeyPat
     ("platform", "unit"), [("darwin", 1), ("linux", 1024), ("freebsd14", 1024)]
 )
 def test_the_unit_of_getrusage_is_the_platforms(platform: str, unit: int) -> None:
-    assert process._unit(platform) == unit
+    assert process._maxrss_unit(platform) == unit
 
 
 def test_files_counts_open_descriptors_and_names_the_limit(tmp_path: Path) -> None:
@@ -85,7 +85,7 @@ def test_files_without_a_limit_names_none(monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_files_are_found_in_dev_where_there_is_no_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     before = files()
-    monkeypatch.setattr(process, "_FOLDERS_OF_FILES", (Path("/nonexistent"), Path("/dev/fd")))
+    monkeypatch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"), Path("/dev/fd")))
     assert files() == before
 
 
@@ -173,7 +173,7 @@ def test_the_lag_of_a_loop_that_has_ended_is_an_error() -> None:
 def test_the_lag_of_a_loop_that_does_not_answer_is_an_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "_LAG_LIMIT", 0.01)
+    monkeypatch.setattr(process, "_LAG_TIMEOUT_S", 0.01)
     loop = asyncio.new_event_loop()
     with pytest.raises(TimeoutError, match=r"not run a callback for 0\.01 s"):
         LoopLag(loop)()
@@ -181,7 +181,7 @@ def test_the_lag_of_a_loop_that_does_not_answer_is_an_error(
 
 
 def test_what_is_no_loop_is_refused() -> None:
-    with pytest.raises(TypeError, match="neither a loop of asyncio nor a token of trio"):
+    with pytest.raises(TypeError, match="neither an asyncio event loop nor a Trio token"):
         LoopLag("loop")
 
 
@@ -237,7 +237,7 @@ class TestAdding:
         caplog: pytest.LogCaptureFixture,
         monkeypatch: pytest.MonkeyPatch,
     ) -> None:
-        monkeypatch.setattr(process, "_FOLDERS_OF_FILES", (Path("/nonexistent"),))
+        monkeypatch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"),))
         monkeypatch.setattr(process, "_STATM", Path("/nonexistent"))
         monkeypatch.setitem(sys.modules, "resource", None)
         poller = Poller(telemetry=telemetry)
@@ -252,9 +252,9 @@ class TestAdding:
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr(
-            process, "_FOLDERS_OF_FILES", (Path("/nonexistent/a"), Path("/nonexistent/b"))
+            process, "_FD_DIRECTORIES", (Path("/nonexistent/a"), Path("/nonexistent/b"))
         )
-        with pytest.raises(OSError, match="none of /nonexistent/a, /nonexistent/b"):
+        with pytest.raises(OSError, match="any of /nonexistent/a, /nonexistent/b"):
             files()
 
     def test_a_loop_can_be_named(self, telemetry: Telemetry) -> None:

@@ -645,7 +645,7 @@ class TestBadInput:
         ("names", "options", "error", "message"),
         [
             (("Shop.Order",), {}, heliograph.EventNameError, "Shop.Order"),
-            ((("a", "b"),), {}, TypeError, "is not a string; write 'a.b'"),
+            ((("a", "b"),), {}, TypeError, "is not a string; use 'a.b'"),
             (("a.b",), {"capacity": 0}, ValueError, "capacity is 0"),
             (("a.b",), {"capacity": 1.5}, TypeError, "capacity 1.5 is not an integer"),
             (("a.b",), {"capacity": True}, TypeError, "capacity True is not an integer"),
@@ -664,7 +664,7 @@ class TestBadInput:
         assert telemetry.list_handlers() == []
 
     def test_a_list_of_names_is_refused(self, telemetry: Telemetry) -> None:
-        with pytest.raises(TypeError, match=r"event name \['a\.b'\] is not a string; write 'a\.b'"):
+        with pytest.raises(TypeError, match=r"event name \['a\.b'\] is not a string; use 'a\.b'"):
             events(["a.b"], telemetry=telemetry)
 
     def test_a_name_is_one_streams_own(self, telemetry: Telemetry) -> None:

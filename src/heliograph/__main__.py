@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`python -m heliograph` is the `heliograph` command."""
+"""Run the `heliograph` command as `python -m heliograph`."""
 
 from __future__ import annotations
 

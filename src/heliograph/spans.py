@@ -1,10 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans: operations with a duration, opened by `span(...)`, `Span(...)` and `traced(...)`."""
+"""The span types and the clocks that time them. The implementation is in `heliograph._core`."""
 
-from __future__ import annotations
-
-from heliograph._core.active_span import (
-    EMPTY,
+from heliograph._core.dispatcher import Span, Spans
+from heliograph._core.spans import (
     SPAN_CONTEXT,
     ActiveSpan,
     make_span,
@@ -13,7 +11,7 @@ from heliograph._core.active_span import (
     stacktrace,
     wall_clock,
 )
-from heliograph.telemetry import Span, Spans
+from heliograph._core.values import EMPTY
 
 __all__ = [
     "EMPTY",

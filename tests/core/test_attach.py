@@ -155,7 +155,7 @@ class TestNames:
     def test_a_list_of_segments_is_refused_with_the_name_it_means(
         self, telemetry: Telemetry, name: Any
     ) -> None:
-        with pytest.raises(TypeError, match=r"is not a string; write 'a\.b'$"):
+        with pytest.raises(TypeError, match=r"is not a string; use 'a\.b'$"):
             telemetry.attach("h", name, ignore)
 
     def test_a_span_prefix_is_called_one(self, telemetry: Telemetry) -> None:
@@ -228,7 +228,7 @@ class TestHandlerIds:
             telemetry.detach("h")
 
         assert str(caught.value) == (
-            "no handler is attached under the id 'h'; list_handlers() shows those that are"
+            "no handler is attached with the id 'h'; list_handlers() shows the attached handlers"
         )
         assert isinstance(caught.value, LookupError)
 
@@ -268,7 +268,7 @@ class TestOn:
         assert (info.handler_id, info.on_failure) == ("mine", "keep")
         with pytest.raises(HandlerExistsError):
             telemetry.on("a.b", id="mine")(ignore)
-        with pytest.raises(ValueError, match="name at least one"):
+        with pytest.raises(ValueError, match="pass at least one name"):
             telemetry.on()(ignore)
 
 
@@ -324,7 +324,7 @@ class TestHandlers:
 
         assert str(caught.value) == (
             f"handler 'h' can't be called with 4 arguments: {handler!r}; "
-            "let it take event, measurements, metadata, config"
+            "it must accept event, measurements, metadata, config"
         )
         with pytest.raises(TypeError, match="with 3 arguments"):
             telemetry.observe(four)
@@ -378,7 +378,7 @@ class TestHandlers:
             telemetry.attach("h", "a.b", Ignoring)
 
     def test_a_handle_is_no_name(self, telemetry: Telemetry) -> None:
-        with pytest.raises(TypeError, match=r"is not a string; write its name, 'a\.b'$"):
+        with pytest.raises(TypeError, match=r"is not a string; use its name, 'a\.b'$"):
             telemetry.attach("h", telemetry.event("a.b"), ignore)
 
     @pytest.mark.parametrize("policy", ["", "drop", None, "raise", "Detach"])
@@ -413,11 +413,11 @@ class TestAttachMany:
             telemetry.attach_many("h", events, ignore)
 
         assert str(caught.value) == (
-            "attach_many takes several event names, not None; give it a list of them"
+            "attach_many takes several event names, not None; pass a list of names"
         )
 
     def test_no_names_are_refused(self, telemetry: Telemetry) -> None:
-        with pytest.raises(ValueError, match="no events for handler 'h'; name at least one"):
+        with pytest.raises(ValueError, match="no events for handler 'h'; pass at least one name"):
             telemetry.attach_many("h", [], ignore)
 
     def test_an_event_named_twice_counts_once(self, telemetry: Telemetry) -> None:

@@ -20,7 +20,8 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
-from heliograph._core.context import MOST_FIELDS, HandledRequest, bound_as_baggage
+from heliograph._core.context import MAX_BOUND_FIELDS, bound_as_baggage
+from heliograph.otel.recording.handled_request import HandledRequest
 
 Seen = list[Mapping[str, Any]]
 
@@ -224,18 +225,18 @@ def test_a_task_that_binds_for_ever_does_not_grow() -> None:
 
 
 def test_names_that_a_program_makes_up_are_limited() -> None:
-    for number in range(MOST_FIELDS + 5):
+    for number in range(MAX_BOUND_FIELDS + 5):
         heliograph.bind({f"field {number}": number})
 
-    assert len(heliograph.bound()) == MOST_FIELDS
+    assert len(heliograph.bound()) == MAX_BOUND_FIELDS
     assert "field 4" not in heliograph.bound()
     assert "field 5" in heliograph.bound()
 
 
 def test_what_cannot_be_bound_is_refused() -> None:
-    with pytest.raises(TypeError, match="can't bind 7: a field's name is a text"):
+    with pytest.raises(TypeError, match="field names must be strings, got 7"):
         heliograph.bind({7: "seven"})  # type: ignore[dict-item]
-    with pytest.raises(TypeError, match="write bind"):
+    with pytest.raises(TypeError, match="use bind"):
         heliograph.bind(baggage="3 bags")  # type: ignore[arg-type]
 
     assert heliograph.bound() == {}
@@ -305,13 +306,13 @@ class TestRequests:
 
     def test_it_has_a_limit(self) -> None:
         request = HandledRequest()
-        for number in range(MOST_FIELDS + 1):
+        for number in range(MAX_BOUND_FIELDS + 1):
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})
-        assert len(request.bound()) == MOST_FIELDS
+        assert len(request.bound()) == MAX_BOUND_FIELDS
 
     def test_awaited_functions_bind_at_the_same_time(self, often: None) -> None:
         def work(name: str) -> None:
-            for number in range(MOST_FIELDS):
+            for number in range(MAX_BOUND_FIELDS):
                 heliograph.bind({f"{name} {number}": number})
                 with heliograph.bind():
                     pass
@@ -321,13 +322,13 @@ class TestRequests:
             await asyncio.gather(*(anyio.to_thread.run_sync(work, name) for name in "abcd"))
             return request
 
-        assert 0 < len(asyncio.run(handle()).bound()) <= MOST_FIELDS
+        assert 0 < len(asyncio.run(handle()).bound()) <= MAX_BOUND_FIELDS
 
     def test_entering_a_binding_tolerates_a_bind_during_garbage_collection(self) -> None:
         # On Python 3.11, any allocation can start a collection, whose finalizers run Python code
         # and let other threads run. The callback stands in for such a thread.
         def work() -> None:
-            heliograph.bind({f"field {number}": number for number in range(MOST_FIELDS)})
+            heliograph.bind({f"field {number}": number for number in range(MAX_BOUND_FIELDS)})
             binding = heliograph.bind()
             other_thread = contextvars.copy_context()
             names = (f"late {number}" for number in itertools.count())
@@ -340,7 +341,7 @@ class TestRequests:
             thresholds = gc.get_threshold()
             gc.collect(0)
             gc.callbacks.append(bind_elsewhere)
-            gc.set_threshold(MOST_FIELDS // 2)
+            gc.set_threshold(MAX_BOUND_FIELDS // 2)
             try:
                 with binding:
                     gc.set_threshold(*thresholds)
@@ -386,4 +387,4 @@ class TestRequests:
         monkeypatch.delitem(sys.modules, "anyio")
         request = HandledRequest()
         heliograph.bind(tenant="acme")
-        assert request.for_all == {}
+        assert request.shared == {}

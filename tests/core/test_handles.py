@@ -192,7 +192,7 @@ class TestManyNames:
 
     @pytest.fixture(autouse=True)
     def few(self, monkeypatch: pytest.MonkeyPatch, telemetry: Telemetry) -> None:
-        monkeypatch.setattr("heliograph.telemetry.MOST_HANDLES", 6)
+        monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 6)
         for number in range(4):
             telemetry.spanning(f"job.n{number}")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes in the middle of writes: a signal handler or a finaliser attaches while its thread does.
+"""Writes in the middle of writes: a signal handler or a finalizer attaches while its thread does.
 
 Every write is interrupted at each of its steps in turn, by each other write; afterwards table,
 handles and list must agree, and both writes must have had their effect. Steps are bytecodes, as a
@@ -20,11 +20,16 @@ from typing import Any
 import pytest
 
 from heliograph import HandlerNotFoundError, Observation, Telemetry
-from heliograph import telemetry as core
-from heliograph._core.handlers import Attached
+from heliograph._core import dispatcher, events
+from heliograph._core.handlers import AttachedHandler
 
 NAMES = ("a.a", "a.b", "a.c", "a.new", "never.attached")
-FAILING = (Attached.failed.__code__, Attached._log_failure.__code__)
+WRITING = (dispatcher.__file__, events.__file__)
+FAILING = (
+    AttachedHandler.handle_failure.__code__,
+    AttachedHandler._apply_failure_policy.__code__,
+    AttachedHandler._log_failure.__code__,
+)
 
 
 class Scene:
@@ -97,7 +102,7 @@ WRITES: dict[str, Write] = {
     "observe": lambda scene: scene.observe("new watcher"),
     "close": lambda scene: scene.observations["watcher"].close(),
     "event": lambda scene: scene.telemetry.event("a.c"),
-    "fail": lambda scene: scene.telemetry._handlers["second"].failed(  # as in another thread
+    "fail": lambda scene: scene.telemetry._router.handlers["second"].handle_failure(
         RuntimeError(), "a.b", {}, {}
     ),
 }
@@ -121,7 +126,7 @@ class Interruption:
         self.act = act
 
     def __call__(self, frame: FrameType, what: str, _: object) -> Interruption | None:
-        if frame.f_code.co_filename != core.__file__ and frame.f_code not in FAILING:
+        if frame.f_code.co_filename not in WRITING and frame.f_code not in FAILING:
             return None
         frame.f_trace_opcodes = True
         if what == "opcode":

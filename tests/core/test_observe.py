@@ -253,9 +253,9 @@ class TestFirstEvents:
             assert len(handled.handlers) == 1
             assert telemetry.event("g.h").handlers
             # An event without handlers costs one look-up again, as if its name had no entry.
-            assert telemetry._table["c.d"] is None
+            assert telemetry._router.table["c.d"] is None
         assert observation.closed
-        assert telemetry._table.keys() == {"a.b"}
+        assert telemetry._router.table.keys() == {"a.b"}
         assert not telemetry.event("g.h").handlers
 
     def test_handlers_and_observers_come_and_go_as_usual(
@@ -286,7 +286,7 @@ class TestFirstEvents:
     def test_handles_beyond_the_limit_follow(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch, see: Callable[..., None]
     ) -> None:
-        monkeypatch.setattr("heliograph.telemetry.MOST_HANDLES", 0)
+        monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 0)
         passing = telemetry.event("a.b")
         assert passing.handlers == ()
         with telemetry._observe_first(see):
@@ -300,7 +300,7 @@ class TestFirstEvents:
         with telemetry._observe_first(see):
             ((call, config, _),) = telemetry.event("a.b").handlers
         call("a.b", {}, {}, config)
-        assert (seen, telemetry._table) == ([], {})
+        assert (seen, telemetry._router.table) == ([], {})
 
     def test_one_that_fails_ends(self, telemetry: Telemetry) -> None:
         def fail(*_: object) -> None:
@@ -341,7 +341,7 @@ class TestQuietObservers:
         guarded.execute({})
 
         assert [event for event, *_ in seen] == ["a.b", "a.b", "a.e", "a.f.start", "a.f.stop"]
-        assert telemetry._table == {}
+        assert telemetry._router.table == {}
 
     def test_first_events_may_be_no_reason_either(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
@@ -368,7 +368,7 @@ class TestQuietObservers:
     def test_handles_beyond_the_limit_follow(
         self, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch, seen: Seen
     ) -> None:
-        monkeypatch.setattr("heliograph.telemetry.MOST_HANDLES", 0)
+        monkeypatch.setattr("heliograph._core.dispatcher._MAX_CACHED_HANDLES", 0)
         passing = telemetry.event("a.b")
         with telemetry._observe_quietly(lambda *_: seen.append(("", {}, {})), self.is_wanted):
             assert not passing.handlers

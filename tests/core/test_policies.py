@@ -209,7 +209,7 @@ class TestQuarantine:
         assert state(telemetry) == "attached"
 
     def test_releasing_what_is_not_attached_is_refused(self, telemetry: Telemetry) -> None:
-        with pytest.raises(HandlerNotFoundError, match="under the id 'nobody'"):
+        with pytest.raises(HandlerNotFoundError, match="with the id 'nobody'"):
             telemetry.release("nobody")
 
     def test_it_can_be_detached_meanwhile(self, telemetry: Telemetry, flaky: Flaky) -> None:

@@ -610,7 +610,7 @@ class TestSources:
                 time.sleep(waits.pop())
             return time.time_ns()
 
-        monkeypatch.setattr("heliograph._core.active_span._time_ns", interrupted)
+        monkeypatch.setattr("heliograph._core.spans._time_ns", interrupted)
         before = time.time_ns()
 
         with telemetry.span("a.b"):

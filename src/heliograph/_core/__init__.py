@@ -1,2 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Implementation of the core: event dispatch, handlers, spans and bound context."""
+"""Implementation of the core, modeled on Erlang's `:telemetry` 1.x.
+
+Read the modules in this order:
+
+*   `dispatcher`: the public API, `Telemetry` with its `Event` and `Span` handles.
+*   `events`: the `execute` loop, and the table that routes event names to handlers.
+*   `handlers`: an attached handler, and what happens when it raises.
+*   `spans`: the context manager that emits `start`, `stop` and `exception` events.
+*   `context`: fields that `bind` adds to all events in the current context.
+
+The core only depends on the standard library. `logging`, `traceback`, `functools` and `typing`
+take longer to import than the whole core, so they are imported on first use, if at all. For the
+same reason, modules define `TYPE_CHECKING = False` instead of importing it from `typing`.
+"""

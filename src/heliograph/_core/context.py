@@ -1,19 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fields that are bound to a context: what all events, spans and log records in it have.
+"""Context binding: fields that `bind` adds to all events, spans and log records in a context.
 
-How it works:
+One context variable holds an immutable `_State`. Handlers run in the emitter's context and read
+the fields from there, so binding adds no cost to an event that has no handlers.
 
-*   One context variable holds an immutable state: the fields, which of them the next service gets,
-    and the innermost `with` around them. Handlers run in the emitter's context, so they look the
-    fields up there, and an event that has no handlers pays nothing.
-*   A state refers to the one before it only while a `with` has to bring that back. So a task that
-    binds again and again for ever does not grow.
-*   A `with` may end in another context: a task closes the async generator that another one has
-    left. It can't change the context where it began, so it marks itself as over, and `_present`
-    skips what is over.
-*   A request is handled in several contexts: web frameworks run middleware, endpoints and functions
-    written with `def` in tasks and threads of their own. All these states refer to one
-    `HandledRequest`. `bind` notes there what the request's span gets at its end.
+A state only refers to an earlier one while a `with` block or a `Scope` has to restore it. A task
+can therefore call `bind` indefinitely without leaking memory.
 """
 
 from __future__ import annotations
@@ -22,44 +14,180 @@ import sys
 from contextvars import ContextVar
 from types import MappingProxyType
 
-from heliograph._core.active_span import EMPTY
+from heliograph._core.values import EMPTY
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from contextvars import Token
-    from typing import Any, Final, Self, TypeAlias
+    from typing import Any, Final, Self
 
-    _State: TypeAlias = tuple[
-        Mapping[str, Any], frozenset[str], "Binding | None", "HandledRequest | None", int
-    ]
+MAX_BOUND_FIELDS: Final = 128
+"""Limits memory use if an application generates field names. The oldest field is evicted."""
 
-MOST_FIELDS: Final = 128
-"""Fields that a context may have; the one that was bound first makes room. Our choice, for names
-that a program makes up."""
 
-ever_bound: Final[list[bool]] = []
-"""Not empty as soon as anything may be bound. Until then, spans and log events need not look."""
-_NOTHING: Final[_State] = (EMPTY, frozenset(), None, None, 0)
-_state: ContextVar[_State] = ContextVar("heliograph_bound", default=_NOTHING)
+class _Flag(list[bool]):
+    """A mutable boolean. As a list, it can be tested on hot paths without calling Python code."""
+
+    def set(self) -> None:
+        self[:] = [True]
+
+
+ever_bound: Final = _Flag()
+"""True once fields may be bound anywhere. Until then, consumers can skip calling `bound`."""
 
 received: Final[list[Callable[[], Mapping[str, Any]]]] = []
-"""Return what the present request's sender has bound; what is bound here wins."""
+"""Functions that return the fields received as baggage. Locally bound fields take precedence."""
+
+
+class _State:
+    """The bindings of one context. A state is never modified.
+
+    Attributes:
+        fields: The bound values by name.
+        baggage: The names of the fields that are propagated to other services.
+        block: The innermost `with bind(...)` block.
+        scope: The innermost scope.
+        scope_version: The version of the scope's shared fields that `fields` already includes.
+    """
+
+    __slots__ = ("baggage", "block", "fields", "scope", "scope_version")
+
+    def __init__(
+        self,
+        fields: Mapping[str, Any],
+        baggage: frozenset[str],
+        block: Binding | None,
+        scope: Scope | None,
+        scope_version: int,
+    ) -> None:
+        self.fields = fields
+        self.baggage = baggage
+        self.block = block
+        self.scope = scope
+        self.scope_version = scope_version
+
+
+_UNBOUND: Final = _State(EMPTY, frozenset(), None, None, 0)
+_state: ContextVar[_State] = ContextVar("heliograph_bound", default=_UNBOUND)
+
+
+def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more: Any) -> Binding:
+    """Add fields to all subsequent events, spans and log records in the current context.
+
+        heliograph.bind(tenant="acme", order_id="A-17")
+
+    The fields stay bound until the task, the enclosing `with bind(...)` block, or the span of the
+    current request or message ends. That span receives the fields too. To unbind them sooner, use
+    the result as a context manager:
+
+        with heliograph.bind(tenant="acme"):
+            ...
+
+    An event's own metadata takes precedence over bound fields. New tasks and `asyncio.to_thread`
+    calls inherit the current fields; other threads need `contextvars.copy_context`.
+
+    Args:
+        fields: Values by name. A value of None unbinds the field. If more than 128 fields are
+            bound, the oldest are evicted.
+        baggage: Whether to propagate the fields to downstream services, which may include third
+            parties.
+        more: Additional fields.
+
+    Returns:
+        A context manager that restores the previous fields on exit. Using it is optional.
+
+    Raises:
+        TypeError: `baggage` is not a bool, or a field name is not a string.
+    """
+    if baggage.__class__ is not bool:
+        raise TypeError(
+            f"baggage must be True or False, got {baggage!r}; "
+            "to bind a field of that name, use bind({'baggage': ...})"
+        )
+    if not ever_bound:
+        ever_bound.set()
+    new = {**fields, **more}
+    for name in new:
+        if not isinstance(name, str):
+            raise TypeError(f"field names must be strings, got {name!r}")
+    state = _current_state()
+    merged = {name: value for name, value in {**state.fields, **new}.items() if value is not None}
+    while len(merged) > MAX_BOUND_FIELDS:
+        del merged[next(iter(merged))]
+    propagated = state.baggage | new.keys() if baggage else state.baggage - new.keys()
+    scope, version = state.scope, state.scope_version
+    if scope is not None:
+        scope.on_bind(state.fields, new, baggage=baggage)
+        version = scope.version
+    _state.set(
+        _State(MappingProxyType(merged), propagated & merged.keys(), state.block, scope, version)
+    )
+    binding = Binding()
+    binding._previous, binding._token, binding._exited_elsewhere = state, None, False
+    return binding
+
+
+def bound() -> Mapping[str, Any]:
+    """Return the fields that are bound in the current context.
+
+    Handlers run in the emitter's context, so they can call this to get the fields of an event:
+
+        def log_event(event, measurements, metadata, config):
+            print(event, {**heliograph.bound(), **metadata})
+    """
+    fields = EMPTY if _state.get() is _UNBOUND else _current_state().fields
+    for get_received in received:
+        upstream = get_received()
+        if upstream:
+            fields = MappingProxyType({**upstream, **fields})
+    return fields
+
+
+def with_bound(
+    metadata: Mapping[str, Any], include: Callable[[str], bool] | None = None
+) -> Mapping[str, Any]:
+    """Return an event's metadata, followed by the bound fields that it doesn't already have.
+
+    If `metadata` is not a working mapping, it is returned unchanged.
+    """
+    fields = bound()
+    if not fields:
+        return metadata
+    try:
+        names = filter(include, fields) if include is not None else fields
+        return {**metadata, **{name: fields[name] for name in names if name not in metadata}}
+    except Exception:  # noqa: BLE001 - a custom mapping can raise anything
+        return metadata
+
+
+def bound_as_baggage(declared: frozenset[str] = frozenset()) -> dict[str, Any]:
+    """Return the fields to propagate: those bound with `baggage=True` or named in `declared`."""
+    state = _current_state()
+    return {
+        name: value
+        for name, value in state.fields.items()
+        if name in state.baggage or name in declared
+    }
 
 
 class Binding:
-    """What `bind` returns: `with` ends it, and all that was bound within."""
+    """The context manager returned by `bind`.
 
-    __slots__ = ("_before", "_over", "_token")
-    _before: _State
-    _over: bool
+    On exit, it undoes that call and any other `bind` calls that were made inside the block.
+    """
+
+    __slots__ = ("_exited_elsewhere", "_previous", "_token")
+    _exited_elsewhere: bool
+    _previous: _State
     _token: Token[_State] | None
 
     def __enter__(self) -> Self:
-        fields, sent, _, request, version = _present()
-        if request is not None:
-            request._keep_to_itself(version)
-        self._token = _state.set((fields, sent, self, request, version))
+        state = _current_state()
+        scope, version = state.scope, state.scope_version
+        if scope is not None:
+            scope.on_enter_block(version)
+        self._token = _state.set(_State(state.fields, state.baggage, self, scope, version))
         return self
 
     def __exit__(self, *exc: object) -> None:
@@ -69,219 +197,158 @@ class Binding:
         state = _state.get()
         try:
             _state.reset(token)
-        except ValueError:  # it began in another context
-            self._over = True
+        except ValueError:
+            # The block was entered in another context, which happens when one task closes an async
+            # generator that another abandoned. That context can't be modified from here, so mark
+            # the block for `_current_state` to skip.
+            self._exited_elsewhere = True
             return
-        scope = state[2]
-        while scope is not None and scope is not self:
-            scope = scope._before[2]
-        # Two generators may end in the order in which they began. The first ends both.
-        _state.set(state if scope is None else self._before)
+        block = state.block
+        while block is not None and block is not self:
+            block = block._previous.block
+        # Blocks in generators can exit out of order. If an outer block has already exited, it has
+        # undone this one too, and restoring `_previous` would bring its fields back.
+        _state.set(state if block is None else self._previous)
 
 
-class HandledRequest:
-    """A request or message that a program handles: it ends what is bound for it.
+class Scope:
+    """Base class for a unit of work that runs in several contexts and limits its bindings.
+
+    A scope starts when it is created. Contexts that are copied from the current one refer to the
+    same scope, so a subclass can use the `on_` hooks to see their bindings, and `share` to make
+    a binding visible in all of them.
 
     Attributes:
-        version: How often a function in a thread has bound something for all of the request.
-        for_all: What these functions have bound: versions, values, and whether the next service
-            gets them.
+        version: The number of `share` calls so far.
+        shared: `(version, value, baggage)` of each shared field, by name.
     """
 
-    __slots__ = ("_before", "_bound", "_over", "for_all", "version")
-    _before: _State
-    _bound: dict[str, Any]
-    _over: bool
+    __slots__ = ("_previous", "shared", "version")
 
     def __init__(self) -> None:
-        """Begin, in the present context."""
-        self._before = (fields, sent, scope, _, _) = _present()
-        self._bound = {}
-        self._over = False
-        self.version: int = 0
-        self.for_all: dict[str, tuple[int, Any, bool]] = {}
-        _state.set((fields, sent, scope, self, 0))
-
-    def bound(self) -> Mapping[str, Any]:
-        """Return what was bound since it began, in whatever context.
-
-        Without what was bound for its parts, one after the other or at once: such fields have had
-        several values, of which none replaced another.
-        """
-        bound = self._bound.copy()  # other threads may go on
-        return {k: v for k, v in bound.items() if v is not None and v is not _SEVERAL}
+        self._previous = state = _current_state()
+        self.version = 0
+        self.shared: dict[str, tuple[int, Any, bool]] = {}
+        _state.set(_State(state.fields, state.baggage, state.block, self, 0))
 
     def end(self) -> None:
-        """End what was bound since it began, for the code that goes on in this context."""
-        self._over = True
-        request = _state.get()[3]
-        while request is not None and request is not self:
-            request = request._before[3]
-        if request is not None:
-            _state.set(self._before)
+        """Undo the bindings made in the current context since the scope started."""
+        scope = _state.get().scope
+        while scope is not None and scope is not self:
+            scope = scope._previous.scope
+        if scope is not None:
+            _state.set(self._previous)
 
-    def _note(self, present: Mapping[str, Any], given: Mapping[str, Any], sent: bool) -> None:
-        if self._over:
+    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
+        """Handle a `bind` call that adds the `new` fields to the `current` ones."""
+
+    def on_enter_block(self, version: int) -> None:
+        """Handle the start of a `with bind(...)` block in a context that is at `version`."""
+
+    def share(self, fields: Mapping[str, Any], *, baggage: bool) -> None:
+        """Bind fields in all contexts of this scope."""
+        self.version += 1
+        self.shared |= {name: (self.version, value, baggage) for name, value in fields.items()}
+
+    def unshare(self, version: int) -> None:
+        """Withdraw the fields that were shared at `version`."""
+        # Other threads may be binding. Unlike `copy()`, `list(d.items())` is not atomic, because
+        # allocating the pairs can run the garbage collector, which can switch threads.
+        for name, (shared_at, _, _) in self.shared.copy().items():
+            if shared_at == version:
+                self.shared.pop(name, None)
+
+
+def _current_state() -> _State:
+    """Return the current context's state, updated with changes made from other contexts."""
+    state = _state.get()
+    block = state.block
+    while block is not None:
+        if block._exited_elsewhere:
+            state = block._previous
+        block = block._previous.block
+    scope = state.scope
+    if scope is not None and scope.version > state.scope_version:
+        return _with_shared_fields(state, scope)
+    return state
+
+
+def _with_shared_fields(state: _State, scope: Scope) -> _State:
+    """Return `state` plus the fields that were shared after it was created."""
+    fields, baggage = dict(state.fields), set(state.baggage)
+    for name, (shared_at, value, is_baggage) in scope.shared.copy().items():
+        if shared_at > state.scope_version:
+            fields[name] = value
+            (baggage.add if is_baggage else baggage.discard)(name)
+    fields = {name: value for name, value in fields.items() if value is not None}
+    return _State(MappingProxyType(fields), frozenset(baggage), state.block, scope, scope.version)
+
+
+_CONFLICTING: Final = object()
+
+
+class HandledRequest(Scope):
+    """The binding scope of an incoming request or message."""
+
+    __slots__ = ("_bound", "_ended")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._bound: dict[str, Any] = {}
+        self._ended = False
+
+    def bound(self) -> Mapping[str, Any]:
+        """Return the fields that were bound in any of the request's contexts.
+
+        A field is omitted if parts of the request bound it to different values without one
+        replacing the other, as a loop over order lines would.
+        """
+        bound = self._bound.copy()  # other threads may still be binding
+        return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
+
+    def end(self) -> None:
+        """Stop collecting fields, and undo the request's bindings in the current context."""
+        self._ended = True
+        super().end()
+
+    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
+        """Collect the new fields, and share them if a task is awaiting the current thread."""
+        if self._ended:
             return
         bound = self._bound
-        for name, value in given.items():
+        for name, value in new.items():
             known = bound.get(name)
-            if known is None or known is present.get(name):
+            if known is None or known is current.get(name):
                 bound[name] = value
-            elif value is not None and not _is_same(known, value):
-                bound[name] = _SEVERAL
-        if len(bound) > MOST_FIELDS:
-            for name in [*bound][:-MOST_FIELDS]:  # other threads of the request may bind meanwhile
+            elif value is not None and not _are_equal(known, value):
+                bound[name] = _CONFLICTING
+        if len(bound) > MAX_BOUND_FIELDS:
+            for name in [*bound][:-MAX_BOUND_FIELDS]:  # other threads may evict the same names
                 bound.pop(name, None)
-        if _is_awaited_function():
-            self.version += 1
-            self.for_all |= {name: (self.version, value, sent) for name, value in given.items()}
+        if _in_anyio_worker_thread():
+            self.share(new, baggage=baggage)
 
-    def _keep_to_itself(self, version: int) -> None:
-        """Take back what a function has bound for all: it was for a `with` of its own."""
-        if self.for_all and _is_awaited_function():
-            for name, entry in self.for_all.copy().items():  # other threads may bind meanwhile
-                if entry[0] == version:
-                    self.for_all.pop(name, None)
+    def on_enter_block(self, version: int) -> None:
+        """Withdraw the fields just shared, because they were only meant for the `with` block."""
+        if self.shared and _in_anyio_worker_thread():
+            self.unshare(version)
 
 
-_SEVERAL: Final = object()
-
-
-def _is_same(one: object, other: object) -> bool:
+def _are_equal(one: object, other: object) -> bool:
     try:
         return one is other or bool(one == other)
-    except Exception:  # noqa: BLE001 - the values' own methods may do anything
+    except Exception:  # noqa: BLE001 - a custom `__eq__` can raise anything
         return False
 
 
-def _is_awaited_function() -> bool:
-    """Whether a coroutine waits for this function, as FastAPI's for those written with `def`.
+def _in_anyio_worker_thread() -> bool:
+    """Return whether this thread runs a function on behalf of a task, as for `def` in FastAPI.
 
-    anyio runs such a function in a thread, in a copy of the coroutine's context.
+    AnyIO runs such a function in a copy of the task's context, so the task would not see its
+    bindings unless they are shared.
     """
     if "anyio" not in sys.modules:
         return False
     from threading import current_thread
 
     return type(current_thread()).__module__.startswith("anyio.")
-
-
-def bind(fields: Mapping[str, Any] = EMPTY, /, *, baggage: bool = False, **more: Any) -> Binding:
-    """Give fields to every event, span and log record from now on, in this context.
-
-        heliograph.bind(tenant="acme", order_id="A-17")
-
-    They stay until the context ends, such as a task of asyncio, or the `with` around this call, or
-    the span of the request or message that is being handled. That span has them as well. To end
-    them earlier, write a `with` of their own:
-
-        with heliograph.bind(tenant="acme"):
-            ...
-
-    A field that an event has itself wins. Tasks, and functions that `asyncio.to_thread` calls,
-    have the fields that were bound when they began. Threads need a copy of the context.
-
-    Args:
-        fields: Names and values. None as the value ends a binding. Of more than 128 names, the
-            first ones are forgotten.
-        baggage: Whether the services that this one calls get these fields as well. Strangers may
-            be among them.
-        more: More of them, as keywords.
-
-    Returns:
-        What `with` can end; without it there is nothing to do.
-
-    Raises:
-        TypeError: `baggage` is a value, or a name is no text.
-    """
-    if baggage.__class__ is not bool:
-        raise TypeError(
-            f"baggage is {baggage!r}; it says whether other services get the fields. "
-            "To bind a field of that name, write bind({'baggage': ...})"
-        )
-    if not ever_bound:
-        ever_bound.append(True)
-    binding = Binding()
-    binding._over, binding._token = False, None
-    binding._before = (present, sent, scope, request, version) = _present()
-    given = {**fields, **more}
-    for name in given:
-        if not isinstance(name, str):
-            raise TypeError(f"can't bind {name!r}: a field's name is a text")
-    bound = {name: value for name, value in {**present, **given}.items() if value is not None}
-    while len(bound) > MOST_FIELDS:
-        del bound[next(iter(bound))]
-    sent = sent | given.keys() if baggage else sent - given.keys()
-    if request is not None:
-        request._note(present, given, baggage)
-        version = request.version
-    _state.set((MappingProxyType(bound), sent & bound.keys(), scope, request, version))
-    return binding
-
-
-def bound() -> Mapping[str, Any]:
-    """Return the fields that are bound here, by name.
-
-    A handler calls this for those of its event: it runs in the emitter's context.
-
-        def note(event, measurements, metadata, config):
-            print(event, {**heliograph.bound(), **metadata})
-    """
-    state = _state.get()
-    fields = EMPTY if state is _NOTHING else _present()[0]
-    for receive in received:
-        more = receive()
-        if more:
-            fields = MappingProxyType({**more, **fields})
-    return fields
-
-
-def with_bound(
-    metadata: Mapping[str, Any], wanted: Callable[[str], bool] | None = None
-) -> Mapping[str, Any]:
-    """Return an event's metadata and, behind them, what is bound here and they lack.
-
-    The metadata may be anything: an emitter is not disturbed.
-    """
-    fields = bound()
-    if not fields:
-        return metadata
-    try:
-        names = filter(wanted, fields) if wanted is not None else fields
-        return {**metadata, **{name: fields[name] for name in names if name not in metadata}}
-    except Exception:  # noqa: BLE001 - the emitter's mapping may do anything
-        return metadata
-
-
-def bound_as_baggage(declared: frozenset[str] = frozenset()) -> dict[str, Any]:
-    """Return the fields for the next service: those that say so, and those that are `declared`."""
-    fields, sent, *_ = _present()
-    return {name: value for name, value in fields.items() if name in sent or name in declared}
-
-
-def _present() -> _State:
-    """Return the state of this context, without what is over."""
-    state = _state.get()
-    scope = state[2]
-    while scope is not None:
-        if scope._over:
-            state = scope._before
-            scope = state[2]
-        else:
-            scope = scope._before[2]
-    request = state[3]
-    if request is not None and request.version > state[4]:
-        return _with_those_for_all(state, request)
-    return state
-
-
-def _with_those_for_all(state: _State, request: HandledRequest) -> _State:
-    """Return a state with what functions in threads have bound since it was made."""
-    fields, sent = dict(state[0]), set(state[1])
-    for name, (version, value, is_sent) in request.for_all.copy().items():
-        if version > state[4]:
-            fields[name] = value
-            (sent.add if is_sent else sent.discard)(name)
-    fields = {name: value for name, value in fields.items() if value is not None}
-    return MappingProxyType(fields), frozenset(sent), state[2], request, request.version

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans around functions of every kind; imported when the first one is decorated."""
+"""Span decorators for functions, coroutine functions, generators and async generators."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ if TYPE_CHECKING:
 _F = TypeVar("_F", bound="Callable[..., Any]")
 
 
-def _first_step(inner: AsyncIterator[Any]) -> Awaitable[Any]:
-    """Begin a generator that its wrapper alone closes.
+def _start_untracked(inner: AsyncIterator[Any]) -> Awaitable[Any]:
+    """Start an async generator without registering it with the event loop.
 
-    An event loop that knew both would close both at once, and one of them would fail.
+    Its wrapper is responsible for closing it. If the loop tracked both generators, it would close
+    them concurrently at shutdown, and one of the two `aclose` calls would fail.
     """
     hooks = sys.get_asyncgen_hooks()
     try:
@@ -34,8 +35,7 @@ def decorate(
     span: Callable[[Mapping[str, Any]], AbstractContextManager[object]],
     metadata: Mapping[str, Any],
 ) -> _F:
-    """Return a function that does the same within a span, whatever kind of function it is."""
-    # Annotated loosely: wraps gives each wrapper the signature of what it wraps.
+    """Wrap `function` in a span, preserving whether it is a coroutine function or generator."""
     call: Callable[..., Any] = function
     flags = code_flags(function)
     wrapper: Callable[..., Any]
@@ -56,11 +56,11 @@ def decorate(
     elif flags & ASYNC_GENERATOR:
 
         async def run_async_generator(*args: Any, **kwargs: Any) -> Any:
-            # Python has no `async yield from`: forward values, exceptions and the close one by one.
+            # Python has no `async yield from`, so forward `asend`, `athrow` and `aclose` by hand.
             with span(metadata):
                 inner = call(*args, **kwargs)
                 try:
-                    step = _first_step(inner)
+                    step = _start_untracked(inner)
                     while True:
                         try:
                             value = await step
@@ -70,7 +70,7 @@ def decorate(
                             sent = yield value
                         except GeneratorExit:
                             raise
-                        except BaseException as thrown:  # noqa: BLE001 - whatever it is, the inner one decides
+                        except BaseException as thrown:  # noqa: BLE001 - forwarded to `inner`
                             step = inner.athrow(thrown)
                         else:
                             step = inner.asend(sent)
@@ -85,4 +85,4 @@ def decorate(
                 return call(*args, **kwargs)
 
         wrapper = run
-    return wraps(call)(wrapper)  # type: ignore[return-value]  # it has the signature of _F
+    return wraps(call)(wrapper)  # type: ignore[return-value]  # same signature as `function`

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Make handlers with their first event: programs export many catalogs, and emit few of the events.
+"""Lazy handlers, which are only built when their first event arrives.
 
-To generate the functions of all events would take a quarter of a second at each start.
+Applications export many catalogs but emit few of their events. Generating a handler for every
+event up front would add about a quarter of a second to startup.
 """
 
 from __future__ import annotations
@@ -11,22 +12,22 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from typing import Any
 
-    from heliograph.typing import Handler
+    from heliograph._core.protocols import Handler
 
 
-def deferred(make: Callable[[], Handler]) -> Handler:
-    """Return a handler that makes the real one with its first event.
+def deferred(build: Callable[[], Handler]) -> Handler:
+    """Return a handler that calls `build` on its first event and delegates to the result.
 
-    Two threads may make one each at the same moment, so the real one must keep nothing in itself.
+    Racing threads may each call `build`, so the handler that it returns must be stateless.
     """
-    made: Handler | None = None
+    handler: Handler | None = None
 
     def handle(
         event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
     ) -> None:
-        nonlocal made
-        if made is None:
-            made = make()
-        made(event, measurements, metadata, config)
+        nonlocal handler
+        if handler is None:
+            handler = build()
+        handler(event, measurements, metadata, config)
 
     return handle

@@ -1,175 +1,200 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Attached handlers: how `execute` calls them, and what follows when one raises an exception."""
+"""Attached handlers and observers, and their failure policies: detach, keep or quarantine."""
 
 from __future__ import annotations
 
 from _thread import RLock, _local
 
-from heliograph._core.active_span import EMPTY, now, stacktrace
+from heliograph._core.generics import final
+from heliograph._core.spans import now, stacktrace
+from heliograph._core.values import Frozen
 from heliograph._util.forks.locks import hold
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterable, Mapping
-    from typing import Any, Final, Literal, Protocol, TypeAlias
+    from collections.abc import Callable, Hashable, Mapping
+    from typing import Any, Final, Literal, Protocol, Self, TypeAlias
 
-    from heliograph.typing import Execute, Handler
+    from heliograph._core.protocols import Execute, Handler, OnFailure
 
-    Policy: TypeAlias = Literal["detach", "keep", "quarantine", "raise"]
-    Entry: TypeAlias = tuple[Handler, Any, "Attached"]
+    FailurePolicy: TypeAlias = Literal["detach", "keep", "quarantine", "raise"]
+    HandlerKind: TypeAlias = Literal["handler", "observer", "first_only", "passive"]
+    # `(call, config, attached)`. This is a plain tuple because `execute` unpacks those fastest.
+    Entry: TypeAlias = tuple[Handler, Any, "AttachedHandler"]
+
+    class _Router(Protocol):
+        def remove_handler(self, attached: AttachedHandler) -> bool: ...
+        def remove_observer(self, attached: AttachedHandler) -> bool: ...
+        def set_quarantine(self, attached: AttachedHandler, duration_ns: int) -> None: ...
 
     class _Dispatcher(Protocol):
-        """What a handler needs of its `heliograph.Telemetry`."""
+        """The part of `Telemetry` that is needed to handle a failure."""
 
         class_only: set[str]
         execute: Execute
 
-        def _remove(self, attached: Attached) -> bool: ...
-        def _set_pause(self, attached: Attached, pause: int) -> None: ...
-        def _drop_observer(self, attached: Attached) -> bool: ...
+        @property
+        def _router(self) -> _Router: ...
 
 
 FAILURE: Final = "telemetry.handler.failure"
-"""The event executed when a handler raises; catalogued in heliograph.yaml."""
+"""Name of the event that is emitted when a handler raises. It is declared in heliograph.yaml."""
 
-# A kept handler may fail with every event, so it is logged once a minute at most.
-KEEP_LOG_INTERVAL_NS: Final = 60_000_000_000
+BATCH_ATTRIBUTE: Final = "heliograph_many"
+"""Attribute under which a handler can offer a batch version of itself. `Event.execute_many` calls
+it once, with the event name and all `(measurements, metadata)` pairs. It must not raise."""
 
-# Our choice: a handler that failed rests for a second, then twice as long each time it fails again.
-QUARANTINE_FIRST_NS: Final = 1_000_000_000
-QUARANTINE_LONGEST_NS: Final = 300_000_000_000
-_NEVER: Final = 1 << 63  # later than any clock of nanoseconds
+# With `on_failure="keep"`, a handler may fail on every event, so its log messages are throttled.
+_FAILURE_LOG_INTERVAL_NS: Final = 60_000_000_000
+_INITIAL_QUARANTINE_NS: Final = 1_000_000_000
+_MAX_QUARANTINE_NS: Final = 300_000_000_000
+_END_OF_TIME_NS: Final = 1 << 63
+_FRAMES_TO_REPORT_FAILURE: Final = 64
 
-writing: Final = RLock()
-hold("handlers", lambda: (writing,))
+# All dispatchers share one lock, because writes are rare and a single lock is easy to keep
+# consistent across `fork`.
+write_lock: Final = RLock()
+hold("handlers", lambda: (write_lock,))
 
-_reporting: Final = _local()
+_thread_state: Final = _local()
 
 
-class Attached:
-    """One attached handler. Its entries in all events share this object."""
+def select_all(_name: str) -> bool:
+    """Select every event name."""
+    return True
+
+
+class AttachedHandler:
+    """The state of one handler or observer, shared by its entries in all events.
+
+    Attributes:
+        kind: A `"handler"` receives the `events` that it is attached to. The other kinds receive
+            events of any name; see `Telemetry.observe`, `_observe_first` and `_observe_quietly`.
+        priority: Handlers of an event are called in ascending order of priority.
+        selects: The name filter of a first-only or passive observer.
+        entry: The current entry in the routing table. It is replaced during a quarantine.
+        active: False once the handler has been detached.
+        quarantine_ns: Duration of the current quarantine, or 0 if there is none.
+        retry_at_ns: Monotonic time at which a quarantined handler is called again.
+    """
 
     __slots__ = (
+        "_logged_at_ns",
+        "active",
         "config",
         "entry",
         "events",
         "failures",
         "handler",
         "handler_id",
-        "live",
-        "logged_at",
+        "kind",
         "on_failure",
-        "pause",
-        "place",
-        "retry_at",
+        "priority",
+        "quarantine_ns",
+        "retry_at_ns",
+        "selects",
         "telemetry",
     )
-    telemetry: _Dispatcher
-    handler_id: Hashable
-    events: tuple[str, ...]
-    """Empty for an observer."""
-    handler: Handler
-    config: Any
-    on_failure: Policy
-    entry: Entry
-    """Its present entry in the events' tuples."""
-    live: bool
-    failures: int
-    logged_at: int | None
-    pause: int
-    """Length of the present quarantine in nanoseconds; 0 outside one."""
-    place: int
-    """Its events call it before others if this is -1, and after them if it is 1."""
-    retry_at: int
-    """Monotonic time at which the quarantined handler may try again."""
 
     def __init__(
         self,
         telemetry: _Dispatcher,
         handler_id: Hashable,
-        events: tuple[str, ...],
         handler: Handler,
-        config: Any,
-        on_failure: Policy,
-        place: int = 0,
+        on_failure: FailurePolicy,
+        *,
+        kind: HandlerKind = "handler",
+        events: tuple[str, ...] = (),
+        config: Any = None,
+        priority: int = 0,
+        selects: Callable[[str], bool] = select_all,
     ) -> None:
-        self.place = place
         self.telemetry = telemetry
         self.handler_id = handler_id
-        self.events = events
         self.handler = handler
-        self.config = config
         self.on_failure = on_failure
-        self.entry = (handler, config, self)
-        self.live = True
+        self.kind = kind
+        self.events = events
+        self.config = config
+        self.priority = priority
+        self.selects = selects
+        self.entry: Entry = (handler, config, self)
+        self.active = True
         self.failures = 0
-        self.logged_at = None
-        self.pause = self.retry_at = 0
+        self.quarantine_ns = self.retry_at_ns = 0
+        self._logged_at_ns: int | None = None
 
-    def gate(
+    def enables(self, name: str) -> bool:
+        """Return whether this handler makes `Event.handlers` true for an event."""
+        return self.kind != "passive" and self.selects(name)
+
+    def describe(self, event: str) -> HandlerInfo:
+        """Return a snapshot of this handler for one of its events."""
+        return HandlerInfo(
+            self.handler_id,
+            event,
+            self.handler,
+            self.config,
+            self.on_failure,  # type: ignore[arg-type]  # only observers can have "raise"
+            "quarantined" if self.quarantine_ns else "attached",
+            self.failures,
+            self.events,
+        )
+
+    def call_if_due(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
     ) -> None:
-        """Replace a quarantined handler: drop events until it may try again."""
-        with writing:
-            clock, _ = now()
-            if clock < self.retry_at:
+        """Stand in for a quarantined handler, like a circuit breaker with exponential backoff.
+
+        Events are dropped until the retry time. The next event is then passed to the handler as a
+        probe, whose success releases the handler and whose failure doubles the quarantine.
+        """
+        with write_lock:
+            monotonic_time, _ = now()
+            if monotonic_time < self.retry_at_ns:
                 return
-            # One event tries. Those of other threads are still dropped meanwhile.
-            self.retry_at = _NEVER
+            self.retry_at_ns = _END_OF_TIME_NS  # keep dropping other threads' events
         try:
             self.handler(event, measurements, metadata, config)
         except Exception:
-            # The pause grows only here. Calls that began before the pause may still fail during it.
-            with writing:
-                self.pause = min(self.pause * 2, QUARANTINE_LONGEST_NS)
+            # This isn't done in `handle_failure`, because calls that were already in progress when
+            # the quarantine started can fail too, and they must not extend it.
+            with write_lock:
+                self.quarantine_ns = min(self.quarantine_ns * 2, _MAX_QUARANTINE_NS)
             raise
         except BaseException:
-            self.retry_at = clock  # cancelled: the next event tries
+            self.retry_at_ns = monotonic_time  # the probe was canceled; use the next event
             raise
-        self.telemetry._set_pause(self, 0)
+        self.telemetry._router.set_quarantine(self, 0)
 
-    def failed(
+    def handle_failure(
         self,
-        failure: Exception,
+        error: Exception,
         event: str,
         measurements: Mapping[str, Any],
         metadata: Mapping[str, Any],
     ) -> None:
-        """Remove, pause or keep the handler, by `on_failure`; then execute the event, then log."""
-        policy = self.on_failure
-        if policy == "raise":
-            raise failure
-        if not has_room():
-            # The stack is full, so the failure can't be reported here. Let the exception rise to a
-            # caller that has room.
-            if isinstance(failure, RecursionError):
-                raise failure
+        """Apply the failure policy, emit `telemetry.handler.failure`, and log the error."""
+        if self.on_failure == "raise":
+            raise error
+        if not _has_stack_space(_FRAMES_TO_REPORT_FAILURE):
+            # Unwind to an outer `execute` that has enough stack left to report the failure.
+            if isinstance(error, RecursionError):
+                raise error
             raise RecursionError(
-                f"no room on the stack to report a failed handler of {event}"
-            ) from failure
-        telemetry = self.telemetry
-        with writing:
-            self.failures += 1
-            if policy == "keep":
-                consequence = "it stays attached"
-            elif policy == "quarantine":
-                pause = self.pause or QUARANTINE_FIRST_NS
-                telemetry._set_pause(self, pause)
-                consequence = f"it is paused for {pause / 1e9:g} s"
-            else:
-                remove = telemetry._remove if self.events else telemetry._drop_observer
-                if not remove(self):
-                    return  # another thread has reported it already
-                consequence = "it was detached"
-        if getattr(_reporting, "busy", False):
-            # A handler of the failure event failed. Log it, but don't execute the event again: that
-            # would not end.
-            self._log_failure(failure, event, consequence)
+                f"not enough stack space to report a failed handler of {event}"
+            ) from error
+        outcome = self._apply_failure_policy()
+        if outcome is None:
             return
-        _reporting.busy = True
+        if getattr(_thread_state, "reporting", False):
+            # A handler of the failure event has failed. Emitting it again could recurse forever.
+            self._log_failure(error, event, outcome)
+            return
+        _thread_state.reporting = True
         try:
             monotonic_time, system_time = now()
-            telemetry.execute(
+            self.telemetry.execute(
                 FAILURE,
                 {"monotonic_time": monotonic_time, "system_time": system_time},
                 {
@@ -177,90 +202,135 @@ class Attached:
                     "handler_id": self.handler_id,
                     "handler_config": self.config,
                     "kind": "error",
-                    "reason": failure,
-                    "stacktrace": stacktrace(failure),
+                    "reason": error,
+                    "stacktrace": stacktrace(error),
                     "events": self.events,
                     "measurements": measurements,
                     "metadata": metadata,
-                    "on_failure": policy,
+                    "on_failure": self.on_failure,
                 },
             )
-            self._log_failure(failure, event, consequence)
+            self._log_failure(error, event, outcome)
         finally:
-            _reporting.busy = False
+            _thread_state.reporting = False
 
-    def _log_failure(self, failure: Exception, event: str, consequence: str) -> None:
+    def _apply_failure_policy(self) -> str | None:
+        """Return the outcome for the log, or None if another thread has detached the handler."""
+        router = self.telemetry._router
+        with write_lock:
+            self.failures += 1
+            if self.on_failure == "keep":
+                return "it stays attached"
+            if self.on_failure == "quarantine":
+                duration_ns = self.quarantine_ns or _INITIAL_QUARANTINE_NS
+                router.set_quarantine(self, duration_ns)
+                return f"it is paused for {duration_ns / 1e9:g} s"
+            remove = router.remove_handler if self.kind == "handler" else router.remove_observer
+            return "it was detached" if remove(self) else None
+
+    def _log_failure(self, error: Exception, event: str, outcome: str) -> None:
         if self.on_failure == "keep":
-            with writing:
-                clock, _ = now()
-                last = self.logged_at
-                if last is not None and clock - last < KEEP_LOG_INTERVAL_NS:
+            with write_lock:
+                monotonic_time, _ = now()
+                last = self._logged_at_ns
+                if last is not None and monotonic_time - last < _FAILURE_LOG_INTERVAL_NS:
                     return
-                self.logged_at = clock
+                self._logged_at_ns = monotonic_time
         try:
             import logging
 
-            withheld = event in self.telemetry.class_only
+            redacted = event in self.telemetry.class_only
             logging.getLogger("heliograph").error(
                 "handler %r failed on %s%s; %s",
                 self.handler_id,
                 event,
-                f": {type(failure).__name__}" if withheld else "",
-                consequence,
-                exc_info=None if withheld else failure,
+                f": {type(error).__name__}" if redacted else "",
+                outcome,
+                exc_info=None if redacted else error,
             )
-        except Exception:  # noqa: BLE001, S110 - a broken log filter must not reach the emitter
+        except Exception:  # noqa: BLE001, S110 - a broken log filter must not affect the emitter
             pass
 
 
-def ordered(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    """Return an event's entries in the order in which they are called."""
-    return tuple(sorted(entries, key=lambda entry: entry[2].place))
-
-
-def has_room(frames: int = 64) -> bool:
-    """Return whether so many calls fit on the stack. A report and its log line need under 64."""
+def _has_stack_space(frames: int) -> bool:
+    """Return whether this many nested calls fit within the recursion limit."""
     try:
-        return not frames or has_room(frames - 1)
+        return not frames or _has_stack_space(frames - 1)
     except RecursionError:
         return False
 
 
-def make_execute(
-    get: Callable[[str, tuple[Entry, ...] | None], tuple[Entry, ...] | None],
-) -> tuple[Execute, Callable[[tuple[Entry, ...]], None]]:
-    """Make a dispatcher's `execute`, and what sets the entries of names without handlers.
+@final
+class Observation:
+    """A subscription returned by `observe`. Close it, or use it as a context manager."""
 
-    They are closures: a cell is read faster than an attribute.
+    __slots__ = ("_attached",)
+    _attached: AttachedHandler
+
+    def __init__(self, attached: AttachedHandler) -> None:
+        self._attached = attached
+
+    @property
+    def closed(self) -> bool:
+        """Whether the observer was removed, either by `close` or because it raised."""
+        return not self._attached.active
+
+    def close(self) -> None:
+        """Stop observing. Calling this again has no effect."""
+        self._attached.telemetry._router.remove_observer(self._attached)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()
+
+
+@final
+class HandlerInfo(Frozen):
+    """A snapshot of one handler on one event, as returned by `list_handlers`.
+
+    Attributes:
+        handler_id: The ID that the handler was attached with.
+        event: The event name.
+        handler: The callable.
+        config: The value that is passed to the handler as its fourth argument.
+        on_failure: `"detach"`, `"keep"` or `"quarantine"`.
+        state: `"attached"`, or `"quarantined"` while the handler is paused.
+        failures: How many times the handler has raised since it was attached.
+        events: The names of all events that the handler is attached to.
     """
-    no_handlers: tuple[Entry, ...] | None = None
 
-    def execute(
-        event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY
+    __slots__ = __match_args__ = (
+        "handler_id",
+        "event",
+        "handler",
+        "config",
+        "on_failure",
+        "state",
+        "failures",
+        "events",
+    )
+    handler_id: Hashable
+    event: str
+    handler: Handler
+    config: Any
+    on_failure: OnFailure
+    state: Literal["attached", "quarantined"]
+    failures: int
+    events: tuple[str, ...]
+
+    def __init__(
+        self,
+        handler_id: Hashable,
+        event: str,
+        handler: Handler,
+        config: Any,
+        on_failure: OnFailure,
+        state: Literal["attached", "quarantined"],
+        failures: int,
+        events: tuple[str, ...],
     ) -> None:
-        """Execute an event: call every handler that is attached to its name, in this thread.
-
-            heliograph.execute("shop.order.placed", {"count": 1}, {"order_id": "A-17"})
-
-        An exception in a handler never reaches the caller. Only cancellation, `KeyboardInterrupt`,
-        `SystemExit` and `GeneratorExit` do.
-
-        Args:
-            event: The event's name. It is not checked: without handlers an event costs one look-up.
-            measurements: Numbers, by name. Handlers must not change them.
-            metadata: Whatever else is known, by name. Handlers must not change it.
-        """
-        handlers = get(event, no_handlers)
-        if handlers is not None:
-            for call, config, attached in handlers:
-                try:
-                    call(event, measurements, metadata, config)
-                except Exception as failure:  # noqa: BLE001 - whatever a handler raises
-                    attached.failed(failure, event, measurements, metadata)
-
-    def set_no_handlers(entries: tuple[Entry, ...]) -> None:
-        nonlocal no_handlers
-        no_handlers = entries or None
-
-    execute.__qualname__ = "execute"  # Python's errors about its arguments say it
-    return execute, set_no_handlers
+        values = (handler_id, event, handler, config, on_failure, state, failures, events)
+        for name, value in zip(self.__slots__, values, strict=True):
+            object.__setattr__(self, name, value)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Times that a program gives for a span; imported with the first one, since `datetime` is slow."""
+"""Timestamp validation for `ActiveSpan.at`. Imported lazily, because `datetime` is slow to load."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from typing import Final
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def interval(start: object, end: object) -> tuple[int, int | None]:
-    """Return the start, since 1970, and the duration, both in nanoseconds."""
-    began = _nanoseconds("start", start)
+def start_and_duration(start: object, end: object) -> tuple[int, int | None]:
+    """Return the start as Unix time and the duration, if known, both in nanoseconds."""
+    start_ns = _to_unix_ns("start", start)
     if end is None:
-        return began, None
-    duration = _nanoseconds("end", end) - began
-    if duration < 0:
-        raise ValueError(f"the end, {end}, is before the start, {start}")
-    return began, duration
+        return start_ns, None
+    duration_ns = _to_unix_ns("end", end) - start_ns
+    if duration_ns < 0:
+        raise ValueError(f"end ({end}) is before start ({start})")
+    return start_ns, duration_ns
 
 
-def _nanoseconds(what: str, time: object) -> int:
+def _to_unix_ns(label: str, time: object) -> int:
     if isinstance(time, datetime):
         if time.utcoffset() is None:
             raise ValueError(
-                f"{what} is {time}, in no time zone; add one, such as {what}.replace(tzinfo=UTC)"
+                f"{label} ({time}) has no time zone; add one, such as {label}.replace(tzinfo=UTC)"
             )
         time = (time - _EPOCH) // timedelta(microseconds=1) * 1000
     if isinstance(time, bool) or not isinstance(time, int):
         raise TypeError(
-            f"{what} is {time!r}; give a datetime, or whole nanoseconds since 1970 in UTC"
+            f"{label} must be a datetime or integer nanoseconds since the Unix epoch, got {time!r}"
         )
     if not 0 <= time < 2**63:
-        raise ValueError(f"{what} is {time}; it must be between the years 1970 and 2262")
+        raise ValueError(f"{label} must be between the years 1970 and 2262, got {time}")
     return time

@@ -1,121 +1,129 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks of names, handlers and ids, and the errors for those that are refused."""
+"""Validation of event names, handlers and handler IDs, and the exceptions that it raises."""
 
 from __future__ import annotations
 
 import sys
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from types import CodeType
     from typing import Any, Final
 
-# The flags of a code object that inspect names, without importing it.
+# The `inspect.CO_*` flags, repeated here because `inspect` is slow to import.
 _VARARGS: Final = 0x04
 GENERATOR: Final = 0x20
 COROUTINE: Final = 0x80
 ASYNC_GENERATOR: Final = 0x200
 
-_SEGMENT: Final = "abcdefghijklmnopqrstuvwxyz0123456789_"
+_SEGMENT_CHARACTERS: Final = "abcdefghijklmnopqrstuvwxyz0123456789_"
+# Partials and callable objects can be nested indefinitely.
+_MAX_UNWRAP_DEPTH: Final = 8
 
 
 class EventNameError(ValueError):
-    """An event name is not made of dotted segments `[a-z][a-z0-9_]*`."""
+    """An event name does not consist of dot-separated segments that match `[a-z][a-z0-9_]*`."""
 
 
 class HandlerExistsError(ValueError):
-    """A handler id is taken; ids are unique in a dispatcher, whatever the event."""
+    """A handler ID is already in use. IDs are unique across all events of a dispatcher."""
 
 
 class HandlerNotFoundError(LookupError):
-    """No handler is attached under an id."""
+    """No handler is attached with the given ID."""
 
 
-def check_name(name: object, what: str = "event name") -> str:
-    """Return `name` if it is well-formed."""
+# An exception's module is part of the `error.type` attribute that dashboards and alerts match on,
+# so these classes keep the one that they were released in. The alias lets pickle find them.
+_RELEASED_MODULE: Final = "heliograph._argument_checks"
+for _error in EventNameError, HandlerExistsError, HandlerNotFoundError:
+    _error.__module__ = _RELEASED_MODULE
+sys.modules[_RELEASED_MODULE] = sys.modules[__name__]
+
+
+def check_name(name: object, label: str = "event name") -> str:
+    """Return `name` if it is a valid event name. `label` describes it in the error message."""
     if not isinstance(name, str):
-        fix = ""
-        handled = getattr(name, "name", None)  # of a handle, such as ORDER_PLACED
+        hint = ""
+        handle_name = getattr(name, "name", None)  # the caller may have passed an `Event`
         if isinstance(name, (list, tuple)) and all(isinstance(part, str) for part in name):
-            fix = f"; write {'.'.join(name)!r}"
-        elif isinstance(handled, str):
-            fix = f"; write its name, {handled!r}"
-        raise TypeError(f"{what} {name!r} is not a string{fix}")
+            hint = f"; use {'.'.join(name)!r}"
+        elif isinstance(handle_name, str):
+            hint = f"; use its name, {handle_name!r}"
+        raise TypeError(f"{label} {name!r} is not a string{hint}")
     for segment in name.split("."):
-        # A segment begins with a letter. `strip` leaves an empty text if all characters are
-        # allowed.
-        if not segment or not "a" <= segment[0] <= "z" or segment.strip(_SEGMENT):
-            fix = "; patterns need a catalog, as in heliograph.catalog.load().attach"
-            fix = fix if "*" in name else ""
+        # `strip` returns an empty string if all characters are valid, which avoids importing `re`.
+        if not segment or not "a" <= segment[0] <= "z" or segment.strip(_SEGMENT_CHARACTERS):
+            hint = "; patterns need a catalog, as in heliograph.catalog.load().attach"
+            hint = hint if "*" in name else ""
             raise EventNameError(
-                f"{what} {name!r} is malformed at {segment!r}: it must be segments of a-z, 0-9 "
+                f"{label} {name!r} is malformed at {segment!r}: it must be segments of a-z, 0-9 "
                 "and _, each beginning with a letter, joined by dots, such as 'shop.order.placed'"
-                f"{fix}"
+                f"{hint}"
             )
     return name
 
 
-def check_names(events: Iterable[object], what: str) -> tuple[str, ...]:
-    """Return several names, each once, if all are well-formed."""
+def check_names(events: Iterable[object], label: str) -> tuple[str, ...]:
+    """Validate a non-empty collection of event names, and return them without duplicates."""
     if isinstance(events, str):
         raise TypeError(
             f"attach_many takes several event names, not the string {events!r}; "
             "use attach for a single event"
         )
     try:
-        given = iter(events)
+        iterator = iter(events)
     except TypeError:
         raise TypeError(
-            f"attach_many takes several event names, not {events!r}; give it a list of them"
+            f"attach_many takes several event names, not {events!r}; pass a list of names"
         ) from None
-    names = tuple(dict.fromkeys([check_name(name) for name in given]))
+    names = tuple(dict.fromkeys([check_name(name) for name in iterator]))
     if not names:
-        raise ValueError(f"attach_many: no events for {what}; name at least one")
+        raise ValueError(f"attach_many: no events for {label}; pass at least one name")
     return names
 
 
-def check_callable(function: object, what: str, *arguments: str) -> None:
-    """Refuse a function that can't be called with these arguments, or would do nothing."""
+def check_callable(function: object, label: str, *arguments: str) -> None:
+    """Reject a callback that doesn't accept `arguments`, or whose body would never run."""
     if not callable(function):
-        raise TypeError(f"{what} is not callable: {function!r}")
+        raise TypeError(f"{label} is not callable: {function!r}")
     if makes_callables(function):
-        # Each event would make an object, which does nothing until it is called.
+        # Calling the class would only create an instance, and never run its `__call__`.
         name = getattr(function, "__name__", "")
-        raise TypeError(f"{what} is the class {name}; pass an object of it, such as {name}()")
+        raise TypeError(f"{label} is the class {name}; pass an instance, such as {name}()")
     if code_flags(function) & (COROUTINE | ASYNC_GENERATOR | GENERATOR):
         raise TypeError(
-            f"{what} is a coroutine or generator function, which would never run: {function!r}; "
+            f"{label} is a coroutine or generator function, which would never run: {function!r}; "
             "pass a plain function, or consume events with heliograph.stream"
         )
     if not takes(function, len(arguments)):
         raise TypeError(
-            f"{what} can't be called with {len(arguments)} arguments: {function!r}; "
-            f"let it take {', '.join(arguments)}"
+            f"{label} can't be called with {len(arguments)} arguments: {function!r}; "
+            f"it must accept {', '.join(arguments)}"
         )
 
 
 def makes_callables(function: object) -> bool:
-    """Return whether it is a class whose objects can be called, so that one of them is meant."""
+    """Return whether `function` is a class whose instances are callable."""
     return isinstance(function, type) and any("__call__" in vars(each) for each in function.__mro__)
 
 
 def config_check(handler: object) -> Callable[[Any], object] | None:
-    """Return the handler's own check of its configuration, `check_config`, if it has one.
+    """Return a handler's `check_config` function or method, or None if it has none.
 
-    A function has it as an attribute, an object as a method. The check of a mock is ignored: a mock
-    has every attribute.
+    Attributes provided by `__getattr__` are ignored, because a mock has every attribute.
     """
     check: Callable[[Any], object] | None = getattr(handler, "__dict__", {}).get("check_config")
     if check is None and hasattr(type(handler), "check_config"):
-        check = handler.check_config  # type: ignore[attr-defined]  # the line above has looked
+        check = handler.check_config  # type: ignore[attr-defined]  # checked by `hasattr`
     return check
 
 
-def check_config(handler: object, config: object, what: str) -> None:
-    """Let a handler refuse a configuration that can never work.
+def check_config(handler: object, config: object, label: str) -> None:
+    """Let a handler validate its config.
 
-    An `OSError` is only logged: a folder that is missing now may be there later.
+    An `OSError` is only logged, because it may be temporary, such as a missing directory.
     """
     check = config_check(handler)
     if check is None:
@@ -125,11 +133,11 @@ def check_config(handler: object, config: object, what: str) -> None:
     except OSError as error:
         import logging
 
-        logging.getLogger("heliograph").error("%s: %s", what, error.strerror or error)
+        logging.getLogger("heliograph").error("%s: %s", label, error.strerror or error)
 
 
 def check_handler_id(handler_id: object) -> None:
-    """Refuse an id that can't be looked up."""
+    """Reject a handler ID that is not hashable."""
     try:
         hash(handler_id)
     except TypeError:
@@ -138,38 +146,38 @@ def check_handler_id(handler_id: object) -> None:
         ) from None
 
 
-def check_policy(on_failure: object, what: str, *allowed: str) -> None:
-    """Refuse an `on_failure` that is not among the allowed ones."""
+def check_policy(on_failure: object, label: str, *allowed: str) -> None:
+    """Reject an `on_failure` value that is not in `allowed`."""
     if on_failure not in allowed:
         *others, last = map(repr, allowed)
         raise ValueError(
-            f"{what}: on_failure is {on_failure!r}; it must be {', '.join(others)} or {last}"
+            f"{label}: on_failure is {on_failure!r}; it must be {', '.join(others)} or {last}"
         )
 
 
 def takes(function: Any, count: int) -> bool:
-    """Return whether `function` can be called with so many positional arguments.
+    """Return whether `function` can be called with `count` positional arguments.
 
-    A builtin or a class has no Python code to look at; the answer is yes.
+    This avoids importing `inspect`. Builtins and classes are assumed to accept the arguments.
     """
     bound = 0
-    named: set[str] = set()
-    for _ in range(8):  # bounded as in `code_flags`
+    keywords: set[str] = set()
+    for _ in range(_MAX_UNWRAP_DEPTH):
         code: CodeType | None = getattr(function, "__code__", None)
         if code is not None:
             bound += getattr(function, "__self__", None) is not None
             positional = code.co_varnames[: code.co_argcount]
             if bound + count > len(positional) and not code.co_flags & _VARARGS:
                 return False
-            others = code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]
+            keyword_only = code.co_varnames[code.co_argcount :][: code.co_kwonlyargcount]
             defaults = {*positional[len(positional) - len(function.__defaults__ or ()) :]}
-            known = defaults.union(function.__kwdefaults__ or (), named)
-            given, left = positional[bound : bound + count], positional[bound + count :]
-            return named.isdisjoint(given) and known.issuperset(left + others)
+            optional = defaults.union(function.__kwdefaults__ or (), keywords)
+            passed, remaining = positional[bound : bound + count], positional[bound + count :]
+            return keywords.isdisjoint(passed) and optional.issuperset(remaining + keyword_only)
         partial = getattr(sys.modules.get("functools"), "partial", None)
         if partial is not None and isinstance(function, partial):
             bound += len(function.args)
-            named.update(function.keywords)
+            keywords.update(function.keywords)
             function = function.func
         elif isinstance(function, type):
             break
@@ -179,10 +187,8 @@ def takes(function: Any, count: int) -> bool:
 
 
 def code_flags(function: Any) -> int:
-    """Return the code flags of the code that a call of `function` would run."""
-    # Limited: partials and callable objects may be nested without end.
-    for _ in range(8):
-        # A method has the flags of its function.
+    """Return the `co_flags` of the code that calling `function` would run, or 0 if unknown."""
+    for _ in range(_MAX_UNWRAP_DEPTH):
         code: CodeType | None = getattr(function, "__code__", None)
         if code is not None:
             return code.co_flags
@@ -190,5 +196,5 @@ def code_flags(function: Any) -> int:
         if partial is not None and isinstance(function, partial):
             function = function.func
         else:
-            function = getattr(type(function), "__call__", None)  # noqa: B004 - it is read, not asked for
+            function = getattr(type(function), "__call__", None)  # noqa: B004 - not a callable test
     return 0

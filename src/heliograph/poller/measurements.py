@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""When a poller's measurements are due, and the calls of its measuring functions."""
+"""The state of a poller's measurements, and the tasks and threads that call their functions."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ import contextvars
 import math
 import os
 import threading
-import time
-from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph._core.validation import COROUTINE, code_flags
 from heliograph.telemetry import EMPTY
@@ -24,122 +22,59 @@ if TYPE_CHECKING:
 
     from heliograph.telemetry import Event
 
-
-class Clock(Protocol):
-    """The clock of a poller. A test passes its own."""
-
-    @abstractmethod
-    def now(self) -> int:
-        """Return the time in nanoseconds; it never goes back."""
-
-    @abstractmethod
-    async def wait(self, until: int | None, future: asyncio.Future[Any] | None = None) -> None:
-        """Return at a time, or when a future is done, whichever is first.
-
-        Args:
-            until: The time in nanoseconds; None to wait for the future alone.
-            future: Is neither cancelled nor asked for its result.
-        """
-
-
-class MonotonicClock:
-    """The `Clock` of pollers by default: `time.monotonic_ns`, and the running loop's timers."""
-
-    def now(self) -> int:
-        """Return `time.monotonic_ns()`."""
-        return time.monotonic_ns()
-
-    async def wait(self, until: int | None, future: asyncio.Future[Any] | None = None) -> None:
-        """Sleep until a time, or until a future is done, whichever is first."""
-        delay = None if until is None else max(0, until - self.now()) / 1e9
-        if future is not None:
-            await asyncio.wait((future,), timeout=delay)
-        elif delay is not None:
-            await asyncio.sleep(delay)
-
-
-@dataclass(slots=True)
-class Schedule:
-    """The deadlines of one measurement. It reads no clock: the time is an argument.
-
-    Deadlines lie on a grid of whole periods from `start`, each moved by a random part of `spread`.
-    So neither slow runs nor jitter make them drift. Deadlines that pass during a long run are
-    skipped.
-
-    Attributes:
-        start: Beginning of the grid, nanoseconds.
-        period: Distance of its lines, nanoseconds.
-        spread: How far after its line a deadline may be, nanoseconds, less than the period.
-        random: Gives a number from 0 up to but not including 1.
-    """
-
-    start: int
-    period: int
-    spread: int
-    random: Callable[[], float]
-    _line: int = -1
-
-    def next(self, now: int) -> int:
-        """Return the next deadline. `now` may be later than it by at most the spread."""
-        # The first line after the last one whose deadline may still be ahead, rounding up.
-        ahead = -((self.start + self.spread - now) // self.period)
-        self._line = max(self._line + 1, ahead)
-        return self.start + self._line * self.period + int(self.random() * self.spread)
-
-
 THREAD_NAME: Final = "heliograph-poller"
-"""What the names of the poller's threads begin with."""
+"""The prefix of the names of the poller's threads."""
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
 Measured: TypeAlias = "Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None"
-"""What a measuring function returns: measurements; or a pair of measurements and metadata; or a
-list of either, an event for each; or None if it has executed events itself."""
+"""The result of a measurement function: a mapping of measurements, a `(measurements, metadata)`
+pair, a list of either for several events, or None if the function emits its own events."""
 
 Measure: TypeAlias = Callable[[], Measured] | Callable[[], Awaitable[Measured]]
-"""A measuring function, plain or async."""
+"""A measurement function, which may be a coroutine function."""
 
 OnFailure: TypeAlias = Literal["keep", "remove"]
 """What the poller does with a measurement that failed."""
 
 _Result: TypeAlias = tuple[Any, BaseException | None]
-Returned: TypeAlias = "asyncio.Future[_Result]"
-"""Done when the measuring function has returned, even if that is after the timeout."""
+ResultFuture: TypeAlias = "asyncio.Future[_Result]"
+"""Completes when the measurement function returns, even if that is after the timeout."""
 
 
 class PerProcess:
-    """A place for one object in each process. A forked child finds it empty.
+    """Holds at most one object per process, so that a forked child starts out empty.
 
-    It has no lock: a thread of the parent might hold one during the fork.
+    There is no lock, because a child could inherit it in the locked state.
     """
 
-    __slots__ = ("_things",)
+    __slots__ = ("_by_pid",)
 
     def __init__(self) -> None:
-        self._things: dict[int, Any] = {}
+        self._by_pid: dict[int, Any] = {}
 
-    def take(self, thing: object) -> bool:
-        return self._things.setdefault(os.getpid(), thing) is thing
+    def claim(self, value: object) -> bool:
+        return self._by_pid.setdefault(os.getpid(), value) is value
 
     def get(self) -> Any:
-        return self._things.get(os.getpid())
+        return self._by_pid.get(os.getpid())
 
     def clear(self) -> None:
-        self._things.pop(os.getpid(), None)
+        self._by_pid.pop(os.getpid(), None)
 
 
 @dataclass(frozen=True, slots=True)
 class MeasurementInfo:
-    """One measurement in the list `Poller.measurements`.
+    """A snapshot of one measurement, as returned by `Poller.measurements`.
 
     Attributes:
-        name: Its name, unique in the poller.
-        event: The event that is executed with what it measures.
-        measure: The measuring function.
-        metadata: What each of its events carries.
-        period: Seconds between two runs.
-        timeout: Seconds a run may take, `math.inf` without limit.
+        name: The name, which is unique within the poller.
+        event: Name of the event that is emitted with the result.
+        measure: The measurement function.
+        metadata: The metadata that is added to each event.
+        period: Interval between runs in seconds.
+        timeout: Maximum duration of a run in seconds, or `math.inf`.
         on_failure: `"keep"` or `"remove"`.
-        running: Whether a run is under way.
+        running: Whether a run is in progress.
     """
 
     name: str
@@ -153,7 +88,7 @@ class MeasurementInfo:
 
 
 class Measurement:
-    """One measurement, whether or not the poller runs."""
+    """A registered measurement. Its `period` and `timeout` are in nanoseconds."""
 
     __slots__ = (
         "busy",
@@ -187,7 +122,7 @@ class Measurement:
         self.on_failure: OnFailure = on_failure
         self.is_async = bool(code_flags(measure) & COROUTINE)
         self.busy = PerProcess()
-        self.failing = False  # whether its last run failed; a kept one is logged when that begins
+        self.failing = False  # whether the last run failed
 
     def describe(self) -> MeasurementInfo:
         return MeasurementInfo(
@@ -202,8 +137,8 @@ class Measurement:
         )
 
 
-class PollerRun:
-    """The poller while it runs: its loop, and the tasks and calls to be ended with it."""
+class Session:
+    """The event loop of a running poller, and the tasks and calls to cancel when it stops."""
 
     __slots__ = ("calls", "failure", "finished", "loop", "tasks", "thread")
 
@@ -212,20 +147,20 @@ class PollerRun:
         self.finished = asyncio.Event()
         self.failure: BaseException | None = None
         self.tasks: dict[Measurement, asyncio.Task[None]] = {}
-        self.calls: dict[Returned, Call] = {}
+        self.calls: dict[ResultFuture, Call] = {}
         self.thread: threading.Thread | None = None
 
     def finish(self) -> None:
         self.call_in_loop(self.finished.set)
 
     def call_in_loop(self, function: Callable[..., object], *args: object) -> None:
-        """Call a function in the loop's thread, from any thread, unless the loop has ended."""
+        """Schedule a call in the event loop from any thread. Do nothing if the loop is closed."""
         with suppress(RuntimeError):
             self.loop.call_soon_threadsafe(function, *args)
 
 
 class Call:
-    """One call of a measuring function that is under way."""
+    """A call of a measurement function that is in progress."""
 
     __slots__ = ("name", "task")
 
@@ -234,18 +169,18 @@ class Call:
         self.task = task
 
     def cancel(self) -> None:
-        """Cancel it if it is a task. A thread can't be cancelled."""
+        """Cancel the call if it runs in a task. Threads can't be canceled."""
         if self.task is not None:
             self.task.cancel()
 
 
-def start_call(measurement: Measurement, returned: Returned, session: PollerRun) -> Call:
-    """Call the measuring function in a task or a thread; `returned` gets its result."""
+def start_call(measurement: Measurement, returned: ResultFuture, session: Session) -> Call:
+    """Call the measurement function in a task or thread, and store the result in `returned`."""
     busy = measurement.busy
     task: asyncio.Task[_Result] | None = None
     if measurement.is_async:
 
-        def end(task: asyncio.Task[_Result]) -> None:
+        def on_done(task: asyncio.Task[_Result]) -> None:
             busy.clear()
             if task.cancelled():
                 returned.set_result((None, asyncio.CancelledError("the measurement was cancelled")))
@@ -254,7 +189,7 @@ def start_call(measurement: Measurement, returned: Returned, session: PollerRun)
                 returned.set_result(task.result() if failure is None else (None, failure))
 
         task = session.loop.create_task(_call_async(measurement.measure))
-        task.add_done_callback(end)
+        task.add_done_callback(on_done)
     else:
 
         def work() -> None:
@@ -268,7 +203,7 @@ def start_call(measurement: Measurement, returned: Returned, session: PollerRun)
         name = f"{THREAD_NAME}:{measurement.name}"
         try:
             threading.Thread(target=context.run, args=(work,), name=name, daemon=True).start()
-        except RuntimeError as failure:  # the system allows no more threads
+        except RuntimeError as failure:  # the thread limit is reached
             busy.clear()
             returned.set_result((None, failure))
     call = Call(measurement.name, task)
@@ -280,31 +215,31 @@ def start_call(measurement: Measurement, returned: Returned, session: PollerRun)
 def _call(measure: Callable[[], Any]) -> _Result:
     try:
         return measure(), None
-    except BaseException as failure:  # noqa: BLE001 - SystemExit ends a run, not the program
+    except BaseException as failure:  # noqa: BLE001 - even SystemExit only fails this run
         return None, failure
 
 
 async def _call_async(measure: Callable[[], Coroutine[Any, Any, Any]]) -> _Result:
     try:
         return await measure(), None
-    except Exception as failure:  # noqa: BLE001 - handed over, and reported as what it is
+    except Exception as failure:  # noqa: BLE001 - reported by the poller
         return None, failure
 
 
-def execute(measurement: Measurement, result: object) -> TypeError | None:
-    """Execute the measurement's event with what it returned, or return why that fails."""
+def emit_result(measurement: Measurement, result: object) -> TypeError | None:
+    """Emit the events for a measurement's result. If it is invalid, return the error instead."""
     try:
         pairs = list(_pairs(measurement.name, result))
     except TypeError as failure:
         return failure
     for measurements, metadata in pairs:
-        joined = {**measurement.metadata, **metadata} if metadata else measurement.metadata
-        measurement.event.execute(measurements, joined)
+        merged = {**measurement.metadata, **metadata} if metadata else measurement.metadata
+        measurement.event.execute(measurements, merged)
     return None
 
 
 def _pairs(name: str, result: object) -> Iterable[_Pair]:
-    """Yield measurements and metadata of each event that a result stands for."""
+    """Yield `(measurements, metadata)` for each event in a result."""
     for item in result if isinstance(result, list) else () if result is None else (result,):
         match item:
             case Mapping():
@@ -323,8 +258,8 @@ def _pairs(name: str, result: object) -> Iterable[_Pair]:
                 )
 
 
-def end_taking(session: PollerRun, measurement: Measurement) -> None:
-    """Cancel a measurement's task, and what can be cancelled of its call."""
+def cancel_measurement(session: Session, measurement: Measurement) -> None:
+    """Cancel a measurement's scheduling task and its current call."""
     task = session.tasks.get(measurement)
     if task is not None:
         task.cancel()
@@ -333,20 +268,22 @@ def end_taking(session: PollerRun, measurement: Measurement) -> None:
         call.cancel()
 
 
-def run_in(loop: asyncio.AbstractEventLoop, main: Coroutine[Any, Any, None], grace: float) -> None:
-    """Run a coroutine in its own loop. Closing the loop does not wait for tasks that are stuck.
+def run_and_close(
+    loop: asyncio.AbstractEventLoop, main: Coroutine[Any, Any, None], grace: float
+) -> None:
+    """Run a coroutine and close the loop. Unlike `asyncio.run`, this can't hang on stuck tasks.
 
-    The other tasks get `grace` seconds to end if an exit or interrupt breaks the loop.
+    Remaining tasks are canceled, and get `grace` seconds to finish.
     """
     try:
         try:
             loop.run_until_complete(main)
         finally:
-            left = asyncio.all_tasks(loop)
-            for task in left:
+            remaining = asyncio.all_tasks(loop)
+            for task in remaining:
                 task.cancel()
-            if left:
-                loop.run_until_complete(asyncio.wait(left, timeout=grace))
+            if remaining:
+                loop.run_until_complete(asyncio.wait(remaining, timeout=grace))
             loop.run_until_complete(loop.shutdown_asyncgens())
     finally:
         loop.close()

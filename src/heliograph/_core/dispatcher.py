@@ -1,0 +1,564 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The event dispatcher, `Telemetry`, with its `Event` and `Span` handles.
+
+The three classes share a module because they refer to each other: a dispatcher creates handles,
+and `Event(name)` and `Span(prefix)` look theirs up in the default dispatcher. They validate
+arguments and delegate the work to `events.Router` and `spans.ActiveSpan`.
+"""
+
+from __future__ import annotations
+
+from heliograph._core.events import Router, enabling_entries
+from heliograph._core.generics import SD, SM, D, EventTypes, M, SpanTypes, final, overload
+from heliograph._core.handlers import (
+    BATCH_ATTRIBUTE,
+    AttachedHandler,
+    Observation,
+    select_all,
+    write_lock,
+)
+from heliograph._core.propagation import Propagator
+from heliograph._core.spans import ActiveSpan, make_span
+from heliograph._core.validation import (
+    check_callable,
+    check_config,
+    check_handler_id,
+    check_name,
+    check_names,
+    check_policy,
+)
+from heliograph._core.values import EMPTY
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+    from typing import Any, Final, Literal, TypeAlias
+
+    from typing_extensions import TypeVar
+
+    from heliograph._core.events import Entries
+    from heliograph._core.handlers import HandlerInfo
+    from heliograph._core.protocols import Execute, Handler, Observer, OnFailure, OpenSpan
+
+    _F = TypeVar("_F", bound=Callable[..., Any])
+    _SpansByPrefix: TypeAlias = dict[str, "Span[Any, Any]"]
+else:
+    _SpansByPrefix = dict
+
+# Limits the cache to about 3 MB if an application generates event names, for example from IDs.
+_MAX_CACHED_HANDLES: Final = 10_000
+
+# Typed as Any because type checkers compare a default value with each event's metadata type.
+_NO_METADATA: Any = EMPTY
+
+
+class Telemetry:
+    """An independent event dispatcher with its own handlers, observers and handles.
+
+    Most applications only need the default dispatcher, which the module-level functions use.
+    Create another one to isolate a test or a subsystem.
+
+    Attributes:
+        propagator: Carries trace context in the components' messages. The default is a no-op.
+        class_only: Names of events whose exceptions are redacted to the class name, so that their
+            failures are logged without a traceback. Catalogs add to this set when they are used.
+        expected: Class names of the exceptions that don't count as failures, by span prefix.
+            Catalogs add to this mapping when they are used.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_router",
+        "_spans",
+        "class_only",
+        "execute",
+        "expected",
+        "propagator",
+        "span",
+    )
+
+    execute: Execute
+    span: OpenSpan
+    propagator: Propagator
+    class_only: set[str]
+    expected: dict[str, frozenset[str]]
+
+    def __init__(self) -> None:
+        self._router = Router()
+        self._spans = Spans(self)
+        self.execute = self._router.execute
+        self.span = make_span(self._spans)
+        self.propagator = Propagator()
+        self.class_only = set()
+        self.expected = {}
+
+    def attach(
+        self,
+        handler_id: Hashable,
+        event: str,
+        handler: Handler,
+        config: Any = None,
+        *,
+        on_failure: OnFailure = "detach",
+        replace: bool = False,
+    ) -> None:
+        """Call `handler(event, measurements, metadata, config)` whenever `event` is emitted.
+
+        The handler runs synchronously in the emitter's thread and context, so it should be fast.
+        It must not modify the mappings, because all handlers receive the same objects.
+
+        Args:
+            handler_id: Any hashable value that is unique within this dispatcher.
+            event: The exact event name. The event doesn't have to be declared anywhere.
+            handler: A regular callable. Coroutine functions are rejected.
+            config: Passed to the handler unchanged. If the handler has a `check_config` function,
+                it is called with this value first, and may raise to reject it.
+            on_failure: What to do if the handler raises an `Exception`. `"detach"` removes the
+                handler, and `"keep"` continues to call it. `"quarantine"` pauses it for a second,
+                doubling the pause after each failed retry, up to five minutes. Every failure also
+                emits `telemetry.handler.failure`.
+            replace: Whether to replace an existing handler with the same ID, which is useful when
+                a notebook cell is run again.
+
+        Raises:
+            EventNameError: The event name is malformed.
+            HandlerExistsError: The ID is already in use.
+            TypeError: The ID is not hashable, the name is not a string, or the handler can't be
+                called with four arguments.
+            ValueError: `on_failure` is invalid.
+        """
+        names = (check_name(event),)
+        self._attach(handler_id, names, handler, config, on_failure, replace=replace)
+
+    def attach_many(
+        self,
+        handler_id: Hashable,
+        events: Iterable[str],
+        handler: Handler,
+        config: Any = None,
+        *,
+        on_failure: OnFailure = "detach",
+        replace: bool = False,
+    ) -> None:
+        """Attach one handler to several events under a single ID.
+
+        Detaching or quarantining the handler affects all of its events.
+
+        Args:
+            handler_id: See `attach`.
+            events: One or more exact event names. Duplicates are ignored.
+            handler: See `attach`.
+            config: See `attach`.
+            on_failure: See `attach`.
+            replace: See `attach`.
+
+        Raises:
+            EventNameError: A name is malformed, in which case nothing is attached.
+            HandlerExistsError: The ID is already in use.
+            TypeError: `events` is a single string, or as for `attach`.
+            ValueError: `events` is empty, or `on_failure` is invalid.
+        """
+        names = check_names(events, f"handler {handler_id!r}")
+        self._attach(handler_id, names, handler, config, on_failure, replace=replace)
+
+    def on(
+        self,
+        *events: str,
+        id: Hashable = None,  # noqa: A002 - a short name reads better in a decorator
+        config: Any = None,
+        on_failure: OnFailure = "detach",
+        replace: bool = False,
+    ) -> Callable[[_F], _F]:
+        """Attach the decorated function to one or more events.
+
+            @heliograph.on("shop.order.placed")
+            def log_order(event, measurements, metadata, config):
+                print("order", metadata["order_id"])
+
+        Applying the decorator raises the same exceptions as `attach_many`.
+
+        Args:
+            events: The exact event names.
+            id: The handler ID. Defaults to the function's `package.module.name`.
+            config: See `attach`.
+            on_failure: See `attach`.
+            replace: See `attach`.
+        """
+
+        def attach(handler: _F) -> _F:
+            handler_id = f"{handler.__module__}.{handler.__qualname__}" if id is None else id
+            self.attach_many(
+                handler_id, events, handler, config, on_failure=on_failure, replace=replace
+            )
+            return handler
+
+        return attach
+
+    def _attach(
+        self,
+        handler_id: Hashable,
+        names: tuple[str, ...],
+        handler: Handler,
+        config: Any,
+        on_failure: OnFailure,
+        *,
+        replace: bool,
+        place: int = 0,
+    ) -> None:
+        """Validate and attach a handler. Handlers with a lower `place` are called first."""
+        label = f"handler {handler_id!r}"
+        check_handler_id(handler_id)
+        check_callable(handler, label, "event", "measurements", "metadata", "config")
+        check_policy(on_failure, label, "detach", "keep", "quarantine")
+        check_config(handler, config, label)
+        attached = AttachedHandler(
+            self, handler_id, handler, on_failure, events=names, config=config, priority=place
+        )
+        self._router.add_handler(attached, replace=replace)
+
+    def detach(self, handler_id: Hashable) -> None:
+        """Remove a handler from all of its events.
+
+        An `execute` call that is already in progress in another thread may still call it.
+
+        Raises:
+            HandlerNotFoundError: No handler has this ID.
+        """
+        with write_lock:
+            self._router.remove_handler(self._router.find_handler(handler_id))
+
+    def release(self, handler_id: Hashable) -> None:
+        """Release a handler from quarantine immediately, if it is quarantined.
+
+        Raises:
+            HandlerNotFoundError: No handler has this ID.
+        """
+        with write_lock:
+            self._router.set_quarantine(self._router.find_handler(handler_id), 0)
+
+    def list_handlers(self, prefix: str = "") -> list[HandlerInfo]:
+        """List the handlers of all events under a prefix, in the order they were attached.
+
+        Args:
+            prefix: Whole segments of an event name. `"shop.order"` matches `shop.order` and
+                `shop.order.placed`, but not `shop.orders`. The default matches all events.
+
+        Returns:
+            One item for each combination of a handler and a matching event.
+        """
+        with write_lock:
+            # The lock is reentrant, so a finalizer could still detach a handler during the loop.
+            return [
+                attached.describe(name)
+                for attached in self._router.handlers.copy().values()
+                for name in attached.events
+                if not prefix or name == prefix or name.startswith(prefix + ".")
+            ]
+
+    def observe(
+        self, callback: Observer, *, on_failure: Literal["detach", "raise"] = "detach"
+    ) -> Observation:
+        """Call `callback(event, measurements, metadata)` for every event, whatever its name.
+
+        This is meant for tests, debugging and conformance checks; applications should use
+        `attach`. While there is an observer, `Event.handlers` is true for all events, so the
+        observer also receives those that are guarded by it.
+
+        Args:
+            callback: Called in the emitter's thread, after the event's handlers.
+            on_failure: What to do if the callback raises. `"detach"` closes the observation and
+                emits `telemetry.handler.failure`. `"raise"` propagates the exception to the
+                emitter.
+
+        Returns:
+            An observation that can be closed to stop observing.
+
+        Raises:
+            TypeError: The callback can't be called with three arguments.
+            ValueError: `on_failure` is invalid.
+        """
+        check_callable(callback, "observer", "event", "measurements", "metadata")
+        check_policy(on_failure, "observer", "detach", "raise")
+
+        def call(event: str, measurements: Any, metadata: Any, _config: Any) -> None:
+            callback(event, measurements, metadata)
+
+        attached = AttachedHandler(self, callback, call, on_failure, kind="observer")
+        self._router.add_observer(attached)
+        return Observation(attached)
+
+    def _observe_first(
+        self, callback: Observer, enables: Callable[[str], bool] = select_all
+    ) -> Observation:
+        """Call `callback(event, measurements, metadata)` for the first event of each name.
+
+        Until then, `Event.handlers` is true for the names that `enables` selects. Later events
+        have no overhead. If several threads emit the first event concurrently, the callback may
+        be called by each of them.
+        """
+
+        def call(event: str, measurements: Any, metadata: Any, _config: Any) -> None:
+            with write_lock:
+                if not attached.active:  # closed by another thread
+                    return
+                self._router.mark_seen(event)
+            callback(event, measurements, metadata)
+
+        attached = AttachedHandler(
+            self, callback, call, "detach", kind="first_only", selects=enables
+        )
+        self._router.add_observer(attached)
+        return Observation(attached)
+
+    def _observe_quietly(self, handler: Handler, selects: Callable[[str], bool]) -> Observation:
+        """Add a passive observer, which only receives events that are emitted anyway.
+
+        It doesn't affect `Event.handlers`, so guarded events stay disabled. The handler is called
+        first for `.start` events and last for all others. It can also receive names that it did
+        not select, so it is passed `selects` as its config.
+        """
+        attached = AttachedHandler(
+            self, handler, handler, "keep", kind="passive", config=selects, selects=selects
+        )
+        self._router.add_observer(attached)
+        return Observation(attached)
+
+    def event(self, name: str) -> Event[Any, Any]:
+        """Return this dispatcher's handle for an event.
+
+        Handles are cached for the first 10,000 names, so the same name returns the same object.
+
+        Raises:
+            EventNameError: The name is malformed.
+            TypeError: The name is not a string.
+        """
+        check_name(name)
+        with write_lock:
+            handle: Event[Any, Any] | None = self._router.handles.get(name)
+            if handle is not None:
+                return handle
+            cache_is_full = len(self._router.handles) >= _MAX_CACHED_HANDLES
+            handle = object.__new__(_UncachedEvent if cache_is_full else Event)
+            handle.telemetry = self
+            handle.name = name
+            return handle if cache_is_full else self._router.add_handle(name, handle)
+
+    def spanning(self, prefix: str) -> Span[Any, Any]:
+        """Return this dispatcher's handle for a span. It is cached like an event's handle.
+
+        Raises:
+            EventNameError: The prefix is malformed.
+            TypeError: The prefix is not a string.
+        """
+        check_name(prefix, "span prefix")
+        return self._spans[prefix]
+
+    def traced(
+        self,
+        prefix: str,
+        metadata: Mapping[str, Any] = EMPTY,
+        *,
+        expected: tuple[type[BaseException], ...] = (),
+    ) -> Callable[[_F], _F]:
+        """Decorate a function, coroutine function or generator so that each call is a span.
+
+        Args:
+            prefix: The common prefix of the span's event names.
+            metadata: Metadata for the events of every call.
+            expected: Exceptions that don't count as failures; see `ActiveSpan.expect`.
+
+        Raises:
+            EventNameError: The prefix is malformed.
+        """
+        handle = self.spanning(prefix)
+
+        def open_expecting(metadata: Mapping[str, Any]) -> ActiveSpan[Any, Any]:
+            return handle(metadata).expect(*expected)
+
+        def decorator(function: _F) -> _F:
+            from heliograph._core.decorators import decorate
+
+            if not callable(function):
+                raise TypeError(f"{prefix!r} can only decorate a function, not {function!r}")
+            return decorate(function, open_expecting if expected else handle, metadata)
+
+        return decorator
+
+
+@final
+class Event(EventTypes[M, D]):
+    """A handle for one event, which lets an emitter skip work if the event has no handlers.
+
+        SENT = heliograph.Event("mailer.message.sent")
+
+        if SENT.handlers:
+            SENT.execute({"size": len(message)}, {"to": recipient})
+
+    `Event(name)` returns the default dispatcher's handle; use `Telemetry.event(name)` for another
+    dispatcher. The same name returns the same object. Generated modules annotate their handles as
+    `Event[Measurements, Metadata]` for type checkers.
+
+    Raises:
+        EventNameError: The name is malformed.
+    """
+
+    __slots__ = ("_entries", "handlers", "name", "telemetry")
+    name: str
+    handlers: Entries
+    """True if the event has handlers, and empty otherwise. The items are private."""
+    _entries: Entries  # what `execute` calls, including observers that `handlers` omits
+    telemetry: Telemetry
+
+    def __new__(cls, name: str) -> Event[M, D]:
+        return default().event(name)
+
+    def execute(self, measurements: M, metadata: D = _NO_METADATA) -> None:
+        """Emit the event like `heliograph.execute`, but without looking up its name."""
+        for call, config, attached in self._entries:
+            try:
+                call(self.name, measurements, metadata, config)
+            except Exception as error:  # noqa: BLE001 - isolates the emitter from handlers
+                attached.handle_failure(error, self.name, measurements, metadata)
+
+    def execute_many(self, events: Sequence[tuple[M, D]]) -> None:
+        """Emit a batch of events, which is faster than calling `execute` in a loop.
+
+        Each handler receives the whole batch before the next handler is called. A handler that is
+        attached during the call receives none of it.
+
+        Args:
+            events: The `(measurements, metadata)` pairs, in order.
+        """
+        for handler, _, attached in self._entries:
+            # Read `__dict__` directly, because a mock or proxy pretends to have every attribute.
+            call_batch = getattr(handler, "__dict__", EMPTY).get(BATCH_ATTRIBUTE)
+            if call_batch is not None:
+                call_batch(self.name, events)
+                continue
+            for measurements, metadata in events:
+                if not attached.active:
+                    break
+                call, config, _ = attached.entry  # a failure may have quarantined the handler
+                try:
+                    call(self.name, measurements, metadata, config)
+                except Exception as error:  # noqa: BLE001 - isolates the emitter from handlers
+                    attached.handle_failure(error, self.name, measurements, metadata)
+
+    def __repr__(self) -> str:
+        return f"Event({self.name!r})"
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return self.telemetry.event, (self.name,)
+
+
+class _UncachedEvent(Event):  # type: ignore[misc]  # `Event` is only final for users
+    """A handle that didn't fit in the cache. It gets no updates, so it reads the routing table."""
+
+    __slots__ = ()
+
+    @property
+    def _entries(self) -> Entries:  # type: ignore[override]  # replaces a slot
+        router = self.telemetry._router
+        return router.table.get(self.name, router.fallback) or ()
+
+    @property
+    def handlers(self) -> Entries:  # type: ignore[override]  # replaces a slot
+        return enabling_entries(self._entries, self.name)
+
+
+@final
+class Span(SpanTypes[SM, SD]):
+    """A handle for one kind of span, which holds its `start`, `stop` and `exception` events.
+
+        READ = heliograph.Span("sensor.read")
+
+        with READ(address=7) as reading:
+            reading.measurements["bytes"] = len(...)
+
+    Call the handle with metadata, as keywords or a mapping, to open a span. It also works as a
+    decorator for functions, coroutine functions, generators and async generators. A generator's
+    span lasts from its first step until it finishes.
+
+    `Span(prefix)` returns the default dispatcher's handle; use `Telemetry.spanning(prefix)` for
+    another dispatcher. The same prefix returns the same object.
+
+    Raises:
+        EventNameError: The prefix is malformed.
+    """
+
+    __slots__ = ("exception", "prefix", "start", "stop")
+    prefix: str
+    start: Event[Any, Any]
+    stop: Event[Any, Any]
+    exception: Event[Any, Any]
+
+    def __new__(cls, prefix: str) -> Span[SM, SD]:
+        return default().spanning(prefix)
+
+    @overload
+    def __call__(self, function: _F, /) -> _F: ...
+    @overload
+    def __call__(self, metadata: Mapping[str, Any] = ..., /, **more: Any) -> ActiveSpan[SM, SD]: ...
+    def __call__(self, metadata: Any = EMPTY, /, **more: Any) -> Any:
+        owns_metadata = False
+        if more:
+            # Either dict is private to this call, so the span doesn't have to copy it.
+            metadata = {**metadata, **more} if metadata else more
+            owns_metadata = True
+        elif callable(metadata):
+            from heliograph._core.decorators import decorate
+
+            return decorate(metadata, self, EMPTY)
+        active: ActiveSpan[SM, SD] = ActiveSpan()
+        active._span = self
+        active._initial = metadata
+        active._owns_initial = owns_metadata
+        active._emitted = active._metadata = active._measurements = active._context = None
+        return active
+
+    def opened(self, metadata: dict[str, Any], /) -> ActiveSpan[SM, SD]:
+        """Open a span that takes ownership of `metadata`, which avoids copying the dict.
+
+        Args:
+            metadata: The span's initial metadata. The caller must not use the dict afterward.
+
+        Returns:
+            The span, to be entered by `with` or `async with`.
+        """
+        active = self(metadata)
+        active._owns_initial = True
+        return active
+
+    def __repr__(self) -> str:
+        return f"Span({self.prefix!r})"
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return self.start.telemetry.spanning, (self.prefix,)
+
+
+class Spans(_SpansByPrefix):
+    """A dispatcher's cache of `Span` handles by prefix, which creates them on first access."""
+
+    __slots__ = ("_telemetry",)
+    _telemetry: Telemetry
+
+    def __init__(self, telemetry: Telemetry) -> None:
+        self._telemetry = telemetry
+
+    def __missing__(self, prefix: str) -> Span[Any, Any]:
+        handle: Span[Any, Any] = object.__new__(Span)
+        handle.prefix = check_name(prefix, "span prefix")
+        handle.start = self._telemetry.event(f"{prefix}.start")
+        handle.stop = self._telemetry.event(f"{prefix}.stop")
+        handle.exception = self._telemetry.event(f"{prefix}.exception")
+        if isinstance(handle.exception, _UncachedEvent):
+            return handle
+        return self.setdefault(prefix, handle)  # if threads race, they all get the first handle
+
+
+_default: Final = Telemetry()
+
+
+def default() -> Telemetry:
+    """Return the default dispatcher, which the module-level functions use."""
+    return _default

@@ -1,0 +1,298 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Event dispatch: the `execute` loop, and the routing table that it reads.
+
+The table maps each event name to a tuple of entries, `(call, config, attached)`. It is
+copy-on-write: a writer replaces a whole tuple, so `execute` can iterate without taking a lock.
+`Event` handles cache their tuple, which saves them the lookup.
+
+Writers hold `write_lock`. It is reentrant, because a signal handler or finalizer may attach or
+detach a handler in the middle of a write in the same thread. Every write first increments a
+version counter, so that the interrupted write can detect the nested one and recompute its result.
+
+Observers receive events of any name. They are stored as extra entries in every tuple, so they add
+no cost to `execute` while there are none.
+"""
+
+from __future__ import annotations
+
+from heliograph._core.handlers import write_lock
+from heliograph._core.spans import now
+from heliograph._core.validation import HandlerExistsError, HandlerNotFoundError
+from heliograph._core.values import EMPTY
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Iterable, Mapping
+    from typing import Any, Protocol, TypeAlias, TypeVar
+
+    from heliograph._core.handlers import AttachedHandler, Entry, HandlerKind
+    from heliograph._core.protocols import Execute
+
+    Entries: TypeAlias = tuple[Entry, ...]
+
+    class _Handle(Protocol):
+        """The attributes of an `Event` that the router keeps up to date."""
+
+        handlers: Entries
+        _entries: Entries
+
+    _H = TypeVar("_H", bound=_Handle)
+
+
+def make_execute(
+    lookup: Callable[[str, Entries | None], Entries | None],
+) -> tuple[Execute, Callable[[Entries], None]]:
+    """Create a dispatcher's `execute` function.
+
+    It is a closure rather than a method, because reading a cell is faster than an attribute.
+
+    Returns:
+        `execute`, and a function that sets the entries for names that are not in the table.
+    """
+    fallback: Entries | None = None
+
+    def execute(
+        event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY
+    ) -> None:
+        """Emit an event, calling every handler attached to its name in the current thread.
+
+            heliograph.execute("shop.order.placed", {"count": 1}, {"order_id": "A-17"})
+
+        An `Exception` raised by a handler does not reach the caller. Cancellation,
+        `KeyboardInterrupt`, `SystemExit` and `GeneratorExit` do propagate.
+
+        Args:
+            event: The event name. It is not validated, so an event without handlers only costs a
+                dict lookup.
+            measurements: Numeric values by name. Handlers must not modify the mapping.
+            metadata: Any other information by name. Handlers must not modify the mapping.
+        """
+        entries = lookup(event, fallback)
+        if entries is not None:
+            for call, config, attached in entries:
+                try:
+                    call(event, measurements, metadata, config)
+                except Exception as error:  # noqa: BLE001 - isolates the emitter from handlers
+                    attached.handle_failure(error, event, measurements, metadata)
+
+    def set_fallback(entries: Entries) -> None:
+        nonlocal fallback
+        fallback = entries or None
+
+    execute.__qualname__ = "execute"  # shown in the TypeError for wrong arguments
+    return execute, set_fallback
+
+
+def enabling_entries(entries: Entries, name: str) -> Entries:
+    """Return the entries that make an event worth emitting, for `Event.handlers`."""
+    return tuple([attached.entry for _, _, attached in entries if attached.enables(name)])
+
+
+def _by_priority(entries: Iterable[Entry]) -> Entries:
+    """Sort entries into call order. Those of equal priority keep their order."""
+
+    def priority(entry: Entry) -> int:
+        _, _, attached = entry
+        return attached.priority
+
+    return tuple(sorted(entries, key=priority))
+
+
+class Router:
+    """Keeps a dispatcher's routing table and handles in sync with its handlers and observers.
+
+    Attributes:
+        execute: The dispatcher's `execute` function, which reads `table`.
+        table: The entries to call, by event name. None means that there is nothing to call, not
+            even the `fallback`.
+        fallback: The entries to call for names that are not in `table`, i.e. all observers.
+        handlers: The attached handlers by ID, in the order in which they were attached.
+        handles: The cached `Event` handles by event name.
+    """
+
+    def __init__(self) -> None:
+        self.table: dict[str, Entries | None] = {}
+        self.fallback: Entries = ()
+        self.handlers: dict[Hashable, AttachedHandler] = {}
+        self.handles: dict[str, Any] = {}
+        self.execute, self._set_fallback = make_execute(self.table.get)
+        self._handler_entries: dict[str, Entries] = {}  # like `table`, but without observers
+        self._observers: dict[AttachedHandler, None] = {}  # an ordered set
+        self._observer_entries: Entries = ()
+        self._first_only_entries: Entries = ()
+        self._passive_entries: Entries = ()
+        self._seen_names: set[str] = set()  # already reported to the first-only observers
+        self._version = 0
+
+    def find_handler(self, handler_id: Hashable) -> AttachedHandler:
+        """Return the handler with this ID, or raise `HandlerNotFoundError`."""
+        try:
+            return self.handlers[handler_id]
+        except (KeyError, TypeError):
+            raise HandlerNotFoundError(
+                f"no handler is attached with the id {handler_id!r}; "
+                "list_handlers() shows the attached handlers"
+            ) from None
+
+    def add_handler(self, attached: AttachedHandler, *, replace: bool) -> None:
+        """Add a handler to all of its events, or raise `HandlerExistsError`."""
+        handler_id = attached.handler_id
+        with write_lock:
+            if replace and handler_id in self.handlers:
+                self.remove_handler(self.handlers[handler_id])
+            version = self._begin_write()
+            existing = self.handlers.setdefault(handler_id, attached)
+            if existing is not attached:
+                raise HandlerExistsError(
+                    f"handler id {handler_id!r} is already attached to "
+                    f"{', '.join(existing.events)}; detach it first, choose another id, or attach "
+                    "with replace=True"
+                )
+            for name in attached.events:
+                previous = self._handler_entries.get(name, ())
+                entries = (*previous, attached.entry)
+                # An event can have thousands of handlers, so only sort if the order is wrong.
+                _, _, last = previous[-1] if previous else attached.entry
+                if last.priority > attached.priority:
+                    entries = _by_priority(entries)
+                self._publish(name, entries, version)
+
+    def remove_handler(self, attached: AttachedHandler) -> bool:
+        """Remove a handler from all of its events, and return whether it was still attached."""
+        with write_lock:
+            version = self._begin_write()
+            if not attached.active:
+                return False
+            attached.active = False
+            self.handlers.pop(attached.handler_id, None)
+            for name in attached.events:
+                self._publish(name, self._replace_entry(name, attached, ()), version)
+            return True
+
+    def set_quarantine(self, attached: AttachedHandler, duration_ns: int) -> None:
+        """Quarantine a handler for `duration_ns` from now, or release it if that is 0."""
+        with write_lock:
+            version = self._begin_write()
+            if not attached.active:
+                return
+            monotonic_time, _ = now()
+            attached.retry_at_ns = monotonic_time + duration_ns
+            attached.quarantine_ns = duration_ns
+            call, _, _ = attached.entry
+            was_quarantined = call is not attached.handler
+            if was_quarantined == bool(duration_ns):
+                return
+            call = attached.call_if_due if duration_ns else attached.handler
+            attached.entry = (call, attached.config, attached)
+            for name in attached.events:
+                self._publish(name, self._replace_entry(name, attached, (attached.entry,)), version)
+
+    def add_observer(self, attached: AttachedHandler) -> None:
+        """Add an observer to all events."""
+        with write_lock:
+            self._observers[attached] = None
+            if attached.kind == "first_only":
+                self._seen_names.clear()
+            self._publish_observers()
+
+    def remove_observer(self, attached: AttachedHandler) -> bool:
+        """Remove an observer, and return whether it was still attached."""
+        with write_lock:
+            if not attached.active:
+                return False
+            attached.active = False
+            self._observers.pop(attached, None)
+            self._publish_observers()
+            return True
+
+    def mark_seen(self, name: str) -> None:
+        """Stop routing events of this name to the first-only observers."""
+        with write_lock:
+            version = self._begin_write()
+            self._seen_names.add(name)
+            self._republish(name, version)
+
+    def add_handle(self, name: str, handle: _H) -> _H:
+        """Cache an `Event` handle and keep it up to date. Return the cached handle."""
+        with write_lock:
+            version = self._version
+            handle.handlers = handle._entries = ()
+            handle = self.handles.setdefault(name, handle)
+            self._republish(name, version)
+            return handle
+
+    def _begin_write(self) -> int:
+        self._version = version = self._version + 1
+        return version
+
+    def _replace_entry(self, name: str, attached: AttachedHandler, new: Entries) -> Entries:
+        """Return an event's handler entries, with `new` in place of the entry of `attached`."""
+        entries = self._handler_entries.get(name, ())
+        # `entries.index` would compare the configs, whose `__eq__` is user code.
+        for index, (_, _, owner) in enumerate(entries):
+            if owner is attached:
+                return entries[:index] + new + entries[index + 1 :]
+        return entries
+
+    def _republish(self, name: str, version: int) -> None:
+        self._publish(name, self._handler_entries.get(name, ()), version)
+
+    def _publish(self, name: str, handlers: Entries, version: int) -> None:
+        """Store an event's handler entries, plus the observers, in the table and in its handle.
+
+        `version` is the version at which the caller's write began. If it is out of date, a nested
+        write has made `handlers` stale, and they are recomputed. For example, a signal handler may
+        detach A while `attach` is appending B to it. Storing `(A, B)` would then resurrect A.
+        """
+        while True:
+            if version != self._version:
+                version = self._version
+                attached = self.handlers.copy().values()
+                handlers = _by_priority([each.entry for each in attached if name in each.events])
+            entries, enabling = self._with_observers(name, handlers)
+            if handlers:
+                self._handler_entries[name] = handlers
+            else:
+                self._handler_entries.pop(name, None)
+            if handlers or name in self._seen_names:
+                self.table[name] = entries or None
+            else:
+                self.table.pop(name, None)
+            handle = self.handles.get(name)
+            if handle is not None:
+                handle._entries, handle.handlers = entries, enabling
+            if version == self._version:
+                return
+
+    def _with_observers(self, name: str, handlers: Entries) -> tuple[Entries, Entries]:
+        """Return all entries to call for an event, and the subset for `Event.handlers`."""
+        entries = handlers + self._observer_entries
+        if not (self._first_only_entries or self._passive_entries):
+            return entries, entries
+        if name not in self._seen_names:
+            entries += self._first_only_entries
+        enabling = enabling_entries(entries, name)
+        passive = tuple([each.entry for _, _, each in self._passive_entries if each.selects(name)])
+        # A passive observer may create the trace span in which the other handlers should run.
+        return (passive + entries if name.endswith(".start") else entries + passive), enabling
+
+    def _publish_observers(self) -> None:
+        """Recompute the entries of all events, and start over if a nested write interferes."""
+        while True:
+            version = self._begin_write()
+            self._observer_entries = self._entries_of_kind("observer")
+            self._first_only_entries = self._entries_of_kind("first_only")
+            self._passive_entries = self._entries_of_kind("passive")
+            if not self._first_only_entries:
+                self._seen_names.clear()
+            self.fallback = (
+                self._observer_entries + self._first_only_entries + self._passive_entries
+            )
+            self._set_fallback(self.fallback)
+            for name in dict.fromkeys([*self.handles, *self._handler_entries, *self.table]):
+                self._republish(name, version)
+            if version == self._version:
+                return
+
+    def _entries_of_kind(self, kind: HandlerKind) -> Entries:
+        return tuple([each.entry for each in self._observers.copy() if each.kind == kind])

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The interface for trace context propagation, and its no-op default."""
+
+from __future__ import annotations
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import MutableMapping
+    from contextlib import AbstractContextManager
+    from typing import Any, Final
+
+
+class Propagator:
+    """Carries trace context across a connection, independently of the tracing library.
+
+    A sender calls `inject` and adds the carrier's items to its message. A receiver handles the
+    message inside `extract`. This base class does nothing; `heliograph.otel` provides an
+    implementation that uses OpenTelemetry's propagators. None of the methods may raise.
+    """
+
+    __slots__ = ()
+
+    def inject(self, carrier: MutableMapping[str, str]) -> None:
+        """Write the current trace context into `carrier`."""
+
+    def extract(
+        self,
+        carrier: Any,  # noqa: ARG002 - used by subclasses
+    ) -> AbstractContextManager[None]:
+        """Return a context manager that makes the trace context in `carrier` current.
+
+        It has no effect if the trace context is missing or invalid.
+
+        Args:
+            carrier: The message headers, as a mapping or as pairs with `str` or `bytes` values, or
+                None.
+        """
+        return _NULL_CONTEXT
+
+    def link(self, carrier: Any) -> None:
+        """Add a span link from the current span to the trace context in `carrier`.
+
+        Use this when one operation processes a batch of messages from different traces.
+
+        Args:
+            carrier: See `extract`.
+        """
+
+
+class _NullContext:
+    __slots__ = ()
+
+    def __enter__(self) -> None:
+        return None
+
+    def __exit__(self, *exc: object) -> None:
+        return None
+
+
+_NULL_CONTEXT: Final = _NullContext()

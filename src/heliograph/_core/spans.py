@@ -1,0 +1,407 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Spans: the context manager that emits `start`, `stop` and `exception` events, and its clocks.
+
+Entering and exiting a span is a hot path. Dicts are therefore created lazily, and not at all for
+events that have no handlers.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+from time import monotonic_ns
+from time import time_ns as _time_ns
+
+from heliograph._core.generics import SD, SM, SpanTypes
+from heliograph._core.values import EMPTY
+from heliograph._util.libraries import find_loaded, is_cancellation, is_successful_exit
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable, Mapping
+    from datetime import datetime
+    from traceback import StackSummary
+    from types import TracebackType
+    from typing import Any, Final, Literal, Protocol
+
+    class _Event(Protocol):
+        """The part of `Event` that a span uses."""
+
+        @property
+        def name(self) -> str: ...
+        @property
+        def _entries(self) -> tuple[tuple[Callable[..., object], Any, Any], ...]: ...
+        @property
+        def telemetry(self) -> Any: ...
+        def execute(self, measurements: Any, metadata: Any) -> None: ...
+
+    class _SpanHandle(Protocol):
+        """The part of `Span` that a span uses."""
+
+        @property
+        def prefix(self) -> str: ...
+        @property
+        def start(self) -> _Event: ...
+        @property
+        def stop(self) -> _Event: ...
+        @property
+        def exception(self) -> _Event: ...
+
+
+SPAN_CONTEXT: Final = "telemetry_span_context"
+"""The metadata key of the value that correlates the events of one span."""
+
+# Tests replace these through `set_sources`.
+_monotonic_ns: Callable[[], int] = monotonic_ns
+_next_context: Callable[[], Hashable] = count(1).__next__
+
+# Reading a clock takes less than 100 ns, so a gap this long means that the thread was preempted.
+_MAX_CLOCK_READ_GAP_NS: Final = 2_000
+
+
+class ActiveSpan(SpanTypes[SM, SD]):
+    """An operation in progress, as yielded by `with span(...)`.
+
+    Add to `measurements` and `metadata` inside the block. The final event includes both, whether
+    the operation succeeds or fails, and they remain readable afterward. A span can only be
+    entered once.
+    """
+
+    __slots__ = (
+        "_context",
+        "_emitted",
+        "_expected",
+        "_initial",
+        "_measurements",
+        "_metadata",
+        "_owns_initial",
+        "_span",
+        "_started_ns",
+    )
+    # There is no `__init__`, because `span` and `Span` can fill the slots faster themselves.
+    _span: _SpanHandle
+    _initial: Mapping[str, Any]  # the metadata that the span was opened with
+    _owns_initial: bool  # whether `_initial` may be modified instead of copied
+    _emitted: dict[str, Any] | None  # the metadata last passed to handlers; copy before writing
+    _metadata: dict[str, Any] | None
+    _measurements: dict[str, Any] | None
+    _context: Hashable
+    _started_ns: int
+    _expected: tuple[type[BaseException], ...]  # unset unless `expect` was called
+
+    @property
+    def measurements(self) -> SM:
+        """Additional measurements for the `stop` or `exception` event.
+
+        They can't override `duration` or `monotonic_time`.
+        """
+        if self._measurements is None:
+            self._measurements = {}
+        return self._measurements  # type: ignore[return-value]  # SM is a TypedDict
+
+    @measurements.setter
+    def measurements(self, measurements: SM) -> None:
+        self._measurements = measurements  # type: ignore[assignment]  # SM is a TypedDict
+
+    @property
+    def metadata(self) -> SD:
+        """Metadata for the `stop` or `exception` event, initially a copy of the start metadata."""
+        if self._metadata is None:
+            if self._emitted is not None:
+                self._metadata = self._emitted.copy()
+            else:
+                self._metadata = {**self._initial, SPAN_CONTEXT: self.context}
+        return self._metadata  # type: ignore[return-value]  # SD is a TypedDict
+
+    @metadata.setter
+    def metadata(self, metadata: SD) -> None:
+        # Merge with the start metadata, because metrics would otherwise lose their tags.
+        added: Any = metadata
+        self._metadata = {**self._initial, SPAN_CONTEXT: self.context, **added}
+
+    def fill(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any] = EMPTY, /) -> None:
+        """Update the measurements and metadata in one call, which is faster than key by key.
+
+        Args:
+            measurements: Measurements to copy into the final event.
+            metadata: Metadata to copy into the final event.
+        """
+        own_measurements = self._measurements
+        if own_measurements is None:
+            self._measurements = {**measurements}
+        else:
+            own_measurements.update(measurements)
+        own_metadata = self._metadata
+        if own_metadata is not None:
+            own_metadata.update(metadata)
+        elif self._emitted is not None:
+            self._metadata = {**self._emitted, **metadata}
+        else:
+            self._metadata = {**self._initial, SPAN_CONTEXT: self.context, **metadata}
+
+    def expect(self, *exceptions: type[BaseException]) -> ActiveSpan[SM, SD]:
+        """Declare exceptions that don't count as failures, such as "not found".
+
+            with heliograph.span("shop.find", {"order_id": "A-17"}).expect(NotFound):
+                ...
+
+        If the block raises one of them, the span emits `stop` instead of `exception`. The
+        exception still propagates. A catalog can declare the same for all spans with a prefix.
+
+        Returns:
+            This span.
+        """
+        self._expected = exceptions
+        return self
+
+    def at(self, start: datetime | int, end: datetime | int | None = None) -> ActiveSpan[SM, SD]:
+        """Set explicit timestamps for an operation that is in the past or was timed elsewhere.
+
+            for job in finished:
+                with heliograph.span("shop.import", {"job": job.id}).at(job.began, job.ended):
+                    ...
+
+        Args:
+            start: The start time, as an aware datetime or in nanoseconds since the Unix epoch.
+            end: The end time. If None, the span has the duration of the `with` block.
+
+        Returns:
+            The span to enter instead of this one.
+
+        Raises:
+            TypeError: A timestamp is neither a datetime nor an integer.
+            ValueError: A timestamp is naive or out of range, or `end` is before `start`.
+        """
+        from heliograph._core.timestamps import start_and_duration
+
+        backdated: _BackdatedSpan[SM, SD] = _BackdatedSpan()
+        for name in ActiveSpan.__slots__:
+            if hasattr(self, name):
+                setattr(backdated, name, getattr(self, name))
+        backdated._start_time_ns, backdated._duration_ns = start_and_duration(start, end)
+        return backdated
+
+    @property
+    def context(self) -> Hashable:
+        """The `telemetry_span_context` value that correlates this span's events."""
+        context = self._context
+        if context is None:
+            context = self._initial.get(SPAN_CONTEXT)
+            if context is None:
+                context = _next_context()
+            self._context = context
+        return context
+
+    def __enter__(self) -> ActiveSpan[SM, SD]:
+        # Read the clock first, so that the duration includes the start handlers.
+        self._started_ns = started = _monotonic_ns()
+        start = self._span.start
+        if start._entries:
+            system_time = _time_ns()
+            # Skip this check for a fake clock, which may advance every time it is read.
+            if _monotonic_ns is monotonic_ns and monotonic_ns() - started > _MAX_CLOCK_READ_GAP_NS:
+                # The thread was preempted between the two clock reads. Uncorrected, that would
+                # shift the whole span, and a child could appear to end after its parent.
+                later, system_time = now()
+                system_time -= later - started
+            context = self.context
+            if self._owns_initial:
+                emitted: dict[str, Any] = self._initial  # type: ignore[assignment]  # see _owns_initial
+                emitted[SPAN_CONTEXT] = context
+            else:
+                emitted = {**self._initial, SPAN_CONTEXT: context}
+            self._emitted = emitted
+            start.execute({"monotonic_time": started, "system_time": system_time}, emitted)
+        return self
+
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        if exc is None or self._is_success(exc):
+            stop = self._span.stop
+            if stop._entries:  # checked again, because handlers may have been attached since
+                ended = _monotonic_ns()
+                # Build a new dict, so that later changes to the span don't affect the event.
+                measured: dict[str, Any]
+                if self._measurements is None:
+                    measured = {"duration": ended - self._started_ns, "monotonic_time": ended}
+                else:
+                    measured = {
+                        **self._measurements,
+                        "duration": ended - self._started_ns,
+                        "monotonic_time": ended,
+                    }
+                metadata: Any = self._metadata
+                if metadata is None:
+                    metadata = self._final_metadata()
+                else:
+                    metadata[SPAN_CONTEXT] = self._context  # in case the block changed it
+                    # The event now owns the dict, so the `metadata` property has to copy it.
+                    self._emitted, self._metadata = metadata, None
+                stop.execute(measured, metadata)
+        else:
+            event = self._span.exception
+            if event._entries:
+                ended = _monotonic_ns()
+                event.execute(
+                    {
+                        **(self._measurements or EMPTY),
+                        "duration": ended - self._started_ns,
+                        "monotonic_time": ended,
+                    },
+                    {**self._final_metadata(), **_exception_metadata(exc)},
+                )
+
+    def _is_success(self, exc: BaseException) -> bool:
+        """Return whether the span should emit `stop` even though the block raised `exc`."""
+        return isinstance(exc, GeneratorExit) or is_successful_exit(exc) or self._expects(exc)
+
+    def _expects(self, exc: BaseException) -> bool:
+        if isinstance(exc, BaseExceptionGroup):
+            return all(map(self._expects, exc.exceptions))
+        if isinstance(exc, getattr(self, "_expected", ())):
+            return True
+        # A catalog is data, so it can only refer to exception classes by name.
+        declared = self._span.exception.telemetry.expected.get(self._span.prefix)
+        if not declared:
+            return False
+        classes = type(exc).__mro__
+        if not declared.isdisjoint(map(_class_name, classes)):
+            return True
+        # Also accept re-exports: `json.JSONDecodeError` is defined in `json.decoder`.
+        return any(find_loaded(name) in classes for name in declared)
+
+    def _final_metadata(self) -> Mapping[str, Any]:
+        """Return the metadata for the `stop` or `exception` event."""
+        if self._metadata is not None:
+            self._metadata[SPAN_CONTEXT] = self._context
+            return self._metadata
+        if self._emitted is not None:
+            return self._emitted  # no copy is needed, because handlers must not modify it
+        return {**self._initial, SPAN_CONTEXT: self.context}
+
+    async def __aenter__(self) -> ActiveSpan[SM, SD]:
+        return self.__enter__()
+
+    async def __aexit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.__exit__(exc_type, exc, traceback)
+
+    def __repr__(self) -> str:
+        return f"<span {self._span.prefix!r}>"
+
+
+class _BackdatedSpan(ActiveSpan[SM, SD]):
+    """A span with an explicit start time, and optionally an explicit duration."""
+
+    __slots__ = ("_duration_ns", "_start_time_ns")
+    _start_time_ns: int
+    _duration_ns: int | None  # None to measure the block
+
+    def __enter__(self) -> ActiveSpan[SM, SD]:
+        self._started_ns, _ = now()
+        self._emitted = {**self._initial, SPAN_CONTEXT: self.context}
+        times = {"monotonic_time": self._started_ns, "system_time": self._start_time_ns}
+        self._span.start.execute(times, self._emitted)
+        return self
+
+    def __exit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        ended, _ = now()
+        duration = ended - self._started_ns if self._duration_ns is None else self._duration_ns
+        event, metadata = self._span.stop, dict(self._final_metadata())
+        if not (exc is None or self._is_success(exc)):
+            event = self._span.exception
+            metadata |= _exception_metadata(exc)
+        event.execute(
+            {**(self._measurements or {}), "duration": duration, "monotonic_time": ended}, metadata
+        )
+
+
+def make_span(spans: Mapping[str, _SpanHandle]) -> Callable[..., ActiveSpan[Any, Any]]:
+    """Create a dispatcher's `span` function from its `Span` handles by prefix."""
+
+    def span(prefix: str, metadata: Mapping[str, Any] = EMPTY) -> ActiveSpan[Any, Any]:
+        """Measure an operation as a span, using `with` or `async with`.
+
+            with heliograph.span("shop.checkout", {"order_id": "A-17"}) as checkout:
+                checkout.measurements["lines"] = 7
+
+        This emits `shop.checkout.start` on entry and `shop.checkout.stop` on exit. If the block
+        raises, it emits `shop.checkout.exception` instead of `stop`, and the exception propagates.
+        The block can add `measurements` and `metadata` to the final event.
+
+        Args:
+            prefix: The common prefix of the three event names.
+            metadata: Metadata for all three events. Don't modify it while the span is open. If it
+                contains a `telemetry_span_context`, that value is used instead of a new one.
+
+        Raises:
+            EventNameError: The prefix is malformed.
+        """
+        active: ActiveSpan[Any, Any] = ActiveSpan()
+        active._span = spans[prefix]
+        active._initial = metadata
+        active._owns_initial = False
+        active._emitted = active._metadata = active._measurements = active._context = None
+        return active
+
+    span.__qualname__ = "span"  # shown in the TypeError for wrong arguments
+    return span
+
+
+def _exception_metadata(exc: BaseException) -> dict[str, Any]:
+    return {"kind": _exception_kind(exc), "reason": exc, "stacktrace": stacktrace(exc)}
+
+
+def _exception_kind(exc: BaseException) -> Literal["error", "exit", "cancelled"]:
+    """Classify an exception. In a group, exits outrank errors, which outrank cancellations."""
+    if isinstance(exc, Exception):
+        return "error"
+    if isinstance(exc, BaseExceptionGroup):
+        kinds = {_exception_kind(member) for member in exc.exceptions}
+        return "exit" if "exit" in kinds else "error" if "error" in kinds else "cancelled"
+    return "cancelled" if is_cancellation(exc) else "exit"
+
+
+def _class_name(cls: type) -> str:
+    """Return the name of an exception class as it appears in `error.type`."""
+    module = cls.__module__
+    return cls.__qualname__ if module == "builtins" else f"{module}.{cls.__qualname__}"
+
+
+def stacktrace(exc: BaseException) -> StackSummary:
+    """Return an exception's traceback as plain data that doesn't keep the frames alive."""
+    from traceback import StackSummary, walk_tb
+
+    return StackSummary.extract(walk_tb(exc.__traceback__), lookup_lines=False)
+
+
+def now() -> tuple[int, int]:
+    """Return the monotonic time and the wall-clock time, both in nanoseconds."""
+    return _monotonic_ns(), _time_ns()
+
+
+def wall_clock() -> int:
+    """Return the wall-clock time in nanoseconds since the Unix epoch."""
+    return _time_ns()
+
+
+def set_sources(
+    monotonic_ns: Callable[[], int], time_ns: Callable[[], int], context: Callable[[], Hashable]
+) -> tuple[Callable[[], int], Callable[[], int], Callable[[], Hashable]]:
+    """Replace the clocks and the span context generator in a test, and return the previous ones."""
+    global _monotonic_ns, _time_ns, _next_context
+    previous = (_monotonic_ns, _time_ns, _next_context)
+    _monotonic_ns, _time_ns, _next_context = monotonic_ns, time_ns, context
+    return previous

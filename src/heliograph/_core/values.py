@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Immutable values for event metadata: `EMPTY`, and the result types `Ok` and `Error`."""
+
+from __future__ import annotations
+
+from types import MappingProxyType
+
+from heliograph._core.generics import ResultTypes, T_co, final
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from typing import Any, Final
+
+EMPTY: Final[Mapping[str, Any]] = MappingProxyType({})
+"""An immutable empty mapping, which is the default metadata of an event."""
+
+
+class Frozen:
+    """Base class that acts like a frozen dataclass, without the cost of importing `dataclasses`."""
+
+    __slots__: tuple[str, ...] = ()
+
+    def _values(self) -> tuple[object, ...]:
+        return tuple([getattr(self, name) for name in self.__slots__])
+
+    def __eq__(self, other: object) -> bool:
+        if type(other) is not type(self):
+            return NotImplemented
+        return self._values() == other._values()
+
+    def __hash__(self) -> int:
+        return hash((type(self), self._values()))
+
+    def __repr__(self) -> str:
+        values = ", ".join([repr(value) for value in self._values()])
+        return f"{type(self).__name__}({values})"
+
+    def __setattr__(self, name: str, value: object) -> None:
+        raise AttributeError(f"{type(self).__name__} is immutable: cannot set {name!r}")
+
+    def __delattr__(self, name: str) -> None:
+        raise AttributeError(f"{type(self).__name__} is immutable: cannot delete {name!r}")
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), self._values()
+
+
+@final
+class Ok(Frozen, ResultTypes[T_co]):
+    """The result of a successful operation, for use in event metadata: `Ok(value)`."""
+
+    __match_args__ = ("value",)
+    if TYPE_CHECKING:  # type checkers only treat a property as read-only
+
+        @property
+        def value(self) -> T_co: ...
+
+    else:
+        __slots__ = ("value",)
+
+    def __init__(self, value: T_co = None) -> None:  # type: ignore[assignment]  # Ok() is Ok[None]
+        _set_value(self, value)
+
+
+# Every operation creates a result, and this is faster than `object.__setattr__`.
+_set_value: Final = Ok.__dict__["value"].__set__
+
+
+@final
+class Error(Frozen, ResultTypes[T_co]):
+    """The result of a failed operation, for use in event metadata: `Error(reason)`.
+
+    The reason can be an exception or any other value that describes the failure. `Error` is not an
+    exception itself; the operation decides what to raise to its caller.
+    """
+
+    __match_args__ = ("reason",)
+    if TYPE_CHECKING:  # type checkers only treat a property as read-only
+
+        @property
+        def reason(self) -> T_co: ...
+
+    else:
+        __slots__ = ("reason",)
+
+    def __init__(self, reason: T_co) -> None:
+        object.__setattr__(self, "reason", reason)

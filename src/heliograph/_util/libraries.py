@@ -1,0 +1,46 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Recognize the exceptions of other libraries without importing those libraries.
+
+A library that has not been imported can't have raised anything, so `sys.modules` is enough. A
+module there may still be partially initialized if another thread is importing it.
+"""
+
+from __future__ import annotations
+
+import sys
+
+TYPE_CHECKING = False  # avoids importing `typing`, which is slow
+if TYPE_CHECKING:
+    from typing import Any
+
+
+def is_successful_exit(exc: BaseException) -> bool:
+    """Return whether an exception exits the process with status 0, via `sys.exit` or click."""
+    if isinstance(exc, SystemExit):
+        return exc.code is None or exc.code == 0
+    click_exit: Any = getattr(sys.modules.get("click.exceptions"), "Exit", None)
+    return click_exit is not None and isinstance(exc, click_exit) and bool(exc.exit_code == 0)
+
+
+def is_cancellation(exc: BaseException) -> bool:
+    """Return whether an exception cancels an asyncio or Trio task."""
+    for module, name in (("asyncio", "CancelledError"), ("trio", "Cancelled")):
+        cancelled = getattr(sys.modules.get(module), name, None)
+        if cancelled is not None and isinstance(exc, cancelled):
+            return True
+    return False
+
+
+def find_loaded(dotted_name: str) -> object:
+    """Resolve a dotted name among the loaded modules, or return None.
+
+    This reads `__dict__` directly, so it doesn't trigger lazy imports through `__getattr__`.
+    """
+    parts = dotted_name.split(".")
+    for length in range(len(parts) - 1, 0, -1):
+        found: Any = sys.modules.get(".".join(parts[:length]))
+        for part in parts[length:]:
+            found = getattr(found, "__dict__", {}).get(part)
+        if found is not None:
+            return found
+    return None
