@@ -43,7 +43,7 @@ def test_a_process_without_metrics_says_so() -> None:
     # In a process of its own: here, other tests may have left some.
     said = subprocess.check_output([sys.executable, "-c", program], text=True)
 
-    assert said.startswith("# This process keeps no metrics here.")
+    assert said.startswith("# This process has no metrics to expose.")
 
 
 PLAIN, OPEN = "text/plain", "application/openmetrics-text"

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An HTTP/1.1 server for heliograph's own pages and endpoints.
+"""A minimal ASGI HTTP/1.1 server for heliograph's own pages and endpoints.
 
-It serves an ASGI application, so the same application can also be mounted in any ASGI framework:
+The applications that it serves can also be mounted in any ASGI framework:
 
     async def application(scope, receive, send):
         await respond(send, 200, {"Content-Type": "text/plain"}, b"hello")
@@ -9,9 +9,9 @@ It serves an ASGI application, so the same application can also be mounted in an
     async with HttpServer(application, "127.0.0.1", 8080):
         ...
 
-h11 parses requests and frames answers. This module moves the bytes and sets limits: for the number
-of connections, for the size of a request's head, and for the time that a client may take. It
-supports neither TLS nor WebSockets nor ASGI's lifespan events.
+h11 parses requests and frames responses. This module does the I/O and enforces timeouts and limits
+on the number of connections and the size of request headers. It doesn't support TLS, WebSockets or
+ASGI lifespan events.
 
 Sources: RFC 9112 (HTTP/1.1) and the ASGI specification, "HTTP & WebSocket ASGI Message Format" 2.4.
 """
@@ -41,19 +41,17 @@ Send: TypeAlias = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 Http2: TypeAlias = Callable[[bytes, asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
-CONNECTIONS: Final = 64
-"""Connections at a time, unless a server is made for more."""
-_HEAD: Final = 16384
-"""Bytes of a request's head. Browsers also send the cookies of other ports of this machine."""
-_IDLE: Final = 75.0
-"""Seconds between two requests of a connection; longer than Prometheus waits by default."""
-_PATIENCE: Final = 10.0
-"""Seconds for a request's head, and for each part of its body."""
-_STALLED: Final = 30.0
-"""Seconds in which a client must take what is sent."""
-_CLOSING: Final = 1.0
-"""Seconds for what is under way when a connection or the server closes."""
-_PART: Final = 65536
+DEFAULT_MAX_CONNECTIONS: Final = 64
+_MAX_HEADER_BYTES: Final = 16384
+"""Generous, because browsers also send the cookies set by other ports of the same host."""
+_KEEPALIVE_TIMEOUT_S: Final = 75.0
+"""Longer than Prometheus's default scrape interval, so that it can reuse its connection."""
+_READ_TIMEOUT_S: Final = 10.0
+"""Applies to a request's headers, and to each chunk of its body."""
+_WRITE_TIMEOUT_S: Final = 30.0
+_CLOSE_TIMEOUT_S: Final = 1.0
+"""The grace period for in-flight data when a connection or the server closes."""
+_READ_CHUNK_BYTES: Final = 65536
 
 _log: Final = logging.getLogger("heliograph")
 
@@ -61,10 +59,10 @@ _log: Final = logging.getLogger("heliograph")
 async def respond(
     send: Send, status: int, headers: Mapping[str, str], body: bytes, *, more: bool = False
 ) -> None:
-    """Send an answer with its Content-Length.
+    """Send a complete response with its Content-Length.
 
-    With `more`, the application sends the rest of the body. The server leaves the body out of the
-    answer to HEAD.
+    With `more`, the length is omitted and the caller sends the rest of the body. The server drops
+    the body of a response to a HEAD request.
     """
     lines = [(name.lower().encode(), value.encode("latin-1")) for name, value in headers.items()]
     if not more:
@@ -75,7 +73,7 @@ async def respond(
 
 @contextmanager
 def in_thread(server: HttpServer, name: str) -> Iterator[asyncio.AbstractEventLoop]:
-    """Serve in a thread with an event loop of its own, until the block is left."""
+    """Run a server on its own event loop in a dedicated thread, until the context exits."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name=name, daemon=True)
     thread.start()
@@ -91,12 +89,19 @@ def in_thread(server: HttpServer, name: str) -> Iterator[asyncio.AbstractEventLo
 
 
 class HttpServer:
-    """Serves an ASGI application in the event loop, from entering it until it is left.
+    """An async context manager that serves an ASGI application on the running event loop.
 
-    If the application's `send` raises OSError, the client is gone. Beyond `connections`, a new one
-    takes the place of the one that has been idle for longest. `http2` gets the connections that
-    speak HTTP/2, with the bytes that were read. `refused` is called with the status, the request
-    and the reason when the server, not the application, refuses something.
+    The application's `send` raises `OSError` if the client has disconnected.
+
+    Args:
+        application: The ASGI application.
+        host: The address to listen on. `::` includes IPv4.
+        port: The port to listen on, or 0 for a free one.
+        connections: The maximum number of connections. At the limit, a new connection replaces the
+            one that has been idle the longest, or gets a 503 response if none is idle.
+        http2: Takes over HTTP/2 connections. It also receives the bytes that were already read.
+        refused: Called with the status, a description of the request and the reason whenever the
+            server itself rejects a request or connection.
     """
 
     def __init__(
@@ -105,16 +110,16 @@ class HttpServer:
         host: str,
         port: int,
         *,
-        connections: int = CONNECTIONS,
+        connections: int = DEFAULT_MAX_CONNECTIONS,
         http2: Http2 | None = None,
         refused: Callable[[int, str, str], None] = lambda _status, _request, _reason: None,
     ) -> None:
         self._application = application
         self._host = host
         self._port = port
-        self._connections = connections
+        self._max_connections = connections
         self._http2 = http2
-        self._refused = refused
+        self._on_rejected = refused
         self._server: asyncio.Server | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], None] = {}
@@ -134,31 +139,31 @@ class HttpServer:
         await self.close()
 
     async def listen(self) -> None:
-        """Listen from now on, if it does not yet."""
+        """Start listening, unless already started."""
         if self._server is not None:
             return
         try:
-            if self._host == "::":  # asyncio would take IPv6 alone there
-                at: dict[str, Any] = {"sock": _at_all_addresses(self._port)}
+            if self._host == "::":  # asyncio would only accept IPv6 connections
+                bind_options: dict[str, Any] = {"sock": _dual_stack_socket(self._port)}
             else:
-                at = {"host": self._host, "port": self._port}
-            self._server = await asyncio.start_server(self._connected, **at)
+                bind_options = {"host": self._host, "port": self._port}
+            self._server = await asyncio.start_server(self._on_connection, **bind_options)
             keep_from_children(self._server, lambda it: [each.fileno() for each in it.sockets])
         except OSError as error:
-            # asyncio names the address too, and so do the callers.
+            # Strip the address from asyncio's message, because callers add it themselves.
             code = error.errno or 0
             known = code in errno.errorcode
             raise OSError(code, os.strerror(code) if known else error.strerror) from error
 
     async def close(self) -> None:
-        """Stop listening. Give the answers under way a second, then close all connections."""
+        """Stop listening, wait up to a second for in-flight responses, and close connections."""
         server, self._server = self._server, None
         if server is None:
             return
-        # A connection that asyncio has accepted but not set up when the server closes would stay
-        # open.
+        # Stop accepting first. A connection that asyncio has accepted but not yet set up when the
+        # server closes would otherwise stay open.
         loop = asyncio.get_running_loop()
-        with suppress(NotImplementedError):  # Windows' loop has none
+        with suppress(NotImplementedError):  # Windows' proactor loop has no readers
             for listener in server.sockets:
                 loop.remove_reader(listener.fileno())
         await asyncio.sleep(0)
@@ -166,7 +171,7 @@ class HttpServer:
         for each in self._idle:
             each.cancel()
         if self._tasks:
-            _, late = await asyncio.wait(self._tasks, timeout=_CLOSING)
+            _, late = await asyncio.wait(self._tasks, timeout=_CLOSE_TIMEOUT_S)
             for each in late:
                 each.cancel()
             await asyncio.gather(*late, return_exceptions=True)
@@ -175,65 +180,65 @@ class HttpServer:
         while self._tasks:
             await asyncio.wait(self._tasks)
 
-    def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # This is no coroutine, so every connection is registered before anything else runs.
+    def _on_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # Not a coroutine, so that each connection is registered before any other code runs.
         if self._server is None:
             writer.transport.abort()
             return
         keep_from_children(writer.transport)
-        if len(self._tasks) >= self._connections:
+        if len(self._tasks) >= self._max_connections:
             if not self._idle:
-                full = f"there are {self._connections} connections already"
-                self._refused(HTTPStatus.SERVICE_UNAVAILABLE, "a connection", full)
-                writer.write(_FULL)
+                reason = f"the limit of {self._max_connections} connections has been reached"
+                self._on_rejected(HTTPStatus.SERVICE_UNAVAILABLE, "a connection", reason)
+                writer.write(_OVERLOADED_RESPONSE)
                 writer.close()
                 return
             oldest = next(iter(self._idle))
             oldest.cancel()
-            self._forget(oldest)
+            self._unregister(oldest)
         task = asyncio.create_task(self._serve(reader, writer))
         self._tasks.add(task)
         self._idle[task] = None
-        task.add_done_callback(self._forget)
-        # A task that is cancelled before its first step runs nothing of its own.
+        task.add_done_callback(self._unregister)
+        # A task that is canceled before it starts never runs, so it can't close the connection.
         task.add_done_callback(lambda _: writer.transport.abort())
 
-    def _forget(self, task: asyncio.Task[None]) -> None:
+    def _unregister(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         self._idle.pop(task, None)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None, "this runs as a task"
-        connection = _HttpConnection(reader, writer, self._refused)
-        with suppress(OSError):  # the client is gone, or was silent for too long
-            while begun := await connection.wait():
+        connection = _HttpConnection(reader, writer, self._on_rejected)
+        with suppress(OSError):  # the client disconnected or timed out
+            while first_bytes := await connection.wait():
                 del self._idle[task]
-                if self._http2 is not None and begun.startswith(_HTTP2):
-                    await self._http2(begun, reader, writer)
+                if self._http2 is not None and first_bytes.startswith(_HTTP2_PREFACE):
+                    await self._http2(first_bytes, reader, writer)
                     break
-                if not await connection.answer(self._application) or self._server is None:
+                if not await connection.handle_request(self._application) or self._server is None:
                     break
                 self._idle[task] = None
 
 
-def _at_all_addresses(port: int) -> socket.socket:
+def _dual_stack_socket(port: int) -> socket.socket:
     return socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True)
 
 
-_HTTP2: Final = b"PRI"
-"""How each connection of HTTP/2 begins, and no request of HTTP/1 (RFC 9113, section 3.4)."""
-_FULL: Final = (
+_HTTP2_PREFACE: Final = b"PRI"
+"""The start of the HTTP/2 connection preface (RFC 9113, section 3.4). No HTTP/1 request has it."""
+_OVERLOADED_RESPONSE: Final = (
     b"HTTP/1.1 503 Service Unavailable\r\n"
     b"Retry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 )
 
-_FRAMING: Final = {b"content-length", b"transfer-encoding"}
-"""The headers of a request that has a body (RFC 9112, section 6)."""
+_BODY_HEADERS: Final = {b"content-length", b"transfer-encoding"}
+"""The headers that indicate a request body (RFC 9112, section 6)."""
 
 
 class _HttpConnection:
-    """One connection: h11 knows what the bytes mean, asyncio moves them."""
+    """One HTTP/1.1 connection, joining h11's state machine to asyncio streams."""
 
     def __init__(
         self,
@@ -243,44 +248,44 @@ class _HttpConnection:
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._refused = refused
-        # Each write waits until the system has taken all of it, so that nothing piles up here.
+        self._on_rejected = refused
+        # Each write waits until the kernel has accepted all of it, so the buffer can't grow.
         writer.transport.set_write_buffer_limits(high=0)
-        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=_HEAD)
-        self._start: MutableMapping[str, Any] | None = None
-        self._has_body = True
-        self._unread = False
+        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=_MAX_HEADER_BYTES)
+        self._pending_start: MutableMapping[str, Any] | None = None
+        self._sends_body = True
+        self._has_unread_body = False
 
     async def wait(self) -> bytes:
-        """Wait for the next request; return its first bytes, or none if the client closes."""
+        """Wait for the next request and return its first bytes, or b"" if the client closes."""
         if not self._http.trailing_data[0]:
-            async with asyncio.timeout(_IDLE):
-                self._http.receive_data(await self._reader.read(_PART))
+            async with asyncio.timeout(_KEEPALIVE_TIMEOUT_S):
+                self._http.receive_data(await self._reader.read(_READ_CHUNK_BYTES))
         return self._http.trailing_data[0]
 
-    async def answer(self, application: Application) -> bool:
-        """Answer a request; return whether the connection can be used for another one."""
-        self._start, self._has_body = None, True
+    async def handle_request(self, application: Application) -> bool:
+        """Handle one request, and return whether the connection can be reused."""
+        self._pending_start, self._sends_body = None, True
         try:
-            request = await self._event()
+            request = await self._next_event()
             if not isinstance(request, h11.Request):
-                return False  # the client has closed in the middle of it
-            self._has_body = request.method != b"HEAD"
-            self._unread = any(name in _FRAMING for name, _ in request.headers)
+                return False  # the client disconnected in the middle of the request
+            self._sends_body = request.method != b"HEAD"
+            self._has_unread_body = any(name in _BODY_HEADERS for name, _ in request.headers)
             await application(self._scope(request), self._receive, self._send)
-            if self._unread and self._reader.at_eof():
+            if self._has_unread_body and self._reader.at_eof():
                 return False
             if self._http.our_state not in {h11.DONE, h11.MUST_CLOSE}:
-                raise RuntimeError("the application has not completed its answer")
+                raise RuntimeError("the application returned without completing its response")
             if self._http.their_state is h11.SEND_BODY:
-                self._http.next_event()  # the end of a request whose body was not read
+                self._http.next_event()  # consume the end of a request whose body wasn't read
         except h11.RemoteProtocolError as error:
-            return await self._refuse(error.error_status_hint, f"{error}")
+            return await self._reject(error.error_status_hint, f"{error}")
         except Exception:  # noqa: BLE001 - an application may raise anything
             if self._writer.transport.is_closing():
                 return False
-            _log.exception("Cannot answer an HTTP request")
-            return await self._refuse(HTTPStatus.INTERNAL_SERVER_ERROR, "see the server's log")
+            _log.exception("Unhandled exception while serving an HTTP request")
+            return await self._reject(HTTPStatus.INTERNAL_SERVER_ERROR, "see the server's log")
         if self._http.their_state is h11.SEND_BODY:
             await self._linger()
             return False
@@ -308,24 +313,24 @@ class _HttpConnection:
             "server": self._writer.get_extra_info("sockname")[:2],
         }
 
-    async def _event(self) -> object:
-        """Return the next event; `ConnectionClosed` if the client closes within a request."""
+    async def _next_event(self) -> object:
+        """Return the next h11 event, or `ConnectionClosed` if the client closes mid-request."""
         event = self._http.next_event()
         if event is not h11.NEED_DATA:
             return event
         try:
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_READ_TIMEOUT_S):
                 while event is h11.NEED_DATA:
-                    if not (data := await self._reader.read(_PART)):
+                    if not (data := await self._reader.read(_READ_CHUNK_BYTES)):
                         return h11.ConnectionClosed()
                     self._http.receive_data(data)
                     event = self._http.next_event()
         except TimeoutError:
-            late = f"the request did not arrive within {_PATIENCE:g} s"
+            late = f"the request did not arrive within {_READ_TIMEOUT_S:g} s"
             raise h11.RemoteProtocolError(late, HTTPStatus.REQUEST_TIMEOUT) from None
         return event
 
-    # -- What an application calls ----------------------------------------------------------------
+    # -- ASGI callbacks ---------------------------------------------------------------------------
 
     async def _receive(self) -> MutableMapping[str, Any]:
         if self._http.their_state is not h11.SEND_BODY:
@@ -334,26 +339,28 @@ class _HttpConnection:
             return {"type": "http.disconnect"}
         if self._http.they_are_waiting_for_100_continue:
             await self._write(h11.InformationalResponse(status_code=100, headers=[]))
-        event = await self._event()
+        event = await self._next_event()
         if isinstance(event, h11.Data):
             return {"type": "http.request", "body": bytes(event.data), "more_body": True}
         if isinstance(event, h11.ConnectionClosed):
             return {"type": "http.disconnect"}
-        self._unread = False
+        self._has_unread_body = False
         return {"type": "http.request", "body": b"", "more_body": False}
 
     async def _send(self, message: MutableMapping[str, Any]) -> None:
         if message["type"] == "http.response.start":
-            self._start = message  # until the body begins, the answer can still become an error
+            self._pending_start = (
+                message  # deferred, so that an error can replace it until the body starts
+            )
             return
         events: list[h11.Event] = []
-        if self._start is not None:
-            headers = [*self._start.get("headers", ())]
-            if self._unread:  # the connection ends after this answer
+        if self._pending_start is not None:
+            headers = [*self._pending_start.get("headers", ())]
+            if self._has_unread_body:  # the unread request body prevents reusing the connection
                 headers.append((b"connection", b"close"))
-            events.append(_head(self._start["status"], headers))
-            self._start = None
-        if self._has_body and (body := message.get("body")):
+            events.append(_response_head(self._pending_start["status"], headers))
+            self._pending_start = None
+        if self._sends_body and (body := message.get("body")):
             events.append(h11.Data(data=body))
         if not message.get("more_body"):
             events.append(h11.EndOfMessage())
@@ -362,18 +369,18 @@ class _HttpConnection:
     async def _write(self, *events: h11.Event) -> None:
         self._writer.write(b"".join(self._http.send(each) or b"" for each in events))
         try:
-            async with asyncio.timeout(_STALLED):
+            async with asyncio.timeout(_WRITE_TIMEOUT_S):
                 await self._writer.drain()
         except TimeoutError:
             self._writer.transport.abort()
             raise
 
-    # -- The end ----------------------------------------------------------------------------------
+    # -- Errors and closing -----------------------------------------------------------------------
 
-    async def _refuse(self, status: int, reason: str) -> bool:
-        self._refused(status, "a request", reason)
+    async def _reject(self, status: int, reason: str) -> bool:
+        self._on_rejected(status, "a request", reason)
         if self._http.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
-            return False  # half an answer is out: only the end of the connection marks it as broken
+            return False  # the response has started, so only closing can signal the error
         body = f"{reason}\n".encode()
         headers = [
             (b"content-type", b"text/plain; charset=utf-8"),
@@ -381,23 +388,23 @@ class _HttpConnection:
             (b"connection", b"close"),
         ]
         await self._write(
-            _head(status, headers),
-            *([h11.Data(data=body)] if self._has_body else []),
+            _response_head(status, headers),
+            *([h11.Data(data=body)] if self._sends_body else []),
             h11.EndOfMessage(),
         )
         await self._linger()
         return False
 
     async def _linger(self) -> None:
-        # If the connection closed while the client is sending, its system could drop the answer.
+        # Closing while the client is still sending causes a TCP reset, which can lose the response.
         self._writer.write_eof()
         with suppress(TimeoutError):
-            async with asyncio.timeout(_CLOSING):
-                while await self._reader.read(_PART):
+            async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+                while await self._reader.read(_READ_CHUNK_BYTES):
                     pass
 
 
-def _head(status: int, headers: Any) -> h11.Response:
+def _response_head(status: int, headers: Any) -> h11.Response:
     return h11.Response(
         status_code=status,
         reason=HTTPStatus(status).phrase,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An HTTP server at an address that may be taken: its program goes on, and tries again."""
+"""An HTTP listener that reports a bind error instead of raising it, so that callers can retry."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ if TYPE_CHECKING:
 
 
 class Endpoint:
-    """Serves an application at `host:port`, from the first `listen` that succeeds until `close`.
+    """Serves an application on `host:port`, from the first successful `listen` until `close`.
 
     Attributes:
-        listens: Where, as the user wrote it.
+        listens: The listen address as the user wrote it.
     """
 
     def __init__(self, listens: str, application: Application) -> None:
@@ -25,11 +25,11 @@ class Endpoint:
 
     @property
     def port(self) -> int | None:
-        """The port that it listens at; None if it does not."""
+        """The bound port, or None if the endpoint isn't listening."""
         return self._server.port
 
     async def listen(self) -> OSError | None:
-        """Listen from now on, if it does not yet; return why it cannot."""
+        """Start listening unless already started. Return the error if that fails."""
         try:
             await self._server.listen()
         except OSError as error:
@@ -37,5 +37,5 @@ class Endpoint:
         return None
 
     async def close(self) -> None:
-        """Listen no more."""
+        """Stop listening and close all connections."""
         await self._server.close()

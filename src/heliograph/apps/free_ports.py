@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Free ports for processes that get their port as an argument, also when they are started again."""
+"""Reserves free TCP ports for subprocesses that need a fixed port, even across restarts."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
 
 @contextmanager
 def kept_ports(count: int) -> Iterator[list[int]]:
-    """Find free ports of 127.0.0.1, and reserve them for the processes that will use them.
+    """Reserve `count` free ports on 127.0.0.1 for the duration of the context.
 
-    Another program may take a free port at any time, for example for an outgoing connection. So
-    each port is bound here, without listening. On Linux, a server that binds it by number, with
-    SO_REUSEADDR, still gets it, and no other program gets it by chance. On other systems two
-    sockets can't share a port; there it is only known to have been free.
+    Another process could take a free port at any time, for example as an ephemeral port, so each
+    one is bound here without listening. On Linux, a server can still bind it explicitly with
+    SO_REUSEADDR, but the kernel won't assign it automatically. Other systems don't let two sockets
+    share a port, so there the ports are released immediately.
     """
-    with ExitStack() as kept:
+    with ExitStack() as sockets:
         ports = []
         for _ in range(count):
-            probe = kept.enter_context(socket.socket())
+            probe = sockets.enter_context(socket.socket())
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(("127.0.0.1", 0))
             ports.append(int(probe.getsockname()[1]))
         if sys.platform != "linux":
-            kept.close()
+            sockets.close()
         yield ports

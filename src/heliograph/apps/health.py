@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An endpoint for orchestrators and Prometheus.
+"""Health check endpoint: liveness and readiness probes for orchestrators, and Prometheus metrics.
 
-`/healthz` answers if the process lives, `/readyz` if it has begun its work, and `/health` with its
-whole state. `/metrics` has all metrics of a gateway, if its file has `prometheus: true`.
+`/healthz` is the liveness probe, `/readyz` is the readiness probe, and `/health` returns the full
+state. `/metrics` serves a gateway's metrics if its configuration has `prometheus: true`.
 """
 
 from __future__ import annotations
@@ -20,15 +20,16 @@ if TYPE_CHECKING:
 
     from heliograph.apps.asgi_server import Receive, Scope, Send
 
-_METRICS: Final = "text/plain; version=0.0.4; charset=utf-8"
-"""The type of metrics in the text format, which every Prometheus reads."""
+_PROMETHEUS_CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class HealthServer(Endpoint):
-    """Answers HTTP requests in the event loop, so that no answer means that the loop is stuck.
+    """Serves health checks on the event loop, so that a stalled loop fails the probes.
 
-    The key `ready` of the state decides about `/readyz`. `metrics` is called in a thread, and
-    returns what `/metrics` answers.
+    Args:
+        listen: The `host:port` to listen on.
+        state: Returns the body of `/health`. Its `ready` key determines the status of `/readyz`.
+        metrics: Returns the body of `/metrics`. It is called in a thread.
     """
 
     def __init__(
@@ -37,27 +38,27 @@ class HealthServer(Endpoint):
         state: Callable[[], Mapping[str, Any]],
         metrics: Callable[[], bytes] | None = None,
     ) -> None:
-        super().__init__(listen, self._answer)
+        super().__init__(listen, self._handle)
         self._state = state
         self._metrics = metrics
 
     async def __aenter__(self) -> Self:
         if (failure := await self.listen()) is not None:
-            reason = f"cannot answer health at {self.listens}: {failure.strerror or failure}"
+            reason = f"cannot serve health checks on {self.listens}: {failure.strerror or failure}"
             raise OSError(failure.errno, reason) from failure
         return self
 
     async def __aexit__(self, *exc: object) -> None:
         await self.close()
 
-    async def _answer(self, scope: Scope, _receive: Receive, send: Send) -> None:
-        path, status, kind = scope["path"], HTTPStatus.OK, "application/json"
+    async def _handle(self, scope: Scope, _receive: Receive, send: Send) -> None:
+        path, status, content_type = scope["path"], HTTPStatus.OK, "application/json"
         headers = {"Cache-Control": "no-store"}
         body: bytes | Mapping[str, Any]
         if scope["method"] not in {"GET", "HEAD"}:
             status = HTTPStatus.METHOD_NOT_ALLOWED
             headers["Allow"] = "GET, HEAD"
-            body = {"error": "only GET and HEAD are answered"}
+            body = {"error": "method not allowed: use GET or HEAD"}
         elif path == "/healthz":
             body = {"alive": True}
         elif path in {"/health", "/readyz"}:
@@ -65,11 +66,13 @@ class HealthServer(Endpoint):
             if path == "/readyz" and not body["ready"]:
                 status = HTTPStatus.SERVICE_UNAVAILABLE
         elif path == "/metrics" and self._metrics is not None:
-            # Thousands of series take a while, and devices must be polled meanwhile.
-            body, kind = await asyncio.to_thread(self._metrics), _METRICS
+            # Rendering thousands of series is slow, and must not delay the polling of devices.
+            body, content_type = await asyncio.to_thread(self._metrics), _PROMETHEUS_CONTENT_TYPE
         else:
             status = HTTPStatus.NOT_FOUND
-            there = "there are /health, /healthz, /readyz and, with `prometheus: true`, /metrics"
-            body = {"error": there}
+            message = (
+                "not found: use /health, /healthz, /readyz or, with `prometheus: true`, /metrics"
+            )
+            body = {"error": message}
         data = body if isinstance(body, bytes) else json.dumps(body, indent=2).encode() + b"\n"
-        await respond(send, status, {"Content-Type": kind, **headers}, data)
+        await respond(send, status, {"Content-Type": content_type, **headers}, data)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A page that other machines reach: its address begins with a secret."""
+"""Token authentication by URL path (`/<token>/`), for the gateway's page and `collect --web`."""
 
 from __future__ import annotations
 
@@ -12,15 +12,18 @@ if TYPE_CHECKING:
     from heliograph.web.asgi import AsgiApplication
 
 
-def only_with(token: str, serve: AsgiApplication, told: str) -> AsgiApplication:
-    """Put an application below a secret path; `told` says where a user finds its address."""
+def only_with(token: str, serve: AsgiApplication, url_source: str) -> AsgiApplication:
+    """Serve an application below `/<token>/`, and respond with 403 to any other path.
+
+    `url_source` completes the sentence "Open the URL that ..." in that response.
+    """
 
     async def guarded(scope: Any, receive: Any, send: Any) -> None:
-        first = scope["path"].removeprefix("/").partition("/")[0]
-        if secrets.compare_digest(first.encode(), token.encode()):
+        first_segment = scope["path"].removeprefix("/").partition("/")[0]
+        if secrets.compare_digest(first_segment.encode(), token.encode()):
             await serve({**scope, "root_path": f"/{token}"}, receive, send)
         else:
-            text = f"Open the address that {told}: it begins with a token.\n"
+            text = f"Missing or invalid token. Open the URL that {url_source}.\n"
             await respond(send, 403, {"Content-Type": "text/plain"}, text.encode())
 
     return guarded

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serve the table of routes as a WSGI application (PEP 3333)."""
+"""WSGI adapter for a routing table (PEP 3333)."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, TypeAlias
 from urllib.parse import parse_qsl
 
-from heliograph.web.routes import METRICS_ROUTE, WebRequest, answer
+from heliograph.web.routes import METRICS_ROUTE, WebRequest, dispatch
 
 if TYPE_CHECKING:
     from heliograph.web.routes import Routes
 
-_Start: TypeAlias = Callable[..., Any]
-WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _Start], Iterable[bytes]]
+_StartResponse: TypeAlias = Callable[..., Any]
+WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]
 
 
 def application(
@@ -26,11 +26,11 @@ def application(
     The result of `authorize` is passed to the routes as `WebRequest.authorized`.
     """
 
-    def serve(environ: Mapping[str, Any], start_response: _Start) -> Iterable[bytes]:
-        request = _request(environ)
+    def serve(environ: Mapping[str, Any], start_response: _StartResponse) -> Iterable[bytes]:
+        request = _parse_request(environ)
         if authorize is not None and request.route_name != METRICS_ROUTE:
             request = replace(request, authorized=authorize(environ))
-        response = answer(routes, request)
+        response = dispatch(routes, request)
         status = HTTPStatus(response.status)
         headers = {
             "Content-Type": response.content_type,
@@ -43,7 +43,7 @@ def application(
     return serve
 
 
-def _request(environ: Mapping[str, Any]) -> WebRequest:
+def _parse_request(environ: Mapping[str, Any]) -> WebRequest:
     headers = {
         name.removeprefix("HTTP_").replace("_", "-").lower(): value
         for name, value in environ.items()

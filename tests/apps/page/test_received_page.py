@@ -118,7 +118,7 @@ def test_others_need_the_token() -> None:
             with pytest.raises(urllib.error.HTTPError, match="403") as refused:
                 get(f"{root}/{wrong}")
             with refused.value as answer:
-                assert b"it begins with a token" in answer.read()
+                assert b"Missing or invalid token" in answer.read()
 
 
 def test_an_address_in_use_is_an_error() -> None:

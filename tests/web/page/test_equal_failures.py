@@ -83,7 +83,7 @@ def test_a_deploy_that_moves_the_line_makes_no_failure_new(tmp_path: Path) -> No
 @pytest.mark.slow
 def test_older_and_newer_lead_through_them(chromium: Browser) -> None:
     def shows(number: int) -> str:
-        return f"document.querySelector('#waterfall').innerText.includes('{number} of 3 equal')"
+        return f"document.querySelector('#waterfall').innerText.includes('{number} of 3 since')"
 
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         fill(received.history)

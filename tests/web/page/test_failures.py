@@ -90,5 +90,5 @@ def test_an_open_page_shows_the_cause_until_it_is_gone(chromium: Browser, tmp_pa
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
 
         received.history.trouble = "the disk is full"  # it can be read, but not written
-        page.wait(in_sight("#trouble-said", "The page misses new requests: the disk is full"))
+        page.wait(in_sight("#trouble-said", "New requests aren't being recorded: the disk is full"))
         page.wait("!document.querySelector('header').innerText.includes('nothing dropped')")

@@ -180,7 +180,7 @@ def test_the_page_tells_a_handled_error_from_a_failure(chromium: Browser) -> Non
         with chromium.page(received.url) as page:
             page.wait("document.querySelector('#trouble-list button')")
             assert page.text("#overview-title") == "0 of 1 request failed"
-            assert "went well despite OperationalError: no cache" in page.text("#trouble-list")
+            assert "succeeded despite OperationalError: no cache" in page.text("#trouble-list")
             assert page.errors == []
 
 

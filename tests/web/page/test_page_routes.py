@@ -16,7 +16,7 @@ import pytest
 from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.page.page_routes import page_routes
-from heliograph.web.routes import Response, Routes, WebRequest, answer
+from heliograph.web.routes import Response, Routes, WebRequest, dispatch
 from tests.web.page.samples import log, span, worker
 
 
@@ -34,7 +34,7 @@ def routes(history: History) -> Routes:
 
 
 def get(routes: Routes, path: str, headers: dict[str, str] | None = None, **query: str) -> Response:
-    return answer(routes, WebRequest("GET", f"/{path}", query=query, headers=headers or {}))
+    return dispatch(routes, WebRequest("GET", f"/{path}", query=query, headers=headers or {}))
 
 
 def test_news_are_what_has_come_since(routes: Routes, history: History) -> None:
@@ -78,7 +78,7 @@ def test_a_trace_a_metric_and_a_search(routes: Routes) -> None:
 
     gone = get(routes, "trace", id="t9")
     assert gone.status == 404
-    assert gone.body.startswith(b"This request is no longer kept. ")
+    assert gone.body.startswith(b"This request has expired. ")
 
 
 def test_files_are_sent_once(routes: Routes) -> None:

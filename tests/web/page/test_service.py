@@ -117,7 +117,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browse
         page.press("Tab")
         assert page.do("document.activeElement.textContent") == "Copy link"
         page.do("location.hash = '#trace=0000'")
-        page.wait("document.querySelector('#waterfall').innerText.includes('no longer kept')")
+        page.wait("document.querySelector('#waterfall').innerText.includes('has expired')")
 
 
 @pytest.mark.medium

@@ -50,7 +50,7 @@ def test_it_is_filtered_and_holds_still_for_the_user(page: Page, received: Recei
     page.press("Tab")
     page.wait("document.querySelector('#trace-list :focus-visible')")
     received.history.write([("t9", span("new", start=NOW + 10**9))], [], worker())
-    page.wait("document.querySelector('#traces-said').textContent === '4 of 4 traces, held still'")
+    page.wait("document.querySelector('#traces-said').textContent === '4 of 4 traces, paused'")
     assert listed(page)[0] == "again"
     page.do("document.activeElement.blur()")
     page.wait("document.querySelector('#trace-list .what').textContent === 'new'")

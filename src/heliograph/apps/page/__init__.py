@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The live page of telemetry that a receiver gets, whatever programs send it."""
+"""The live page of `heliograph collect --web`, which shows telemetry received over OTLP."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Traces, log events and metrics for the page, as plain data of limited size."""
+"""Converts received OTLP spans, log records and metrics to the JSON that the panels display."""
 
 from __future__ import annotations
 
@@ -21,22 +21,18 @@ _QUANTILES: Final = (0.5, 0.95, 0.99)
 
 
 def sender(source: Source) -> str:
-    """Return the process that sent the data: its instance, or else its service."""
+    """Return the name of the sending process: its instance ID, or else its service name."""
     instance = source.resource.get("service.instance.id")
     return str(instance or source.service)[:80]
 
 
 def trace(found: Trace) -> dict[str, Any]:
-    """Return a trace with its spans, the earliest first; times are nanoseconds since its start.
-
-    A failed span counts as an error. A span whose attributes name a further attempt counts as a
-    retry.
-    """
+    """Return a trace with its spans in start order, timed in nanoseconds from the trace's start."""
     return shapes.trace(found.trace_id, [span(each) for each in found.spans])
 
 
 def span(found: Span, name: Callable[[Source], str] = sender) -> dict[str, Any]:
-    """Return a span; times are nanoseconds since 1970; `name` says what its process is called."""
+    """Return the display form of a span. `name` returns the name of its process."""
     return shapes.span(
         found.span_id,
         found.parent_id,
@@ -54,7 +50,7 @@ def span(found: Span, name: Callable[[Source], str] = sender) -> dict[str, Any]:
 
 
 def log(found: Log, name: Callable[[Source], str] = sender) -> dict[str, Any]:
-    """Return a log record; its time in milliseconds since 1970. `name` as for `span`."""
+    """Return the display form of a log record. `name` returns the name of its process."""
     return shapes.log(
         time=found.time or found.observed,
         severity=found.severity,
@@ -68,9 +64,9 @@ def log(found: Log, name: Callable[[Source], str] = sender) -> dict[str, Any]:
 
 
 def metric(found: Metric, point: Point, name: Callable[[Source], str] = sender) -> dict[str, Plain]:
-    """Return the latest point of a series. `name` as for `span`.
+    """Return the display form of a metric's data point. `name` returns the name of its process.
 
-    Numbers have a `value`; histograms and summaries have `count`, `sum` and more.
+    Sums and gauges have a `value`. Histograms and summaries have `count`, `sum` and quantiles.
     """
     return {
         "name": found.name[:120],
@@ -82,19 +78,19 @@ def metric(found: Metric, point: Point, name: Callable[[Source], str] = sender) 
         "scope": f"{found.source.scope.name} {found.source.scope.version}".strip()[:80],
         "attributes": attributes(point.attributes),
         "at": point.time // 1_000_000,
-        **_told(point),
+        **_point_values(point),
     }
 
 
-def _told(point: Point) -> dict[str, Plain]:
+def _point_values(point: Point) -> dict[str, Plain]:
     if isinstance(point, NumberPoint):
         return {"value": finite(point.value)}
-    told: dict[str, Plain] = {"count": point.count, "sum": finite(point.sum)}
+    values: dict[str, Plain] = {"count": point.count, "sum": finite(point.sum)}
     if isinstance(point, HistogramPoint | ExponentialPoint):
-        told["max"] = finite(point.max)
-        for share in _QUANTILES:
-            told[f"p{100 * share:g}"] = finite(quantile(point, share))
+        values["max"] = finite(point.max)
+        for fraction in _QUANTILES:
+            values[f"p{100 * fraction:g}"] = finite(quantile(point, fraction))
     else:
-        for share, value in point.quantiles[:8]:
-            told[f"p{100 * share:g}"] = finite(value)
-    return told
+        for fraction, value in point.quantiles[:8]:
+            values[f"p{100 * fraction:g}"] = finite(value)
+    return values

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests for heliograph's own pages, such as scrapes, which are none of the service's work.
+"""Excludes scrapes and other requests for heliograph's pages from a service's traces and metrics.
 
-Instrumentations of web servers count a request before anything knows what it is for: they add one
-to the active requests, and record how long it took at its end. Both happen in the context in which
-the request is answered. So what was added is kept there, and taken back if a page of ours answers.
+Server instrumentations increment the active request count before routing, and record the duration
+when the request ends. Both happen in the request's context. The increment is therefore remembered
+in a context variable, and reverted if one of our pages handles the request.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from heliograph.metrics.series.values_without_events import Record
 
 OWN_PAGE: Final = "heliograph.own_page"
-"""The attribute of a span that is left out."""
+"""The attribute that marks a span as excluded."""
 
 METRICS: Final = "http.server."
-"""How the names of metrics begin that are about requests."""
-_ACTIVE: Final = "http.server.active_requests"
+"""The name prefix of HTTP server metrics."""
+_ACTIVE_REQUESTS: Final = "http.server.active_requests"
 # Instrumentations set these if header capture is enabled.
 _CREDENTIAL_ATTRIBUTES: Final = (
     "http.request.header.authorization",
@@ -35,16 +35,18 @@ class _CountedRequest:
     def __init__(self, count: Record, attributes: Any) -> None:
         self.count = count
         self.attributes = attributes
-        self.is_ours = False
-        self.is_over = False
+        self.is_excluded = False
+        self.has_ended = False
 
 
-_present: Final[ContextVar[_CountedRequest | None]] = ContextVar("heliograph_request", default=None)
+_current_request: Final[ContextVar[_CountedRequest | None]] = ContextVar(
+    "heliograph_request", default=None
+)
 
 
 def leave_out_request() -> None:
-    """Export no span of the present request, which is for one of our pages, and do not count it."""
-    # A span that has ended would log a warning with each scrape.
+    """Exclude the current request, which is for one of our pages, from traces and metrics."""
+    # Setting an attribute on an ended span would log a warning on every scrape.
     if (span := get_current_span()).is_recording():
         span.set_attribute(OWN_PAGE, True)
         # The span is still exported if it fails, or if the application has its own provider.
@@ -52,22 +54,22 @@ def leave_out_request() -> None:
         for name in _CREDENTIAL_ATTRIBUTES:
             if name in attributes:
                 span.set_attribute(name, ["[REDACTED]"])
-    request = _present.get()
-    # A page that no instrumentation has seen may be answered by the thread of an earlier request.
-    if request is not None and not request.is_ours and not request.is_over:
-        request.is_ours = True
+    request = _current_request.get()
+    # An uninstrumented page may run in a thread whose context still holds an earlier request.
+    if request is not None and not request.is_excluded and not request.has_ended:
+        request.is_excluded = True
         request.count(-1, request.attributes)
 
 
 def without_own_pages(metric: str, record: Record) -> Record:
-    """Return what records the values of a metric about requests, but for those of our pages."""
+    """Wrap the recording function of an HTTP server metric to skip requests for our pages."""
 
     def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
-        if metric == _ACTIVE and amount > 0:
-            _present.set(_CountedRequest(record, attributes))
-        elif (request := _present.get()) is not None:
-            request.is_over |= metric == _ACTIVE
-            if request.is_ours:
+        if metric == _ACTIVE_REQUESTS and amount > 0:
+            _current_request.set(_CountedRequest(record, attributes))
+        elif (request := _current_request.get()) is not None:
+            request.has_ended |= metric == _ACTIVE_REQUESTS
+            if request.is_excluded:
                 return
         record(amount, attributes, context)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The live page: what the service did in the last hour, in all its workers."""
+"""The live page: a dashboard of the last hour's traces, logs and metrics from all workers."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The addresses of the live page. A browser asks again and again; nothing holds a worker."""
+"""The live page's JSON API. Browsers poll it, so that no open connection ties up a worker."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.metrics.shared.folder import FolderError
 from heliograph.web.history.deploys import is_gone
-from heliograph.web.panels import lasting_file_routes
+from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.routes import HEADERS, Response
 
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
     from heliograph.web.history import History
     from heliograph.web.routes import Route, Routes, WebRequest
 
-# How many the page shows of each.
-_MOST: Final = {"traces": 200, "kept": 100, "logs": 300, "series": 1000}
-_CAPACITIES: Final = {
+# The maximum number of items of each kind in a response.
+_MAX_ITEMS: Final = {"traces": 200, "kept": 100, "logs": 300, "series": 1000}
+_CLIENT_CAPACITIES: Final = {
     "trace": 200,
     "failed": 100,
     "log": 300,
@@ -31,15 +31,15 @@ _CAPACITIES: Final = {
     "head": 1,
     "overview": 1,
 }
-_NOTHING: Final[Mapping[str, Any]] = {"traces": [], "logs": [], "rest": None}
-_LONGEST: Final = 200
-_ONLY: Final = "only."
-# Milliseconds without news after which a worker is silent, which writes every 10 seconds at least;
-# and after which a process elsewhere is gone: by default, it sends its metrics every minute.
-_SILENT: Final = 30_000
-_AWAY: Final = 90_000
-_GONE: Final = (
-    "This request is no longer kept. Requests are kept for an hour, failed and slow ones for a day."
+_EMPTY_SEARCH_RESULT: Final[Mapping[str, Any]] = {"traces": [], "logs": [], "rest": None}
+_MAX_QUERY_LENGTH: Final = 200
+_FILTER_PREFIX: Final = "only."
+# A live worker writes at least every 10 seconds, so after this long it counts as unresponsive.
+_UNRESPONSIVE_AFTER_MS: Final = 30_000
+# A remote process exports metrics every minute by default, so after this long it counts as exited.
+_REMOTE_TIMEOUT_MS: Final = 90_000
+_EXPIRED_MESSAGE: Final = (
+    "This request has expired. Requests are retained for an hour, failed and slow ones for a day."
 )
 
 
@@ -51,114 +51,123 @@ def page_routes(
     received: bool = False,
     observed: Callable[[], str] = lambda: "received",
 ) -> Routes:
-    """Make the table of the page's addresses.
+    """Build the page's routing table, without access control.
 
     Args:
-        history: What the page shows.
-        catalogs: Returns those of its browser of catalogs.
-        missing_packages: Returns the packages without which libraries are not shown.
-        received: Whether the processes may be on other machines, and write when they like.
-        observed: Returns whose spans come, which a page without requests explains: those of the
-            `libraries`, of `heliograph` alone, of the `application`'s provider, `nothing`, or those
-            that are `received`.
+        history: The stored traces, logs and metrics.
+        catalogs: Returns the data for the catalog browser.
+        missing_packages: Returns the instrumentation packages that should be installed.
+        received: Whether the data arrives over OTLP. Its senders may be remote and export on their
+            own schedule, which changes how their exit is detected.
+        observed: Returns which spans the page receives, for the checklist on an empty page:
+            `libraries`, `heliograph` (only its own), `application` (the application's tracer
+            provider), `nothing`, or `received`.
     """
-    routes = lasting_file_routes("heliograph.web.page", "static")
+    routes = versioned_file_routes("heliograph.web.page", "static")
 
     def latest(request: WebRequest) -> Response:
         run, _, digits = request.query.get("since", "").partition("-")
         number = int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 16 else 0
-        found = history.latest(number, _MOST, _only(request))
-        anew = run != found["run"]
-        if anew and number:
-            found = history.latest(0, _MOST, _only(request))
-        lacks = {"missing_packages": missing_packages(), "trouble": history.trouble}
-        lacks["observed"] = observed()
-        return _json(_news(found, lacks, anew=anew, received=received))
+        result = history.latest(number, _MAX_ITEMS, _filters(request))
+        reset = run != result["run"]
+        if reset and number:
+            result = history.latest(0, _MAX_ITEMS, _filters(request))
+        diagnostics = {"missing_packages": missing_packages(), "trouble": history.trouble}
+        diagnostics["observed"] = observed()
+        return _json(_build_update(result, diagnostics, reset=reset, received=received))
 
     def trace(request: WebRequest) -> Response:
-        found = history.trace(request.query.get("id", ""))
-        if found is None:
-            return _text(_GONE, 404)
-        if found["errors"]:
-            found |= {"common": history.in_common(found["id"]), "code": failed_code(found)}
-            found["equal"] = history.among_equal(found["id"], _only(request))
-        return _json(found)
+        result = history.trace(request.query.get("id", ""))
+        if result is None:
+            return _text(_EXPIRED_MESSAGE, 404)
+        if result["errors"]:
+            result |= {"common": history.in_common(result["id"]), "code": failed_code(result)}
+            result["equal"] = history.among_equal(result["id"], _filters(request))
+        return _json(result)
 
     def search(request: WebRequest) -> Response:
-        text = request.query.get("text", "")[:_LONGEST].strip()
+        text = request.query.get("text", "")[:_MAX_QUERY_LENGTH].strip()
         begin = request.query.get("rest", "")
-        found = history.search(text, begin=begin, only=_only(request)) if text else _NOTHING
-        return _json(found)
+        result = (
+            history.search(text, begin=begin, only=_filters(request))
+            if text
+            else _EMPTY_SEARCH_RESULT
+        )
+        return _json(result)
 
     def metric(request: WebRequest) -> Response:
         return _json(history.metric(request.query.get("name", "")))
 
     routes["metric"] = metric
     routes["latest"] = latest
-    routes["routes"] = lambda request: _json(history.routes(_only(request)))
+    routes["routes"] = lambda request: _json(history.routes(_filters(request)))
     routes["changes"] = lambda _: _json(history.changes())
     routes["choices"] = lambda _: _json(history.choices())
     routes["search"] = search
     routes["trace"] = trace
     routes["catalogs.json"] = lambda _: _json(catalogs())
-    return {name: _or_why_not(route, history) for name, route in routes.items()}
+    return {name: _with_storage_errors(route, history) for name, route in routes.items()}
 
 
-def _or_why_not(route: Route, history: History) -> Route:
-    """Answer, or say why the folder or the disk does not allow it. A browser then asks again."""
+def _with_storage_errors(route: Route, history: History) -> Route:
+    """Wrap a route so that storage errors become a 503 response, which browsers retry."""
 
     def serve(request: WebRequest) -> Response:
         try:
             _ = history.file
             return route(request)
         except (sqlite3.Error, FolderError) as error:
-            said = f"The live page is off: {history.recover(error)}\n"
-            return Response(said.encode(), status=503, headers={**HEADERS, "Refresh": "5"})
+            message = f"The live page is off: {history.recover(error)}\n"
+            return Response(message.encode(), status=503, headers={**HEADERS, "Refresh": "5"})
 
     return serve
 
 
-def _only(request: WebRequest) -> Mapping[str, str]:
-    """Return the values that the shown requests must have, as in `?only.tenant=nordwind`."""
-    given = request.query.items()
-    return {name[len(_ONLY) :]: value for name, value in given if name.startswith(_ONLY)}
+def _filters(request: WebRequest) -> Mapping[str, str]:
+    """Return the request filters from query parameters such as `?only.tenant=nordwind`."""
+    parameters = request.query.items()
+    return {
+        name[len(_FILTER_PREFIX) :]: value
+        for name, value in parameters
+        if name.startswith(_FILTER_PREFIX)
+    }
 
 
-def _news(
-    found: Mapping[str, Any], lacks: Mapping[str, Any], *, anew: bool, received: bool
+def _build_update(
+    result: Mapping[str, Any], diagnostics: Mapping[str, Any], *, reset: bool, received: bool
 ) -> dict[str, Any]:
-    """Return what has changed, as the pages' `Store` takes it."""
-    # If the clock is set back, the numbers of changes stay ahead of it.
-    now = min(found["number"], time.time_ns() // 1_000_000)
-    workers = [_with_state(each, now, received=received) for each in found["workers"]]
+    """Build an incremental update in the format of the client-side `Store`."""
+    # Change numbers are timestamps, but they stay ahead of a clock that has been set back.
+    now = min(result["number"], time.time_ns() // 1_000_000)
+    workers = [_with_state(each, now, received=received) for each in result["workers"]]
     head = {
-        "oldest": found["oldest"],
-        "now": found["number"],
+        "oldest": result["oldest"],
+        "now": result["number"],
         "workers": workers,
         "dropped": sum(each["dropped"] for each in workers),
-        **lacks,
+        **diagnostics,
     }
     return {
-        "hello": {"run": found["run"], "anew": anew, "capacities": _CAPACITIES},
-        "seen": f"{found['run']}-{found['number']}",
+        "hello": {"run": result["run"], "anew": reset, "capacities": _CLIENT_CAPACITIES},
+        "seen": f"{result['run']}-{result['number']}",
         "items": [
             ["head", "", head],
-            ["overview", "", found["overview"]],
-            *(["trace", each["id"], each] for each in found["traces"]),
-            *(["failed", each["id"], each] for each in found["kept"]),
-            *(["series", key, each] for key, each in found["series"]),
-            *(["log", str(number), each] for number, each in found["logs"]),
+            ["overview", "", result["overview"]],
+            *(["trace", each["id"], each] for each in result["traces"]),
+            *(["failed", each["id"], each] for each in result["kept"]),
+            *(["series", key, each] for key, each in result["series"]),
+            *(["log", str(number), each] for number, each in result["logs"]),
         ],
     }
 
 
 def _with_state(worker: Mapping[str, Any], now: int, *, received: bool) -> dict[str, Any]:
-    """Return a worker with whether it has ended, and whether it lives but says nothing."""
-    quiet = now - worker["seen"]
+    """Add to a worker whether it has exited (`ended`) or is alive but unresponsive (`silent`)."""
+    idle_ms = now - worker["seen"]
     if received:
-        return {**worker, "ended": quiet > _AWAY, "silent": False}
+        return {**worker, "ended": idle_ms > _REMOTE_TIMEOUT_MS, "silent": False}
     ended = worker["ended"] or is_gone(worker["name"])
-    return {**worker, "ended": ended, "silent": not ended and quiet > _SILENT}
+    return {**worker, "ended": ended, "silent": not ended and idle_ms > _UNRESPONSIVE_AFTER_MS}
 
 
 def _json(data: object) -> Response:

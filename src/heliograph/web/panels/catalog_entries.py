@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The entries of catalogs for the page: each event, span and metric with its fields."""
+"""Converts a catalog's events, spans and metrics to JSON for the page's catalog browser."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ _LIMITS: Final = Limits(depth=8, items=200, nodes=10_000)
 
 
 def declared(catalog: Catalog) -> dict[str, Any]:
-    """Return all entries of a catalog, old names included, one document after the other."""
-    made = [
+    """Return all entries of a catalog, including deprecated ones, in document order."""
+    all_entries = [
         entry
         for document in catalog.documents
         for entry in (
@@ -32,7 +32,7 @@ def declared(catalog: Catalog) -> dict[str, Any]:
             {"name": each.name, "version": each.version, "brief": each.brief}
             for each in catalog.documents
         ],
-        "entries": [plain(each, _LIMITS) for each in made],
+        "entries": [plain(each, _LIMITS) for each in all_entries],
     }
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Traces and log events as the panels show them: plain data of limited size."""
+"""Converts spans, traces and log records to the size-limited JSON that the panels display."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ if TYPE_CHECKING:
 
     from heliograph.plain import Plain
 
-# Our choices: as much as a page has room for.
+# These limits are chosen to fit on the page.
 _LIMITS: Final = Limits(depth=3, items=24, text=400, nodes=64)
-_SPANS: Final = 200
-_EVENTS: Final = 8
-_EXACT: Final = 2**53
+_MAX_SPANS: Final = 200
+_MAX_SPAN_EVENTS: Final = 8
+_MAX_EXACT_JS_INTEGER: Final = 2**53
 _STACKTRACE: Final = "exception.stacktrace"
-_KEY: Final = 400
-# Attributes that number attempts, and the least value that is a further one. The second is
-# OpenTelemetry's own.
-_AGAIN: Final = {"modboss.attempt.number": 2, "http.request.resend_count": 1}
+_MAX_KEY_LENGTH: Final = 400
+# Attributes that count attempts, each with the lowest value that indicates a retry. The second is
+# from OpenTelemetry's semantic conventions.
+_RETRY_THRESHOLDS: Final = {"modboss.attempt.number": 2, "http.request.resend_count": 1}
 
 
 def span(
@@ -42,10 +42,7 @@ def span(
     events: Iterable[tuple[int, str, Mapping[str, Any]]] = (),
     links: int = 0,
 ) -> dict[str, Any]:
-    """Return a span; its times in nanoseconds since 1970.
-
-    A span whose attributes name a further attempt is a retry.
-    """
+    """Return the display form of a span. Times are Unix timestamps in nanoseconds."""
     return {
         "id": span_id,
         "parent": parent_id,
@@ -56,11 +53,13 @@ def span(
         "took": end - start,
         "status": status,
         "message": message[:400],
-        "retry": any(_reaches(attributes.get(key), least) for key, least in _AGAIN.items()),
+        "retry": any(
+            _is_at_least(attributes.get(key), minimum) for key, minimum in _RETRY_THRESHOLDS.items()
+        ),
         "attributes": _attributes(attributes),
         "events": [
-            {"at": time, "name": what[:120], "attributes": _attributes(about)}
-            for time, what, about in list(events)[:_EVENTS]
+            {"at": time, "name": event_name[:120], "attributes": _attributes(event_attributes)}
+            for time, event_name, event_attributes in list(events)[:_MAX_SPAN_EVENTS]
         ],
         "links": links,
     }
@@ -71,9 +70,12 @@ def trace(
     spans: Collection[Mapping[str, Any]],
     whole: Callable[[Mapping[str, Any]], Mapping[str, Any]] = dict,
 ) -> dict[str, Any]:
-    """Return a trace with its spans, the earliest first; times are nanoseconds since its start.
+    """Return a trace with its spans in start order, timed in nanoseconds from the trace's start.
 
-    A failed span counts as an error. If the spans are outlines, `whole` completes the shown ones.
+    Args:
+        trace_id: The ID of the trace.
+        spans: Its spans, which may be summaries.
+        whole: Loads the complete span for a summary. Only called for the spans that are displayed.
     """
     ordered = sorted(spans, key=lambda each: (each["start"], -each["took"]))
     begin = ordered[0]["start"]
@@ -94,28 +96,28 @@ def trace(
                 "start": each["start"] - begin,
                 "events": [{**event, "at": event["at"] - begin} for event in each["events"]],
             }
-            for each in _most_telling(ordered, whole)
+            for each in _select_spans(ordered, whole)
         ],
     }
 
 
-def _most_telling(
+def _select_spans(
     ordered: Sequence[Mapping[str, Any]], whole: Callable[[Mapping[str, Any]], Mapping[str, Any]]
 ) -> Sequence[Mapping[str, Any]]:
-    """Return as many spans as the page shows: failed ones with their parents, then the earliest.
+    """Select up to `_MAX_SPANS` spans: failed ones and their ancestors, then the earliest.
 
-    Equal neighbours give way to other spans. The last one that is shown of them has `more`: how
-    many follow it, and the time that these took.
+    Runs of siblings with the same name are truncated first. The last selected span of such a run
+    gets a `more` entry with the count and total duration of the omitted ones.
     """
-    if len(ordered) <= _SPANS:
+    if len(ordered) <= _MAX_SPANS:
         return [whole(each) for each in ordered]
     by_id = {each["id"]: each for each in ordered}
     chosen: set[str] = set()
     for failed in (each for each in ordered if each["status"] == "error"):
-        around: Mapping[str, Any] | None = failed
-        while around is not None and around["id"] not in chosen and len(chosen) < _SPANS:
-            chosen.add(around["id"])
-            around = by_id.get(around["parent"])
+        ancestor: Mapping[str, Any] | None = failed
+        while ancestor is not None and ancestor["id"] not in chosen and len(chosen) < _MAX_SPANS:
+            chosen.add(ancestor["id"])
+            ancestor = by_id.get(ancestor["parent"])
     runs: list[list[Mapping[str, Any]]] = []
     latest: dict[str | None, list[Mapping[str, Any]]] = {}
     rank: dict[str, int] = {}
@@ -127,9 +129,10 @@ def _most_telling(
         if run is None or run[0]["name"] != each["name"]:
             run = latest[each["parent"]] = []
             runs.append(run)
-        rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))  # none without its parent
+        # A span never ranks ahead of its parent, so it is never selected without it.
+        rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))
         run.append(each)
-    chosen.update(sorted(rank, key=rank.__getitem__)[: _SPANS - len(chosen)])
+    chosen.update(sorted(rank, key=rank.__getitem__)[: _MAX_SPANS - len(chosen)])
     found = {each["id"]: whole(each) for each in ordered if each["id"] in chosen}
     for run in runs:
         shown = sum(each["id"] in chosen for each in run)
@@ -143,19 +146,21 @@ def _most_telling(
 def failed_code(found: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the stack trace of a trace's failure, with the failed line first.
 
-    Of several, it is the innermost one that has the failure's exception and the application's
-    frames. A framework that answers a failure itself may have it in a log record alone.
+    If there are several, prefer the innermost that matches the failure's exception type and has
+    application frames. A framework that handles the exception may only report it in a log record.
     """
     spans = sorted(found["spans"], key=lambda each: each["status"] == "error")
-    told = [*found["logs"], *(event for each in spans for event in each["events"])]
+    records = [*found["logs"], *(event for each in spans for event in each["events"])]
     failure = found.get("failure", "")
     stacks = [
         (failure.startswith(f"{raised.get('exception.type')}: "), stack)
-        for raised in (each["attributes"] for each in reversed(told))
+        for raised in (each["attributes"] for each in reversed(records))
         if isinstance(stack := raised.get(_STACKTRACE), str)
     ]
-    fitting = [stack for fits, stack in stacks if fits] or [stack for _, stack in stacks] or [""]
-    return failed_line_first(next(filter(has_own_frames, fitting), fitting[0]))
+    candidates = (
+        [stack for matches, stack in stacks if matches] or [stack for _, stack in stacks] or [""]
+    )
+    return failed_line_first(next(filter(has_own_frames, candidates), candidates[0]))
 
 
 def log(
@@ -169,12 +174,12 @@ def log(
     trace_id: str | None,
     span_id: str | None,
 ) -> dict[str, Any]:
-    """Return a log record; its time in milliseconds since 1970."""
+    """Return the display form of a log record, converting `time` from nanoseconds to ms."""
     return {
         "at": time // 1_000_000,
         "severity": severity,
         "name": name[:120],
-        "body": _exact(plain(body, _LIMITS)),
+        "body": _json_safe(plain(body, _LIMITS)),
         "from": sender[:80],
         "attributes": _attributes(attributes),
         "trace": trace_id,
@@ -183,42 +188,46 @@ def log(
 
 
 def series_key(data: Mapping[str, Any]) -> str:
-    """Return what no other series of a metric has, in words that can be searched for.
+    """Return a unique, searchable key for a time series.
 
-    Two libraries may use one name for a metric, so the library's is a part of it.
+    The key includes the instrumentation scope, because two libraries may use the same metric name.
     """
     parts = (data["from"], data["name"], rendered(data["attributes"]), data.get("scope"))
     key = "|".join(filter(None, parts))
-    return key if len(key) <= _KEY else key[:_KEY] + hashlib.sha256(key.encode()).hexdigest()
+    return (
+        key
+        if len(key) <= _MAX_KEY_LENGTH
+        else key[:_MAX_KEY_LENGTH] + hashlib.sha256(key.encode()).hexdigest()
+    )
 
 
 def finite(value: float | None) -> float | None:
-    """Return a finite number; None for any other."""
+    """Return `value` if it is finite, and None otherwise."""
     return value if value is not None and math.isfinite(value) else None
 
 
 def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
-    """Attributes as plain data, cut if there are too many or if they are too long."""
-    made = {key: _exact(value) for key, value in pairs(found, _LIMITS).items()}
+    """Convert attributes to plain data, truncating their number and length."""
+    converted = {key: _json_safe(value) for key, value in pairs(found, _LIMITS).items()}
     trace = found.get(_STACKTRACE)
     if isinstance(trace, str):
-        made[_STACKTRACE] = folded(trace)
-    return made
+        converted[_STACKTRACE] = folded(trace)
+    return converted
 
 
 _attributes: Final = attributes
 
 
-def _reaches(value: object, least: int) -> bool:
-    return isinstance(value, int) and value >= least
+def _is_at_least(value: object, minimum: int) -> bool:
+    return isinstance(value, int) and value >= minimum
 
 
-def _exact(value: Plain) -> Plain:
-    """Return a value with large integers as texts: a browser would round them."""
-    if isinstance(value, int) and abs(value) > _EXACT:
+def _json_safe(value: Plain) -> Plain:
+    """Convert integers that JavaScript would round to strings, recursively."""
+    if isinstance(value, int) and abs(value) > _MAX_EXACT_JS_INTEGER:
         return str(value)
     if isinstance(value, list):
-        return [_exact(each) for each in value]
+        return [_json_safe(each) for each in value]
     if isinstance(value, dict):
-        return {key: _exact(each) for key, each in value.items()}
+        return {key: _json_safe(each) for key, each in value.items()}
     return value

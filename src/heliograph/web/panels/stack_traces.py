@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Stack traces for people: the application's own frames, with those of libraries folded."""
+"""Formats stack traces (tracebacks): keeps application frames and collapses library frames."""
 
 from __future__ import annotations
 
@@ -7,30 +7,33 @@ import re
 from itertools import groupby
 from typing import Final
 
-# Of Python's stack traces: the line that names a frame's file. Its code follows, further indented.
+# The first line of a frame in a Python traceback. Its source code follows, indented further.
 _FRAME: Final = re.compile(r'\s*(?:[+|] +)*File "(.*)", line \d+')
-_PLACE: Final = re.compile(r'File "(.*)", line (\d+), in (.+)')
-# The package that a file belongs to, if it is not the application's.
+_LOCATION: Final = re.compile(r'File "(.*)", line (\d+), in (.+)')
+# Captures the name of the third-party package that contains a file.
 _LIBRARY: Final = re.compile(r"[/\\](?:site|dist)-packages[/\\]([^/\\]+?)(?:\.py)?(?:[/\\]|$)")
-_PYTHON: Final = re.compile(r"<frozen |[/\\]lib[/\\]python3\.\d+t?[/\\]|[/\\]Lib[/\\]")
-_BEGINNING: Final = re.compile(r"^.*Traceback \(most recent call last\):$", re.MULTILINE)
-# What stands before each line of an exception group, and between its exceptions.
+_STDLIB: Final = re.compile(r"<frozen |[/\\]lib[/\\]python3\.\d+t?[/\\]|[/\\]Lib[/\\]")
+_TRACEBACK_HEADER: Final = re.compile(r"^.*Traceback \(most recent call last\):$", re.MULTILINE)
+# The margin and separator lines in the traceback of an exception group.
 _MARGIN: Final = re.compile(r"^ *(?:\| ?|\+-.*)", re.MULTILINE)
 _FOLDED: Final = re.compile(r" *\(\d+ frames? of ")
-_CHAINS: Final = {"The above exception was": "Caused by ", "During handling of": "While handling "}
-_MOST: Final = 3000
-"""Characters that are kept of a stack trace. The error stands at the end, so that end is kept."""
+_CHAIN_LABELS: Final = {
+    "The above exception was": "Caused by ",
+    "During handling of": "While handling ",
+}
+_MAX_LENGTH: Final = 3000
+"""Longer stack traces lose their beginning, because the exception is at the end."""
 
 
 def folded(text: str) -> str:
-    """Return a stack trace in which one line stands for neighbouring frames of libraries.
+    """Collapse each run of library frames in a stack trace into one line.
 
-    If all frames are of libraries, the last one stays. A text that is still too long loses whole
-    lines at its beginning.
+    If there are only library frames, the last one is kept. If the result is still too long, whole
+    lines are removed from its beginning.
     """
-    parts = _parts(text.splitlines())
-    frames = [at for at, (library, _) in enumerate(parts) if library is not None]
-    if frames and all(parts[at][0] for at in frames):
+    parts = _split_frames(text.splitlines())
+    frames = [index for index, (library, _) in enumerate(parts) if library is not None]
+    if frames and all(parts[index][0] for index in frames):
         parts[frames[-1]] = ("", parts[frames[-1]][1])
     lines: list[str] = []
     for is_folded, group in groupby(parts, key=lambda part: bool(part[0])):
@@ -41,52 +44,60 @@ def folded(text: str) -> str:
             lines.append(f"  ({count} of {names})")
         else:
             lines += (line for _, part in found for line in part)
-    return _end("\n".join(lines))
+    return _truncate("\n".join(lines))
 
 
 def failed_line_first(text: str) -> list[tuple[str, str]]:
-    """Return the lines of a folded stack trace in the order in which people look for the fault.
+    """Reorder a collapsed stack trace so that the failing line comes first.
 
-    The application's frames come first, the innermost at the top. The frames of libraries follow,
-    and then each cause in the same way. Each line has its kind: `place`, `code`, `library` or
-    `cause`. The stack traces of other languages have this order already.
+    Application frames come first, starting with the innermost. Library frames follow, and then each
+    chained exception in the same order. Stack traces of other languages already have this order.
+
+    Returns:
+        Pairs of a kind (`place`, `code`, `library` or `cause`) and the text of the line.
     """
     found: list[tuple[str, str]] = []
-    for part in reversed(_BEGINNING.split(_MARGIN.sub("", text))):
+    for part in reversed(_TRACEBACK_HEADER.split(_MARGIN.sub("", text))):
         frames: list[tuple[str, str]] = []
-        libraries, words = [], []
-        for library, lines in _parts(part.splitlines()):
+        libraries, messages = [], []
+        for library, lines in _split_frames(part.splitlines()):
             first, *code = (line.strip() for line in lines)
             if library is not None:
                 frames[:0] = [("place", first), *(("code", c) for c in code if c.strip("~^"))]
             elif _FOLDED.match(first):
                 libraries.append(("library", first))
             elif first.strip("…"):
-                words.append(first)
-        if found and words:
-            chain = (said for begin, said in _CHAINS.items() if words[-1].startswith(begin))
-            found.append(("cause", next(chain, "") + words[0]))
+                messages.append(first)
+        if found and messages:
+            chain = (
+                label for prefix, label in _CHAIN_LABELS.items() if messages[-1].startswith(prefix)
+            )
+            found.append(("cause", next(chain, "") + messages[0]))
         found += frames + libraries
     return found or [("place", line.strip()) for line in text.splitlines()]
 
 
 def has_own_frames(text: str) -> bool:
-    """Whether a stack trace reaches the application. That of a library's span ends before it."""
+    """Return whether a stack trace has application frames. One from a library's span may not."""
     return any(not _library(frame[1]) for frame in map(_FRAME.match, text.splitlines()) if frame)
 
 
 def failed_place(text: str) -> tuple[str, str, str] | None:
-    """Return file, line and function of the application's innermost frame; None without one.
+    """Return the file, line and function of the innermost application frame, if there is one.
 
-    The file has one folder: many are called `views.py`, and the others may change with a deploy.
+    The path keeps one directory, because names such as `views.py` are ambiguous on their own and
+    the leading directories may change with each deployment.
     """
-    places = (_PLACE.match(line) for kind, line in failed_line_first(text) if kind == "place")
+    places = (_LOCATION.match(line) for kind, line in failed_line_first(text) if kind == "place")
     found = next(filter(None, places), None)
     return found and ("/".join(re.split(r"[/\\]", found[1])[-2:]), found[2], found[3])
 
 
-def _parts(lines: list[str]) -> list[tuple[str | None, list[str]]]:
-    """Divide a stack trace: each frame with its library, "" for the application; None for text."""
+def _split_frames(lines: list[str]) -> list[tuple[str | None, list[str]]]:
+    """Split a stack trace into frames and other lines, each paired with its origin.
+
+    The origin is a library's name, "" for an application frame, or None for any other line.
+    """
     parts: list[tuple[str | None, list[str]]] = []
     indent = -1
     for line in lines:
@@ -105,11 +116,11 @@ def _parts(lines: list[str]) -> list[tuple[str | None, list[str]]]:
 def _library(file: str) -> str:
     if found := _LIBRARY.search(file):
         return found[1]
-    return "Python" if _PYTHON.search(file) else ""
+    return "Python" if _STDLIB.search(file) else ""
 
 
-def _end(text: str) -> str:
-    if len(text) <= _MOST:
+def _truncate(text: str) -> str:
+    if len(text) <= _MAX_LENGTH:
         return text
-    _, _, rest = text[-_MOST:].partition("\n")
-    return f"…\n{rest}" if rest else text[-_MOST:]
+    _, _, rest = text[-_MAX_LENGTH:].partition("\n")
+    return f"…\n{rest}" if rest else text[-_MAX_LENGTH:]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The live page of a service: the latest traces and log events of all its workers, and a search of all that is kept.
+// Entry point of the live page: wires up the panels and polls the service for updates.
 
 import { at, say } from "./dom.js";
 import { clock, plural } from "./format.js";
@@ -17,7 +17,7 @@ const traces = tracesPanel(store, {
   found: () => search?.found?.traces ?? null,
   load: (id) => ask(`trace?id=${encodeURIComponent(id)}`),
 });
-// The request of a link comes first: the other parts would take the time of the service and of the browser from it.
+// Load a linked trace first, so that the other panels don't compete with it for the server or the browser.
 await traces.chooseLinked();
 const others = ["catalog", "drawing", "events", "filters", "metrics", "overview", "search"].map((name) => import(`./${name}.js`));
 const { catalogPanel, changesPanel, drawing, eventsPanel, filtersPanel, metricsPanel, overviewPanel, routesPanel, searchPanel } =
@@ -46,7 +46,7 @@ const routes = routesPanel(ask, { inTrace: showTrace });
 const changes = changesPanel(ask, { inTrace: showTrace });
 const filters = filtersPanel(ask, () => {
   seen = "";
-  again();
+  pollNow();
   routes.draw(true);
   changes.draw(true);
 });
@@ -75,51 +75,51 @@ function showTrace(id) {
 
 function drawHead() {
   const { workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
-  const living = workers.filter((each) => !each.ended);
-  const silent = living.filter((each) => each.silent);
-  // A worker is known from its first span or log event on, so none may be known though one has answered.
-  const parts = living.length ? [plural(living.length - silent.length, "worker")] : [];
-  if (silent.length) parts.push(`silent: ${silent.map((each) => each.name).join(", ")}`);
+  const alive = workers.filter((each) => !each.ended);
+  const silent = alive.filter((each) => each.silent);
+  // A worker is only known after its first span or log event, so the list may be empty even though one has responded.
+  const parts = alive.length ? [plural(alive.length - silent.length, "worker")] : [];
+  if (silent.length) parts.push(`unresponsive: ${silent.map((each) => each.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
-  // While the workers can't write, they can't write how much they drop either.
+  // Workers that can't write to the database can't update their drop counts either.
   if (!trouble) parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
   say(at("kept-said"), parts.join(" · "));
   at("kept-said").classList.toggle("bad", silent.length + dropped > 0);
   at("missing-said").hidden = !missing.length;
-  say(at("missing-said"), `Some libraries of this service are not shown. To see them: pip install "heliograph[otel]" ${missing.join(" ")}`);
+  say(at("missing-said"), `Some libraries aren't instrumented. To trace them: pip install "heliograph[otel]" ${missing.join(" ")}`);
   const names = new Set(workers.map((each) => each.name.split(":")[0]));
   say(at("service"), [...names].join(", ") || "heliograph");
 }
 
-// How the service begins the cause if its folder or its disk fails.
-const OFF = "The live page is off";
+// The prefix of the server's response to a storage error.
+const STORAGE_ERROR_PREFIX = "The live page is off";
 let lostAt = null;
 
 function show({ state, error }) {
-  const off = error?.message.startsWith(OFF);
+  const off = error?.message.startsWith(STORAGE_ERROR_PREFIX);
   const denied = error?.status === 401 || error?.status === 403;
   lostAt = state === "lost" ? (lostAt ?? Date.now()) : null;
-  const reason = denied ? "logged out" : off ? "off" : "no answer";
-  say(at("stream"), lostAt === null ? state : `${reason} since ${clock(lostAt).slice(0, 5)}, trying again`);
+  const reason = denied ? "logged out" : off ? "off" : "no response";
+  say(at("stream"), lostAt === null ? state : `${reason} since ${clock(lostAt).slice(0, 5)}, retrying`);
   at("stream").className = `stream ${state}`;
   document.body.className = state;
-  at("kept-said").hidden = state === "lost"; // the page no longer knows which workers live, or what they drop
+  at("kept-said").hidden = state === "lost"; // the worker list and drop counts are stale
   const trouble = store.one("head")?.trouble;
-  const cause = off || denied ? error.message : trouble && `The page misses new requests: ${trouble}`;
+  const cause = off || denied ? error.message : trouble && `New requests aren't being recorded: ${trouble}`;
   at("trouble-said").hidden = !cause;
   say(at("trouble-said"), cause || "");
 }
 
 let seen = "";
 const latest = () => ask(`latest${seen ? `?since=${encodeURIComponent(seen)}` : ""}`);
-const again = poll(latest, (news) => {
-  if (news.hello) {
-    // The service has begun a new file: the panels that ask seldom would show the old one for a while.
-    if (seen && news.hello.anew) for (const panel of [filters, routes, changes]) panel.draw(true);
-    seen = news.seen;
-    store.hello(news.hello);
-    store.take(news.items);
+const pollNow = poll(latest, (update) => {
+  if (update.hello) {
+    // The service has started a new database. Throttled panels would otherwise keep showing the old data.
+    if (seen && update.hello.anew) for (const panel of [filters, routes, changes]) panel.draw(true);
+    seen = update.seen;
+    store.hello(update.hello);
+    store.take(update.items);
   }
-  show(news);
+  show(update);
   plan();
 });

@@ -1,40 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shows only the requests of a service, a process, a customer. The page's address says which, so that a link keeps it.
+// Filters requests by service, process or bound field. The filters live in the query string, so links preserve them.
 
-import { arrange, at, h, Kept } from "./dom.js";
-import { seldom } from "./poll.js";
+import { arrange, at, h, ElementCache } from "./dom.js";
+import { throttle } from "./poll.js";
 
 const PREFIX = "only.";
 
-/** `ask(address)` returns the promise of an answer; `changed()` is called when other requests are wanted. */
+/** `ask(path)` fetches JSON. `changed()` is called when a filter changes. */
 export function filtersPanel(ask, changed) {
   const chosen = () => new URLSearchParams(location.search);
 
   function choose(name, value) {
-    const wanted = chosen();
-    if (value) wanted.set(PREFIX + name, value);
-    else wanted.delete(PREFIX + name);
-    history.replaceState(null, "", `?${wanted}${location.hash}`);
+    const params = chosen();
+    if (value) params.set(PREFIX + name, value);
+    else params.delete(PREFIX + name);
+    history.replaceState(null, "", `?${params}${location.hash}`);
     changed();
   }
 
-  const selects = new Kept((name) => {
+  const selects = new ElementCache((name) => {
     const select = h("select", { onchange: () => choose(name, select.value) });
     return h("label", {}, `${name} `, select);
   });
 
   function show(choices) {
-    const wanted = chosen();
+    const params = chosen();
     const names = choices.map((each) => each.name);
-    // One that is in the address stays, though its requests may be gone.
-    for (const key of wanted.keys()) {
+    // Keep showing a filter that is in the URL, even if its requests have expired.
+    for (const key of params.keys()) {
       if (key.startsWith(PREFIX) && !names.includes(key.slice(PREFIX.length))) choices.push({ name: key.slice(PREFIX.length), values: [] });
     }
     const labels = choices.map(({ name, values }) => {
       const label = selects.get(name);
       const select = label.querySelector("select");
-      if (select === document.activeElement) return label; // an open list must not change
-      const value = wanted.get(PREFIX + name) ?? "";
+      if (select === document.activeElement) return label; // don't modify an open dropdown
+      const value = params.get(PREFIX + name) ?? "";
       const all = new Map([...values, ...(value && !values.some(([known]) => known === value) ? [[value, 0]] : [])]);
       select.replaceChildren(h("option", { value: "" }, "all"), ...[...all].map(([each, count]) => h("option", { value: each }, `${each} (${count})`)));
       select.value = value;
@@ -44,5 +44,5 @@ export function filtersPanel(ask, changed) {
     at("filters").hidden = !labels.length;
   }
 
-  return { draw: seldom(() => ask("choices").then(show)) };
+  return { draw: throttle(() => ask("choices").then(show)) };
 }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// The last hour at a glance: how many requests each minute had, what went wrong, and how each route did.
+// Overview panels for the last hour: requests per minute, grouped errors, changes since a deploy, and route statistics.
 
 import { arrange, at, h, prose, s, say, walkable } from "./dom.js";
 import { clock, duration, number, plural } from "./format.js";
-import { seldom } from "./poll.js";
+import { throttle } from "./poll.js";
 
-const MINUTES = 60;
-const HEIGHT = 60;
+const CHART_MINUTES = 60;
+const CHART_HEIGHT = 60;
 
 /**
- * A list of buttons that lead to traces, which is one stop for Tab. Returns the function that shows its lines.
- * Lines that are as before stay, and the focus keeps its place: else a click or a key would get lost with each drawing.
+ * Sets up a list of buttons that open traces, as a single tab stop. Returns a function that renders its rows.
+ * Unchanged rows and the focus position are preserved, because a redraw would otherwise swallow clicks and keystrokes.
  */
 function traceLinks(id, inTrace) {
   const list = at(id);
@@ -30,33 +30,33 @@ function bar(place, top, height, kind) {
 
 function chart(minutes, now) {
   const last = Math.floor(now / 60000);
-  const most = Math.max(1, ...minutes.map(([, count]) => count));
+  const maxCount = Math.max(1, ...minutes.map(([, count]) => count));
   const bars = minutes.flatMap(([minute, count, failed]) => {
-    const place = MINUTES - 1 - (last - minute);
-    const whole = (count / most) * HEIGHT;
-    // One failure among thousands must be seen.
-    const bad = failed ? Math.max(2, (failed / most) * HEIGHT) : 0;
-    return [bar(place, HEIGHT - whole, whole, "all"), bad ? bar(place, HEIGHT - bad, bad, "bad") : null];
+    const place = CHART_MINUTES - 1 - (last - minute);
+    const whole = (count / maxCount) * CHART_HEIGHT;
+    // The minimum height keeps one failure among thousands visible.
+    const bad = failed ? Math.max(2, (failed / maxCount) * CHART_HEIGHT) : 0;
+    return [bar(place, CHART_HEIGHT - whole, whole, "all"), bad ? bar(place, CHART_HEIGHT - bad, bad, "bad") : null];
   });
   return s(
     "svg",
-    { viewBox: `0 0 ${MINUTES} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": "Requests of each minute" },
+    { viewBox: `0 0 ${CHART_MINUTES} ${CHART_HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": "Requests per minute" },
     bars,
   );
 }
 
-const TURN_ON = 'call `otel.configure("none", everything=True)` before you make the application.';
-// What a page without requests says, by whose spans it gets.
-const OBSERVED = {
+const SETUP_HINT = 'call `otel.configure("none", everything=True)` before you create the application.';
+// The first checklist item on an empty page, by the source of its spans.
+const SOURCE_MESSAGES = {
   libraries: "✓ heliograph records the spans of libraries that have an instrumentation.",
-  application: "✓ heliograph gets the spans of the application's own tracer provider.",
-  heliograph: `! Only heliograph's own spans are recorded. To see the requests of a framework, ${TURN_ON}`,
-  nothing: `! No spans are recorded. To see requests, ${TURN_ON}`,
+  application: "✓ heliograph receives spans from the application's own tracer provider.",
+  heliograph: `! Only heliograph's own spans are recorded. To see the requests of a framework, ${SETUP_HINT}`,
+  nothing: `! No spans are recorded. To see requests, ${SETUP_HINT}`,
 };
 
 function checklist(observed) {
-  if (observed === "received") return ["→ Send data to the address that `heliograph collect` has printed."];
-  return [OBSERVED[observed], "✓ This page's own requests do not count.", `→ Ask the service for something, such as \`curl ${location.origin}/\``];
+  if (observed === "received") return ["→ Send data to the address that `heliograph collect` printed."];
+  return [SOURCE_MESSAGES[observed], "✓ This page's own requests are excluded.", `→ Send a request to the service, such as \`curl ${location.origin}/\``];
 }
 
 /** `inTrace(id)` shows a trace. */
@@ -70,7 +70,7 @@ export function overviewPanel(store, { inTrace }) {
       "button",
       { type: "button", value: trouble.trace },
       h("span", { class: "count" }, `${number(trouble.count)}×`),
-      h("span", { class: "what" }, slow ? `slow, up to ${duration(trouble.took)}` : trouble.failed ? h("b", {}, trouble.failure || "failed") : `went well despite ${trouble.failure || "an error"}`),
+      h("span", { class: "what" }, slow ? `slow, up to ${duration(trouble.took)}` : trouble.failed ? h("b", {}, trouble.failure || "failed") : `succeeded despite ${trouble.failure || "an error"}`),
       h("span", { class: "at" }, clock(trouble.at).slice(0, 8)),
       h("span", { class: "more" }, [!slow && trouble.place, trouble.name + others].filter(Boolean).join(" · ")),
     );
@@ -83,28 +83,28 @@ export function overviewPanel(store, { inTrace }) {
       const sum = (index) => minutes.reduce((total, minute) => total + minute[index], 0);
       const all = plural(number(sum(1)), "request");
       const filtered = location.search.includes("only.");
-      const none = filtered ? "No request has these values" : "Waiting for a request";
+      const none = filtered ? "No requests match these filters" : "Waiting for a request";
       at("checklist").hidden = filtered || minutes.length > 0;
-      // Made once, so that a selected command stays selected.
+      // Rendered only once, so that redraws don't clear the user's text selection.
       if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
       const hasErrors = sum(2) > 0 || troubles.some((each) => each.failed || each.handled);
-      say(at("overview-title"), hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `Nothing failed in ${all}` : none);
+      say(at("overview-title"), hasErrors ? `${number(sum(2))} of ${all} failed` : sum(1) ? `No failures in ${all}` : none);
       at("minutes").replaceChildren(chart(minutes, now), h("p", {}, "an hour ago"), h("p", {}, "now"));
-      const empty = h("p", { class: "empty" }, minutes.length ? "Nothing failed, and nothing was slow." : "Nothing has been recorded yet.");
+      const empty = h("p", { class: "empty" }, minutes.length ? "No failed or slow requests." : "Nothing has been recorded yet.");
       list(troubles.length ? troubles.map(line) : [empty]);
     },
   };
 }
 
-/** What has changed since the last deploy, or since yesterday. `ask(address)` returns the promise of an answer; `inTrace(id)` shows a trace. */
+/** Shows changes since the last deploy, or since yesterday. `ask(path)` fetches JSON, and `inTrace(id)` shows a trace. */
 export function changesPanel(ask, { inTrace }) {
   const list = traceLinks("change-list", inTrace);
   const share = (value) => `${number(100 * value, 2)} %`;
   const words = {
     new: (change) => ["new", h("b", {}, change.text), `${number(change.now)}×`],
     gone: (change) => ["gone", change.text, `${number(change.before)}× before`],
-    slower: (change) => ["slower", "95 % under", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
-    failing: (change) => ["fails more", "of its requests", `${share(change.before)} → ${share(change.now)}`],
+    slower: (change) => ["slower", "p95 latency", `${duration(Math.round(change.before))} → ${duration(Math.round(change.now))}`],
+    failing: (change) => ["fails more", "error rate", `${share(change.before)} → ${share(change.now)}`],
   };
 
   function line(change) {
@@ -120,25 +120,25 @@ export function changesPanel(ask, { inTrace }) {
     const since = (each) => `${services.length > 1 ? `${each.service}, since` : "Since"} ${when(each)}`;
     at("changes").hidden = !services.length;
     const parts = services.map((each) => [
-      // Requests are counted by deploy alone, so no filter applies.
-      h("h3", {}, since(each), location.search.includes("only.") ? ", of all requests" : ""),
-      each.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failure, and no route is slower.")] : [],
+      // These statistics are only aggregated per deploy, so filters don't apply.
+      h("h3", {}, since(each), location.search.includes("only.") ? " (unfiltered)" : ""),
+      each.changes.every(({ kind }) => kind === "gone") ? [h("p", { class: "quiet" }, "No new failures or slower routes.")] : [],
       each.changes.map(line),
     ]);
     list(parts.flat(2));
   }
 
-  return { draw: seldom(() => ask("changes").then(show)) };
+  return { draw: throttle(() => ask("changes").then(show)) };
 }
 
-/** `ask(address)` returns the promise of an answer; `inTrace(id)` shows a trace. */
+/** Shows statistics per route. `ask(path)` fetches JSON, and `inTrace(id)` shows a trace. */
 export function routesPanel(ask, { inTrace }) {
   const list = traceLinks("route-list", inTrace);
 
   function line(route) {
     return h(
       "button",
-      { type: "button", title: "Show the slowest", value: route.slowest },
+      { type: "button", title: "Show the slowest request", value: route.slowest },
       h("span", { class: "what" }, route.name),
       h("span", { class: "number" }, number(route.count)),
       h("span", { class: "number" }, route.failed ? h("b", {}, number(route.failed)) : "0"),
@@ -146,5 +146,5 @@ export function routesPanel(ask, { inTrace }) {
     );
   }
 
-  return { draw: seldom(() => ask("routes").then((routes) => list(routes.map(line)))) };
+  return { draw: throttle(() => ask("routes").then((routes) => list(routes.map(line)))) };
 }

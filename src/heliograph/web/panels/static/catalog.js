@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The entries of all installed catalogs, with a search.
+// The catalog browser: a searchable list of the entries of all installed catalogs.
 
 import { address, arrange, at, h, prose, say, walkable } from "./dom.js";
 import { number, plain, plural } from "./format.js";
 
-const MOST = 400;
+const MAX_LISTED_ENTRIES = 400;
 
 function haystack(entry) {
   const fields = [...(entry.measurements ?? []), ...(entry.metadata ?? []), ...(entry.tags ?? [])];
@@ -19,7 +19,7 @@ function fieldTable(title, fields) {
     h(
       "table",
       {},
-      h("thead", {}, h("tr", {}, ["key", "type", "unit", "what it is", "attribute"].map((word) => h("th", {}, word)))),
+      h("thead", {}, h("tr", {}, ["key", "type", "unit", "description", "attribute"].map((word) => h("th", {}, word)))),
       h(
         "tbody",
         {},
@@ -27,7 +27,7 @@ function fieldTable(title, fields) {
           h(
             "tr",
             {},
-            h("td", {}, h("code", {}, field.key), field.required === false ? h("i", {}, " may be absent") : null),
+            h("td", {}, h("code", {}, field.key), field.required === false ? h("i", {}, " optional") : null),
             h("td", {}, field.type),
             h("td", {}, field.unit ?? ""),
             h(
@@ -36,13 +36,13 @@ function fieldTable(title, fields) {
               prose(field.brief),
               field.note ? h("i", {}, " ", prose(field.note)) : null,
               field.values.length ? h("i", {}, ` One of ${field.values.map(plain).join(", ")}.`) : null,
-              field.examples.length ? h("i", {}, ` Such as ${field.examples.map(plain).join(", ")}.`) : null,
+              field.examples.length ? h("i", {}, ` Examples: ${field.examples.map(plain).join(", ")}.`) : null,
             ),
             h(
               "td",
               {},
               field.attribute && field.attribute !== "none" ? h("code", {}, field.attribute) : null,
-              field.cardinality === "high" ? h("i", {}, " many values") : null,
+              field.cardinality === "high" ? h("i", {}, " high cardinality") : null,
               field.sensitivity === "sensitive" ? h("i", {}, " sensitive") : null,
             ),
           ),
@@ -63,7 +63,7 @@ export function catalogPanel(store) {
   let chosen = null;
   let counts = {};
 
-  /** How often an event was executed or a span was opened; for a metric, how often its events were executed. */
+  /** Returns how often an event was emitted or a span was started. For a metric, counts its source events. */
   function counted(entry) {
     const names = { event: () => [entry.name], span: () => entry.events.slice(0, 1), metric: () => entry.events };
     return names[entry.type]().reduce((sum, name) => sum + (counts[name] ?? 0), 0);
@@ -93,13 +93,13 @@ export function catalogPanel(store) {
         fieldTable("Measurements", entry.measurements),
         fieldTable("Metadata", entry.metadata),
         linked("Part of the span", entries.filter((each) => each.type === "span" && each.name === entry.span)),
-        linked("Metrics made of it", entries.filter((each) => each.type === "metric" && each.events.includes(entry.name))),
+        linked("Derived metrics", entries.filter((each) => each.type === "metric" && each.events.includes(entry.name))),
       ];
     } else if (entry.type === "span") {
       facts.push(`${entry.kind} span`);
       const own = entries.filter((each) => each.type === "event" && entry.events.includes(each.name));
       const made = entries.filter((each) => each.type === "metric" && each.events.some((name) => entry.events.includes(name)));
-      parts = [linked("Its events", own), linked("Metrics made of it", made)];
+      parts = [linked("Events", own), linked("Derived metrics", made)];
     } else {
       facts.push(`${entry.instrument.replaceAll("_", " ")} in ${entry.unit}`);
       facts.push(entry.measurement ? `of ${entry.measurement}` : "of the events themselves");
@@ -115,8 +115,8 @@ export function catalogPanel(store) {
             )
           : null,
         fieldTable("Tags", entry.tags),
-        entry.error_type ? h("p", {}, "Also by ", h("code", {}, "error.type"), ".") : null,
-        linked("Made of", entries.filter((each) => each.type === "event" && entry.events.includes(each.name))),
+        entry.error_type ? h("p", {}, "Also tagged with ", h("code", {}, "error.type"), ".") : null,
+        linked("Source events", entries.filter((each) => each.type === "event" && entry.events.includes(each.name))),
       ];
     }
     return [
@@ -132,7 +132,7 @@ export function catalogPanel(store) {
     ].flat(3).filter((part) => part !== null);
   }
 
-  function sayCount() {
+  function renderCount() {
     const place = at("entry-count");
     // The live page has no counts.
     if (chosen === null || place === null || store.one("counts") === undefined) return;
@@ -145,7 +145,7 @@ export function catalogPanel(store) {
     chosen = entry;
     shown.replaceChildren(...details(entry));
     shown.scrollTop = 0;
-    sayCount();
+    renderCount();
     for (const { element } of entries) element.toggleAttribute("aria-current", false);
     entry.element.setAttribute("aria-current", "true");
     if (moved && !entry.element.isConnected) {
@@ -163,9 +163,9 @@ export function catalogPanel(store) {
         (!kind.value || entry.type === kind.value) &&
         words.every((word) => entry.text.includes(word)),
     );
-    arrange(list, found.slice(0, MOST).map((entry) => entry.element));
+    arrange(list, found.slice(0, MAX_LISTED_ENTRIES).map((entry) => entry.element));
     list.scrollTop = 0;
-    const left = found.length - MOST;
+    const left = found.length - MAX_LISTED_ENTRIES;
     say(at("catalog-said"), `${found.length} of ${plural(entries.length, "entry", "entries")}${left > 0 ? `, ${left} not shown` : ""}`);
   }
 
@@ -176,13 +176,13 @@ export function catalogPanel(store) {
       say(entry.count, count && entry.type !== "metric" ? number(count) : "");
       entry.element.classList.toggle("seen", count > 0);
     }
-    sayCount();
+    renderCount();
   }
 
   async function load() {
-    const answer = await fetch(address("catalogs.json"));
-    if (!answer.ok) throw new Error(`${answer.status}`);
-    const declared = await answer.json();
+    const response = await fetch(address("catalogs.json"));
+    if (!response.ok) throw new Error(`${response.status}`);
+    const declared = await response.json();
     catalogs = declared.catalogs;
     entries = declared.entries.map((entry) => {
       const count = h("span", { class: "count" });
@@ -201,7 +201,7 @@ export function catalogPanel(store) {
     filter();
     draw();
     shown.replaceChildren(
-      h("p", { class: "empty" }, "Choose an entry to read what it carries."),
+      h("p", { class: "empty" }, "Select an entry to see its fields."),
       ...catalogs.map((each) => h("p", {}, h("b", {}, `${each.name} ${each.version} `), each.brief)),
       ...declared.faults.map((fault) => h("p", { class: "message" }, fault)),
     );
@@ -217,7 +217,7 @@ export function catalogPanel(store) {
 
   return {
     draw,
-    /** Whether there is an entry with this name: libraries also report what no catalog has. */
+    /** Returns whether an entry has this name. Libraries also report names that are in no catalog. */
     has: (name) => entries.some((each) => each.name === name),
     /** Shows the entry with this name, even if the search hides it. */
     open(name) {

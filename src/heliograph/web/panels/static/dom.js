@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Elements made of data. Text is only ever set as text: nothing that a device, a library or a collector sends is read
-// as markup, and the page's Content-Security-Policy forbids it.
+// DOM helpers. Strings are only ever inserted as text nodes, so data from a device, library or collector can't inject
+// markup. The page's Content-Security-Policy enforces this.
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -14,22 +14,22 @@ function fill(made, attributes, children) {
   return made;
 }
 
-/** An HTML element: `h("p", {class: "note"}, "text", child)`. */
+/** Creates an HTML element: `h("p", {class: "note"}, "text", child)`. */
 export function h(tag, attributes, ...children) {
   return fill(document.createElement(tag), attributes, children);
 }
 
-/** An SVG element. */
+/** Creates an SVG element. */
 export function s(tag, attributes, ...children) {
   return fill(document.createElementNS(SVG, tag), attributes, children);
 }
 
-/** A text in which back quotes mark code, as nodes. */
+/** Converts a string to nodes, rendering text between backticks as code. */
 export function prose(text) {
   return text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 }
 
-/** The address of something beside the page. Browsers refuse to fetch one with a user and a password in it, as the page's may have. */
+/** Resolves a path relative to the page, without any credentials in the page's URL, which `fetch` would reject. */
 export function address(name) {
   return new URL(name, location.origin + location.pathname).href;
 }
@@ -38,12 +38,12 @@ export function at(id) {
   return document.getElementById(id);
 }
 
-/** Sets a text if it has changed, so that browsers and screen readers do nothing without need. */
+/** Sets an element's text only if it differs, which avoids needless layout and screen reader announcements. */
 export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** Makes these elements the children of a container, in this order. Moves only those at another place. */
+/** Makes `children` the container's children, in order, moving only those that are out of place. */
 export function arrange(container, children) {
   let here = container.firstChild;
   for (const child of children) {
@@ -57,16 +57,16 @@ export function arrange(container, children) {
   }
 }
 
-/** Elements by key, made once: `get(key, data)`. `sweep` forgets those that were not asked for since the last `sweep`. */
-export class Kept {
+/** Caches elements by key. `get(key, data)` creates missing ones, and `sweep` evicts those unused since the last sweep. */
+export class ElementCache {
   constructor(make) {
     this.make = make;
     this.made = new Map();
-    this.asked = new Set();
+    this.used = new Set();
   }
 
   get(key, ...rest) {
-    this.asked.add(key);
+    this.used.add(key);
     let found = this.made.get(key);
     if (found === undefined) {
       found = this.make(key, ...rest);
@@ -76,19 +76,19 @@ export class Kept {
   }
 
   sweep() {
-    for (const key of this.made.keys()) if (!this.asked.has(key)) this.made.delete(key);
-    this.asked.clear();
+    for (const key of this.made.keys()) if (!this.used.has(key)) this.made.delete(key);
+    this.used.clear();
   }
 }
 
-/** Lets the arrow keys, Home and End move the focus within a container. It is one stop for Tab, unless it has summaries alone. */
+/** Lets the arrow keys, Home and End move the focus in a container. It is a single tab stop unless its items are summaries. */
 export function walkable(container, selector) {
   container.addEventListener("keydown", (event) => {
     const all = [...container.querySelectorAll(selector)];
     const here = all.indexOf(document.activeElement);
     if (here < 0) return;
     if (event.key === "Tab" && selector !== "summary") {
-      all.at(event.shiftKey ? 0 : -1).focus({ preventScroll: true }); // the browser goes on from there
+      all.at(event.shiftKey ? 0 : -1).focus({ preventScroll: true }); // the browser then tabs out from there
       return;
     }
     const there = { ArrowDown: here + 1, ArrowUp: here - 1, Home: 0, End: all.length - 1 }[event.key];
@@ -98,12 +98,12 @@ export function walkable(container, selector) {
   });
 }
 
-const HOVERS = matchMedia("(hover: hover)");
+const CAN_HOVER = matchMedia("(hover: hover)");
 
 /**
- * Whether the user is about to choose something in a container, so that it must not move: by the pointer,
- * if it can hover, or by the keyboard. A clicked element keeps the focus, but does not count.
+ * Returns whether the user is hovering over a container or has keyboard focus in it, in which case its items must not
+ * move. Focus that remains after a click doesn't count.
  */
-export function held(container) {
-  return (HOVERS.matches && container.matches(":hover")) || container.querySelector(":focus-visible") !== null;
+export function isInteracting(container) {
+  return (CAN_HOVER.matches && container.matches(":hover")) || container.querySelector(":focus-visible") !== null;
 }

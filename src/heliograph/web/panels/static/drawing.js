@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Draws panels when what they show has changed.
+// Schedules throttled redraws of the panels whose data has changed.
 
 /**
  * Returns a function to call after each change of the store.
  *
- * Each panel has the `topics` that it shows and a `pause`, the least milliseconds between two drawings. Lists are drawn
- * seldom: a list that moves all the time can't be read.
+ * Each panel lists the `topics` that it displays and a `pause`, the minimum time between redraws in milliseconds.
+ * Lists need a long pause, because they are unreadable if they move constantly.
  */
 export function drawing(store, panels) {
   const all = panels.map((each) => ({ ...each, drawn: -Infinity, wanted: false }));

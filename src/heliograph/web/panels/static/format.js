@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Numbers, times and units for people.
+// Human-readable formatting of numbers, times and units.
 
-// UCUM codes that are usually written differently. Others lose the dot of a product, as in kW.h.
+// UCUM codes with a different conventional symbol. Other codes only lose their multiplication dot, as in kW.h.
 const UNITS = { Cel: "°C", "[degF]": "°F", deg: "°", "%": "%", 1: "", "m3/h": "m³/h", m3: "m³", m2: "m²", Ohm: "Ω" };
 
-/** A unit beside a value. Braces hold no unit, but what is counted, which the name says, too. */
+/** Formats a UCUM unit. Annotations such as {request} are omitted, because the metric's name already conveys them. */
 export function unit(code) {
   return /^\{.*\}$/.test(code) ? "" : (UNITS[code] ?? code.replace(/(?<=[A-Za-z])\.(?=[A-Za-z])/g, ""));
 }
 
-/** A number with so many digits, without an exponent if possible. */
+/** Formats a number with `digits` significant digits, avoiding an exponent where possible. */
 export function number(value, digits = 4) {
   if (value === null || value === undefined) return "–";
   if (!Number.isFinite(value)) return String(value);
@@ -19,7 +19,7 @@ export function number(value, digits = 4) {
   return String(Number(value.toPrecision(digits)));
 }
 
-/** A time given in nanoseconds. */
+/** Formats a duration given in nanoseconds. */
 export function duration(nanoseconds) {
   const size = Math.abs(nanoseconds);
   if (size < 1e3) return `${nanoseconds} ns`;
@@ -28,7 +28,7 @@ export function duration(nanoseconds) {
   return `${number(nanoseconds / 1e9, 3)} s`;
 }
 
-/** A value with its unit; seconds and bytes in a fitting size, such as ms or MiB. */
+/** Formats a value with its unit, scaling seconds and bytes to a suitable prefix such as ms or MiB. */
 export function measured(value, code) {
   if (value === null || value === undefined) return "–";
   if (code === "s") return duration(value * 1e9);
@@ -41,18 +41,18 @@ export function measured(value, code) {
   return `${number(value)} ${unit(code)}`.trim();
 }
 
-function two(value, width = 2) {
+function zeroPad(value, width = 2) {
   return String(value).padStart(width, "0");
 }
 
-/** The time of day of milliseconds since 1970. */
+/** Formats a Unix timestamp in milliseconds as the local time of day. */
 export function clock(milliseconds) {
   const time = new Date(milliseconds);
   if (Number.isNaN(time.getTime())) return "";
-  return `${two(time.getHours())}:${two(time.getMinutes())}:${two(time.getSeconds())}.${two(time.getMilliseconds(), 3)}`;
+  return `${zeroPad(time.getHours())}:${zeroPad(time.getMinutes())}:${zeroPad(time.getSeconds())}.${zeroPad(time.getMilliseconds(), 3)}`;
 }
 
-/** An attribute's value on one line. */
+/** Formats an attribute value: strings as they are, anything else as JSON. */
 export function plain(value) {
   return typeof value === "string" ? value : JSON.stringify(value);
 }
@@ -62,7 +62,7 @@ export function plural(count, one, many = `${one}s`) {
   return `${count} ${Number(count) === 1 ? one : many}`;
 }
 
-/** The part of a member's name before the host. */
+/** Abbreviates a name such as `node@host` to at most ten characters of the part before the `@`. */
 export function short(name) {
   const part = name.split("@")[0] || name;
   return part.length > 10 ? `${part.slice(0, 9)}…` : part;
@@ -70,7 +70,7 @@ export function short(name) {
 
 const SEVERITIES = ["", "trace", "debug", "info", "warn", "error", "fatal"];
 
-/** The word for a severity number of OpenTelemetry, from 1 to 24. */
+/** Returns the name of an OpenTelemetry severity number (1 to 24). */
 export function severity(level) {
   return SEVERITIES[Math.min(6, Math.floor((Math.max(0, level) + 3) / 4))];
 }

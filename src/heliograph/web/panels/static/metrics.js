@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Metrics by name; each opens to its series with their latest values.
+// The metrics panel. Each metric expands to its time series and their latest values.
 
-import { arrange, at, h, Kept, say, walkable } from "./dom.js";
+import { arrange, at, h, ElementCache, say, walkable } from "./dom.js";
 import { measured, plain, plural, short } from "./format.js";
 import { Spark } from "./spark.js";
 
-const MOST_SERIES = 60;
+const MAX_SERIES = 60;
 
 function latest(series) {
   if ("value" in series) return measured(series.value, series.unit);
@@ -16,16 +16,16 @@ function latest(series) {
   return words.join("  ");
 }
 
-/** All series of a metric in a few words. */
-function together(all) {
+/** Summarizes all series of a metric. */
+function summarize(all) {
   if (all.length === 1) return latest(all[0]);
   const values = all.map((each) => each.value).filter((value) => typeof value === "number");
   if (all[0].kind === "counter") return measured(values.reduce((sum, value) => sum + value, 0), all[0].unit);
   if (values.length) {
-    const least = Math.min(...values);
-    const most = Math.max(...values);
-    if (least === most) return measured(least, all[0].unit);
-    return `${measured(least, all[0].unit)} to ${measured(most, all[0].unit)}`;
+    const min = Math.min(...values);
+    const max = Math.max(...values);
+    if (min === max) return measured(min, all[0].unit);
+    return `${measured(min, all[0].unit)} to ${measured(max, all[0].unit)}`;
   }
   return plural(all.reduce((sum, each) => sum + (each.count ?? 0), 0), "time");
 }
@@ -46,7 +46,7 @@ class Series {
     );
   }
 
-  /** `mixed` says whether several libraries use the metric's name. */
+  /** `mixed` is true if several libraries use the metric's name. */
   draw(series, mixed) {
     say(this.value, latest(series));
     say(this.scope, mixed ? `of ${series.scope}` : "");
@@ -63,8 +63,8 @@ class Metric {
     this.body = h("tbody");
     this.more = h("p", { class: "quiet" });
     this.catalog = catalog;
-    this.link = h("button", { type: "button", onclick: () => catalog.open(name) }, "in the catalog");
-    this.kept = new Kept((key, each) => new Series(key, each));
+    this.link = h("button", { type: "button", onclick: () => catalog.open(name) }, "Show in catalog");
+    this.cache = new ElementCache((key, each) => new Series(key, each));
     this.series = [];
     this.element = h(
       "details",
@@ -91,7 +91,7 @@ class Metric {
 
   draw(series) {
     this.series = series;
-    say(this.value, together(series.map(([, each]) => each)));
+    say(this.value, summarize(series.map(([, each]) => each)));
     say(this.count, series.length === 1 ? "" : `${series.length} series`);
     this.unfold();
   }
@@ -107,29 +107,29 @@ class Metric {
     const mixed = new Set(this.series.map(([, each]) => each.scope)).size > 1;
     arrange(
       this.body,
-      this.series.slice(0, MOST_SERIES).map(([key, each]) => {
-        const row = this.kept.get(key, each);
+      this.series.slice(0, MAX_SERIES).map(([key, each]) => {
+        const row = this.cache.get(key, each);
         row.draw(each, mixed);
         return row.element;
       }),
     );
-    this.kept.sweep();
-    const more = this.series.length - MOST_SERIES;
+    this.cache.sweep();
+    const more = this.series.length - MAX_SERIES;
     say(this.more, more > 0 ? `and ${more} more series` : "");
   }
 }
 
-/** Shows the series of the topic `series`. Where these have no history, `load(name)` returns the promise of all of a metric. */
+/** Shows the `series` topic. If its items have no history, pass `load(name)`, which resolves to a metric's full series. */
 export function metricsPanel(store, { catalog, load = null }) {
   const list = at("metric-list");
   const name = at("metric-name");
-  const kept = new Kept((key, series) => new Metric(key, series, catalog, load));
+  const cache = new ElementCache((key, series) => new Metric(key, series, catalog, load));
 
   function draw() {
-    const asked = name.value.trim().toLowerCase();
+    const query = name.value.trim().toLowerCase();
     const byName = new Map();
     for (const [key, series] of store.of("series")) {
-      if (asked && !key.toLowerCase().includes(asked)) continue;
+      if (query && !key.toLowerCase().includes(query)) continue;
       if (!byName.has(series.name)) byName.set(series.name, []);
       byName.get(series.name).push([key, series]);
     }
@@ -138,12 +138,12 @@ export function metricsPanel(store, { catalog, load = null }) {
       list,
       names.map((each) => {
         const series = byName.get(each).sort(([a], [b]) => (a < b ? -1 : 1));
-        const metric = kept.get(each, series[0][1]);
+        const metric = cache.get(each, series[0][1]);
         metric.draw(series);
         return metric.element;
       }),
     );
-    kept.sweep();
+    cache.sweep();
     say(at("metrics-said"), `${plural(names.length, "metric")}, ${store.of("series").size} series`);
   }
 

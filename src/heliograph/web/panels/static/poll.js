@@ -1,70 +1,69 @@
 // SPDX-License-Identifier: Apache-2.0
-// Asks for what has changed, again and again. A stream would hold a worker of the service.
+// Polling with exponential backoff. A streaming connection would tie up one of the service's workers.
 
 import { address } from "./dom.js";
 
-// Our choices, in milliseconds.
-const PAUSE = 2000;
-const LONGEST_PAUSE = 15000;
-const PATIENCE = 20000;
+const POLL_INTERVAL_MS = 2000;
+const MAX_BACKOFF_MS = 15000;
+const REQUEST_TIMEOUT_MS = 20000;
 
 /**
- * Fetches JSON from an address beside the page, of the requests that the page's own address asks for. Throws an error
- * that says why it can't be had.
+ * Fetches JSON from a path relative to the page, passing on the filters in the page's query string.
+ * Throws an error with the server's message and `status` if the response is unsuccessful.
  */
 export async function ask(name, signal = undefined) {
-  const patience = AbortSignal.timeout(PATIENCE);
-  const wanted = new URL(address(name));
-  for (const [key, value] of new URLSearchParams(location.search)) wanted.searchParams.append(key, value);
-  const answer = await fetch(wanted, { signal: signal ? AbortSignal.any([signal, patience]) : patience });
-  if (answer.ok) return answer.json();
-  const message = (await answer.text()).trim().slice(0, 400) || `the service answers ${answer.status}`;
-  throw Object.assign(new Error(message), { status: answer.status });
+  const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  const url = new URL(address(name));
+  for (const [key, value] of new URLSearchParams(location.search)) url.searchParams.append(key, value);
+  const response = await fetch(url, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+  if (response.ok) return response.json();
+  const message = (await response.text()).trim().slice(0, 400) || `the service responded with status ${response.status}`;
+  throw Object.assign(new Error(message), { status: response.status });
 }
 
-/** A function that does a task, but for a fiftieth of the time at most, since it costs the service something. */
-export function seldom(task) {
+/** Throttles an expensive task to about 2% of the time. Pass `true` to the returned function to run it immediately. */
+export function throttle(task) {
   let due = 0;
   return (now = false) => {
     const begin = performance.now();
     if (begin < due && !now) return;
     due = Infinity;
     task()
-      .catch(() => {}) // the page says already that the connection is lost
+      .catch(() => {}) // the status indicator already reports a lost connection
       .finally(() => {
-        due = performance.now() + Math.max(PAUSE, 50 * (performance.now() - begin));
+        due = performance.now() + Math.max(POLL_INTERVAL_MS, 50 * (performance.now() - begin));
       });
   };
 }
 
 /**
- * Polls until the page is closed, and rests while it is hidden.
+ * Polls until the page is closed, pausing while it is hidden.
  *
- * `next()` returns the promise of news. Calls `report` with them and `{state}`: "live", or "lost" after a failure.
- * Returns a function that asks at once, as other news are wanted.
+ * `next()` resolves to an update. `report` is called with the update and `state: "live"`, or with `state: "lost"` and
+ * the `error`. Returns a function that polls immediately, for use when the filters change.
  */
 export function poll(next, report) {
-  let pause = PAUSE;
-  let waiting = 0;
+  let delay = POLL_INTERVAL_MS;
+  let timer = 0;
   let round = 0;
 
-  async function turn() {
-    const own = ++round;
-    clearTimeout(waiting);
+  async function pollOnce() {
+    const thisRound = ++round;
+    clearTimeout(timer);
     try {
-      const news = await next();
-      if (own !== round) return;
-      pause = PAUSE;
-      report({ ...news, state: "live" });
+      const update = await next();
+      if (thisRound !== round) return;
+      delay = POLL_INTERVAL_MS;
+      report({ ...update, state: "live" });
     } catch (error) {
-      if (own !== round) return;
-      pause = Math.min(LONGEST_PAUSE, 2 * pause);
+      if (thisRound !== round) return;
+      delay = Math.min(MAX_BACKOFF_MS, 2 * delay);
       report({ state: "lost", error });
     }
-    if (document.hidden) document.addEventListener("visibilitychange", turn, { once: true });
-    else waiting = setTimeout(turn, pause);
+    if (document.hidden) document.addEventListener("visibilitychange", pollOnce, { once: true });
+    else timer = setTimeout(pollOnce, delay);
   }
 
-  turn();
-  return turn;
+  pollOnce();
+  return pollOnce;
 }

@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-// What one takes away from a trace: its address, and its story as text for a ticket.
+// Sharing a trace: copies a permalink, or a Markdown summary for a ticket, to the clipboard.
 
 import { h, say } from "./dom.js";
 import { duration, plain, severity } from "./format.js";
 
 const PREFIX = "#trace=";
-// A page that is open by such a name belongs to this machine.
+// Links with these host names don't work on other machines.
 const LOCAL = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
-/** The id of the trace that the page's address names; null if it names none. */
+/** Returns the trace ID in the page's URL, or null. */
 export function linked() {
   return location.hash.startsWith(PREFIX) ? decodeURIComponent(location.hash.slice(PREFIX.length)) : null;
 }
 
-/** Lets the page's address lead to a trace. */
+/** Puts a trace ID in the page's URL. */
 export function link(id) {
   history.replaceState(null, "", PREFIX + encodeURIComponent(id));
 }
 
 function copy(text) {
-  // Browsers have `navigator.clipboard` only on pages with TLS, and on this machine.
+  // `navigator.clipboard` is only available over HTTPS and on localhost.
   const before = document.activeElement;
   const field = h("textarea", { class: "skip" }, text);
   document.body.append(field);
@@ -31,11 +31,11 @@ function copy(text) {
 
 const STACK = "exception.stacktrace";
 
-/** Attributes on lines of their own. Of a stack trace that several spans and log events have, only the first one. */
+/** Formats attributes one per line. A stack trace that several spans or log events share is only included once. */
 function attributeLines(attributes, known) {
   return Object.entries(attributes).flatMap(([key, value]) => {
     if (key !== STACK) return [`${key}: ${plain(value)}`];
-    const own = value.replaceAll(/^ *\(\d+ frames? of .*\n/gm, ""); // each span has its own frames of libraries
+    const own = value.replaceAll(/^ *\(\d+ frames? of .*\n/gm, ""); // library frames differ between spans
     if (known.has(own)) return [];
     known.add(own);
     return value.split("\n");
@@ -45,18 +45,18 @@ function attributeLines(attributes, known) {
 function spanLines({ span, depth }, logs, known) {
   const failed = span.status === "error" ? `  error ${span.message}` : "";
   const indented = (lines, by) => lines.map((line) => "  ".repeat(by) + line);
-  const told = (name, attributes) => [name, ...indented(attributeLines(attributes, known), 1)];
+  const section = (name, attributes) => [name, ...indented(attributeLines(attributes, known), 1)];
   const said = logs.filter((log) => log.span === span.id);
   const lines = [
     ...attributeLines(span.attributes, known),
-    ...span.events.flatMap((each) => told(`${each.name} at ${duration(each.at)}`, each.attributes)),
-    ...said.flatMap((log) => told(`${severity(log.severity)} ${log.name || plain(log.body)}`, log.attributes)),
+    ...span.events.flatMap((each) => section(`${each.name} at ${duration(each.at)}`, each.attributes)),
+    ...said.flatMap((log) => section(`${severity(log.severity)} ${log.name || plain(log.body)}`, log.attributes)),
   ];
   return [...indented([`${span.name}  ${duration(span.took)}${failed}`], depth), ...indented(lines, depth + 1)];
 }
 
-/** A trace as Markdown. Its names and messages are in a block of code, in which nothing is markup. */
-function story(trace, groups) {
+/** Formats a trace as Markdown. Names and messages go in a code block, so that they can't be interpreted as markup. */
+function toMarkdown(trace, groups) {
   const known = new Set();
   const lines = groups
     .flatMap(({ rows: [row], count }) =>
@@ -70,10 +70,10 @@ function story(trace, groups) {
   return [about, ...address, "", fence, request, lines, fence, ""].join("\n");
 }
 
-/** Buttons that copy a trace; `groups` are its spans with their depths, equal neighbours together. */
+/** Renders the copy buttons. `groups` holds the trace's rows, with runs of similar spans grouped. */
 export function sharing(trace, groups) {
   const said = h("span", { class: "quiet", role: "status" });
-  const kept = LOCAL.test(location.hostname)
+  const linkMessage = LOCAL.test(location.hostname)
     ? "Only this machine can open the link. Copy as text works everywhere."
     : "Link copied. It works for an hour, and for a day if the request failed or was slow.";
   function button(label, text, words) {
@@ -87,8 +87,8 @@ export function sharing(trace, groups) {
   return h(
     "p",
     { class: "links" },
-    button("Copy link", () => location.href, kept),
-    button("Copy as text", () => story(trace, groups), "Copied."),
+    button("Copy link", () => location.href, linkMessage),
+    button("Copy as text", () => toMarkdown(trace, groups), "Copied."),
     said,
   );
 }

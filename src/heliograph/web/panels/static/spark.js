@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// A line as small as a word: the least of its values lies at the bottom, the greatest at the top.
+// A sparkline, scaled so that the minimum is at the bottom and the maximum at the top.
 
 import { s } from "./dom.js";
 
 const WIDTH = 100;
 const HEIGHT = 20;
-const EDGE = 2;
-// This many values fill the width; fewer leave room at the left.
-const FEW = 16;
+const PADDING = 2;
+// With fewer values than this, the line doesn't fill the width and is right-aligned.
+const MIN_SLOTS = 16;
 
 export class Spark {
   constructor() {
@@ -21,15 +21,15 @@ export class Spark {
     );
   }
 
-  /** Draws values, the newest at the right; with `steps`, values that switch, such as on and off. */
+  /** Draws values with the newest on the right. `steps` draws a step chart, for discrete values such as on and off. */
   draw(values, { limit = null, steps = false } = {}) {
-    const most = Math.max(FEW, values.length);
+    const slots = Math.max(MIN_SLOTS, values.length);
     const known = values.filter((value) => value !== null);
     const all = limit === null ? known : [...known, limit];
-    const least = Math.min(...all);
-    const span = Math.max(...all) - least;
-    const y = (value) => (span ? HEIGHT - EDGE - ((value - least) / span) * (HEIGHT - 2 * EDGE) : HEIGHT / 2);
-    const x = (index) => WIDTH - ((values.length - 1 - index) / (most - 1)) * WIDTH;
+    const min = Math.min(...all);
+    const span = Math.max(...all) - min;
+    const y = (value) => (span ? HEIGHT - PADDING - ((value - min) / span) * (HEIGHT - 2 * PADDING) : HEIGHT / 2);
+    const x = (index) => WIDTH - ((values.length - 1 - index) / (slots - 1)) * WIDTH;
     let path = "";
     let pen = false;
     values.forEach((value, index) => {

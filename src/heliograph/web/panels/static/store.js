@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page's data: for each topic the items by key, in the order of their last change, as many as the server keeps.
+// Client-side store. Each topic maps keys to items in order of last update, up to the capacity that the server sets.
 
-const MOST = 1000;
+const DEFAULT_CAPACITY = 1000;
 
 export class Store {
   constructor() {
@@ -11,7 +11,7 @@ export class Store {
     this.dirty = new Set();
   }
 
-  /** Handles the first message of a stream. If it is from another run of the server, the old data is dropped. */
+  /** Applies the header of an update. Existing data is dropped if the server has restarted or requests a reset. */
   hello({ run, anew, capacities }) {
     this.capacities = capacities;
     if (run !== this.run || anew) {
@@ -26,20 +26,20 @@ export class Store {
       const found = this.of(topic);
       found.delete(key);
       found.set(key, data);
-      const most = this.capacities[topic] ?? MOST;
+      const most = this.capacities[topic] ?? DEFAULT_CAPACITY;
       while (found.size > most) found.delete(found.keys().next().value);
       this.dirty.add(topic);
     }
   }
 
-  /** The items of a topic. */
+  /** Returns the items of a topic. */
   of(topic) {
     let found = this.topics.get(topic);
     if (found === undefined) this.topics.set(topic, (found = new Map()));
     return found;
   }
 
-  /** The only item of a topic; undefined if there is none yet. */
+  /** Returns the item of a single-item topic, or undefined if it hasn't arrived yet. */
   one(topic) {
     return this.topics.get(topic)?.get("");
   }

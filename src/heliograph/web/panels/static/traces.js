@@ -1,19 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Recent traces to choose from, and the chosen one as a waterfall.
+// The trace list, and the waterfall view of the selected trace.
 
-import { arrange, at, h, held, Kept, say, walkable } from "./dom.js";
+import { arrange, at, h, isInteracting, ElementCache, say, walkable } from "./dom.js";
 import { clock, duration, number, plain, plural, severity } from "./format.js";
 import { link, linked, sharing } from "./sharing.js";
 
-const TICKS = 4;
-// Our choice: as many equal neighbours are one line.
-const FOLDED = 4;
-// Lines of spans and log events that may stand before a failed span, and lines of its stack trace that are shown at once.
-// With more, the failed span would be below the edge of the screen.
-const BEFORE = 5;
-const CODE = 4;
+const AXIS_INTERVALS = 4;
+// Runs of at least this many similar spans are collapsed into one row.
+const MIN_COLLAPSED_RUN = 4;
+// With more rows before a failed span, or more visible stack trace lines, the failed span would be below the fold.
+const MAX_ROWS_BEFORE_FAILURE = 5;
+const VISIBLE_STACK_LINES = 4;
 
-/** The spans as rows: parents before children, each with its depth. A span whose parent is not there is a root. */
+/** Orders spans depth-first and adds their depth. A span whose parent is missing is treated as a root. */
 function rows(spans) {
   const known = new Set(spans.map((span) => span.id));
   const below = new Map();
@@ -36,7 +35,7 @@ function rows(spans) {
       for (const child of (below.get(span.id) ?? []).toReversed()) stack.push([child, depth + 1]);
     }
   }
-  // Spans that are left after the roots form a circle of parents. Show them all the same.
+  // Spans that no root reaches are in a parent cycle. Show them anyway.
   for (const span of [...roots, ...spans]) walk(span);
   return found;
 }
@@ -55,24 +54,24 @@ function marks(trace) {
   ];
 }
 
-/** The rows in groups: neighbours of one name that went well, with nothing below them, are one group. */
-function neighbours(rows, logs) {
-  const alone = ({ span, depth }, next) => span.status === "error" || logs.has(span.id) || next?.depth > depth;
+/** Groups consecutive successful leaf spans that have the same name and no log events. */
+function groupSimilarSpans(rows, logs) {
+  const isDistinct = ({ span, depth }, next) => span.status === "error" || logs.has(span.id) || next?.depth > depth;
   const groups = [];
   rows.forEach((row, index) => {
-    const key = alone(row, rows[index + 1]) ? null : `${row.depth} ${row.span.name}`;
+    const key = isDistinct(row, rows[index + 1]) ? null : `${row.depth} ${row.span.name}`;
     if (key !== null && groups.at(-1)?.key === key) groups.at(-1).rows.push(row);
     else groups.push({ key, rows: [row] });
   });
   return groups.flatMap(({ rows }) => {
-    if (rows.length < FOLDED) return rows.map((row) => ({ rows: [row], count: 1, took: row.span.took }));
-    // The server sends the first of many equal spans, and counts the others.
+    if (rows.length < MIN_COLLAPSED_RUN) return rows.map((row) => ({ rows: [row], count: 1, took: row.span.took }));
+    // The server truncates long runs, and reports the omitted spans in `more`.
     const sum = (each) => rows.reduce((total, { span }) => total + each(span), 0);
     return [{ rows, count: sum((span) => 1 + (span.more?.count ?? 0)), took: sum((span) => span.took + (span.more?.took ?? 0)) }];
   });
 }
 
-/** One line for many. `inside()` makes them when it is opened. */
+/** Creates a collapsed row. `inside()` creates its content when it is first expanded. */
 function foldedRow(label, depth, took, inside) {
   const name = h("span", { class: "label" }, label);
   name.style.paddingInlineStart = `${Math.min(depth, 12) * 14}px`;
@@ -82,12 +81,12 @@ function foldedRow(label, depth, took, inside) {
   return made;
 }
 
-function equalRows({ rows, count, took }, whole) {
+function similarSpansRow({ rows, count, took }, whole) {
   const rest = count > rows.length ? [h("p", { class: "quiet" }, `${number(count - rows.length)} more are not shown`)] : [];
   return foldedRow(`${number(count)} × ${rows[0].span.name}`, rows[0].depth, duration(took), () => [...rows.map((row) => spanRow(row, whole)), ...rest]);
 }
 
-/** The ids of failed spans and of their parents. */
+/** Returns the IDs of failed spans and their ancestors. */
 function failedWithParents(spans) {
   const parents = new Map(spans.map((span) => [span.id, span.parent]));
   const found = new Set();
@@ -97,31 +96,31 @@ function failedWithParents(spans) {
   return found;
 }
 
-/** The elements of the lines. If many stand before a failed span, they are folded. */
-function failedInSight(lines) {
-  if (lines.findLastIndex((line) => line.stays) <= BEFORE) return lines.map((line) => line.make());
+/** Renders the rows, collapsing those before a failed span if they would push it out of view. */
+function renderRows(lines) {
+  if (lines.findLastIndex((line) => line.stays) <= MAX_ROWS_BEFORE_FAILURE) return lines.map((line) => line.make());
   const found = [];
-  let waiting = [];
+  let pending = [];
   for (const line of lines) {
     if (!line.stays) {
-      waiting.push(line);
+      pending.push(line);
       continue;
     }
-    const before = waiting;
+    const before = pending;
     const spans = before.reduce((sum, each) => sum + each.spans, 0);
     const logs = before.filter((each) => !each.spans).length;
     const label = [spans && plural(spans, "span"), logs && plural(logs, "log event")].filter(Boolean).join(", ");
     const make = () => before.map((each) => each.make());
     found.push(before.length > 1 ? foldedRow(label, line.depth, "", make) : make(), line.make());
-    waiting = [];
+    pending = [];
   }
-  return [found, waiting.map((line) => line.make())];
+  return [found, pending.map((line) => line.make())];
 }
 
-/** A stack trace with the failed line first. Each line has its kind and its text. */
+/** Renders a stack trace, given as `[kind, text]` pairs with the failing line first. */
 function failedCode(lines) {
   const made = lines.map(([kind, text]) => h("p", { class: kind }, text));
-  const rest = made.length > CODE + 1 ? made.splice(CODE) : [];
+  const rest = made.length > VISIBLE_STACK_LINES + 1 ? made.splice(VISIBLE_STACK_LINES) : [];
   return h("div", { class: "stack" }, made, rest.length ? h("details", {}, h("summary", {}, `${rest.length} more lines`), rest) : null);
 }
 
@@ -154,7 +153,7 @@ function spanRow({ span, depth }, whole) {
       "div",
       { class: "about" },
       failed && span.message ? h("p", { class: "message" }, span.message) : null,
-      h("p", { class: "quiet" }, `${span.kind}, from ${span.from}, begins at ${duration(span.start)}`),
+      h("p", { class: "quiet" }, `${span.kind}, from ${span.from}, starts at ${duration(span.start)}`),
       attributeTable(span.attributes),
       span.events.map((each) =>
         h("div", {}, h("p", {}, h("b", {}, each.name), ` at ${duration(each.at)}`), attributeTable(each.attributes)),
@@ -163,7 +162,7 @@ function spanRow({ span, depth }, whole) {
   );
 }
 
-/** A log event below its span. */
+/** Renders a log event below its span. */
 function logRow(log, depth, begin) {
   const row = h(
     "details",
@@ -183,36 +182,36 @@ function logRow(log, depth, begin) {
 
 function common(each) {
   const others = each.others ? `${each.others} of ${each.all_others}` : "none";
-  return h("p", {}, h("b", {}, `${each.name} = ${plain(each.value)}`), `: ${each.failed} of ${each.all_failed} such failures, ${others} of those that went well`);
+  return h("p", {}, h("b", {}, `${each.name} = ${plain(each.value)}`), `: ${each.failed} of ${each.all_failed} such failures, ${others} of the successful requests`);
 }
 
-/** Buttons that lead to the requests that failed in the same way before and after this one. */
-function amongEqual(equal, go) {
+/** Renders buttons that open the previous and next occurrence of the same failure. */
+function occurrenceLinks(equal, go) {
   if (!(equal?.count > 1)) return [];
   const button = (label, id) => h("button", { type: "button", name: label, disabled: id === null, onclick: () => go(id, label) }, label);
   const day = new Date(equal.since).toDateString() === new Date().toDateString() ? "" : "yesterday, ";
-  const words = `number ${equal.number} of ${equal.count} equal failures since ${day}${clock(equal.since).slice(0, 5)}`;
+  const words = `occurrence ${equal.number} of ${equal.count} since ${day}${clock(equal.since).slice(0, 5)}`;
   return h("p", { class: "links" }, button("Older", equal.older), button("Newer", equal.newer), h("span", { class: "quiet" }, words));
 }
 
 function drawWaterfall(trace, go) {
   const logs = Map.groupBy(trace.logs ?? [], (log) => log.span);
   const shown = new Set(trace.spans.map((span) => span.id));
-  const apart = (trace.logs ?? []).filter((log) => !shown.has(log.span));
+  const orphanLogs = (trace.logs ?? []).filter((log) => !shown.has(log.span));
   const whole = Math.max(1, trace.took);
   const spans = rows(trace.spans);
-  const groups = neighbours(spans, logs);
+  const groups = groupSimilarSpans(spans, logs);
   const failed = failedWithParents(trace.spans);
   const logLine = (log, depth) => ({ spans: 0, make: () => logRow(log, depth, trace.at) });
   const lines = groups.flatMap((group) => {
     const [row] = group.rows;
-    const make = () => (group.count > 1 ? equalRows(group, whole) : spanRow(row, whole));
+    const make = () => (group.count > 1 ? similarSpansRow(group, whole) : spanRow(row, whole));
     return [{ spans: group.count, stays: failed.has(row.span.id), depth: row.depth, make }, ...(logs.get(row.span.id) ?? []).map((log) => logLine(log, row.depth))];
   });
   const missing = trace.count - groups.reduce((sum, group) => sum + group.count, 0);
-  const ticks = [...Array(TICKS + 1).keys()].map((index) => {
-    const tick = h("span", {}, index ? duration(Math.round((whole * index) / TICKS)) : "0");
-    tick.style.left = `${(100 * index) / TICKS}%`;
+  const ticks = [...Array(AXIS_INTERVALS + 1).keys()].map((index) => {
+    const tick = h("span", {}, index ? duration(Math.round((whole * index) / AXIS_INTERVALS)) : "0");
+    tick.style.left = `${(100 * index) / AXIS_INTERVALS}%`;
     return tick;
   });
   return [
@@ -227,19 +226,19 @@ function drawWaterfall(trace, go) {
       trace.failure ? h("p", { class: "message" }, trace.failure) : null,
       trace.common?.length ? h("div", { class: "common" }, trace.common.map(common)) : null,
       sharing(trace, groups),
-      amongEqual(trace.equal, go),
+      occurrenceLinks(trace.equal, go),
     ),
     trace.code?.length ? failedCode(trace.code) : null,
     h("div", { class: "axis", "aria-hidden": "true" }, h("div", {}, ticks)),
-    h("div", { class: "spans" }, failedInSight([...apart.map((log) => logLine(log, -1)), ...lines])),
+    h("div", { class: "spans" }, renderRows([...orphanLogs.map((log) => logLine(log, -1)), ...lines])),
     missing > 0 ? h("p", { class: "quiet" }, `${number(missing)} more spans are not shown`) : null,
   ].filter((each) => each !== null);
 }
 
 /**
- * Shows the traces of the topics `trace` and `failed`; until the user chooses one, the latest failure.
+ * Shows the traces of the `trace` and `failed` topics. The latest failure is selected until the user picks a trace.
  *
- * `load(id)` returns the promise of a whole trace. `found()` returns the traces to list in place of the latest, or null.
+ * `load(id)` resolves to a complete trace. `found()` returns search results to list instead of the latest traces, or null.
  */
 export function tracesPanel(store, { load, found }) {
   const list = at("trace-list");
@@ -247,12 +246,12 @@ export function tracesPanel(store, { load, found }) {
   const kind = at("trace-kind");
   const name = at("trace-name");
   let chosen = null;
-  // The trace that the waterfall has or waits for, and how many spans of it.
+  // The ID and span count of the trace that the waterfall is showing or loading.
   let loaded = null;
   let run = "";
   let shown = [];
 
-  const entries = new Kept((key, trace) =>
+  const entries = new ElementCache((key, trace) =>
     h(
       "button",
       { type: "button", "data-id": trace.id, onclick: () => choose(trace.id, true) },
@@ -268,9 +267,9 @@ export function tracesPanel(store, { load, found }) {
     return store.of("failed").get(id) ?? store.of("trace").get(id) ?? found()?.find((trace) => trace.id === id);
   }
 
-  /** Returns a promise that is kept when the trace is drawn. */
-  async function choose(id, asked) {
-    if (asked) link(id);
+  /** Selects a trace, and resolves once it is rendered. */
+  async function choose(id, updateUrl) {
+    if (updateUrl) link(id);
     if (chosen !== id) waterfall.scrollTop = 0;
     chosen = id;
     mark();
@@ -282,12 +281,12 @@ export function tracesPanel(store, { load, found }) {
       own.count = Math.max(count, whole.count);
       if (loaded === own) waterfall.replaceChildren(...drawWaterfall(whole, step));
     } catch (error) {
-      own.count = 0; // it is asked for again if the list has it
+      own.count = 0; // retry on the next redraw if the trace is in the list
       if (loaded === own) waterfall.replaceChildren(h("p", { class: "empty" }, error.message));
     }
   }
 
-  /** Shows an equal failure, and leaves the focus on the button that has led there, or on the other one at the end. */
+  /** Shows another occurrence of a failure. The focus stays on the same button, or moves to the other if it is disabled. */
   async function step(id, label) {
     await choose(id, true);
     (waterfall.querySelector(`[name=${label}]:enabled`) ?? waterfall.querySelector("[name]:enabled"))?.focus({ preventScroll: true });
@@ -307,7 +306,7 @@ export function tracesPanel(store, { load, found }) {
     }
   }
 
-  function wanted(trace) {
+  function matchesFilters(trace) {
     if (kind.value === "kept" && !trace.kept) return false;
     if (kind.value === "errors" && !trace.errors) return false;
     if (kind.value === "retries" && !trace.retries) return false;
@@ -318,7 +317,7 @@ export function tracesPanel(store, { load, found }) {
 
   function draw(forced = false) {
     if (run !== store.run) {
-      if (run) chosen = loaded = null; // the service has begun a new file
+      if (run) chosen = loaded = null; // the service has started a new database
       run = store.run;
       forced = true;
       if (chosen === null) {
@@ -328,15 +327,15 @@ export function tracesPanel(store, { load, found }) {
     }
     const merged = found() ?? new Map([...store.of("trace"), ...store.of("failed")]).values();
     const all = [...merged].sort((a, b) => b.at - a.at);
-    const matching = all.filter(wanted);
-    // The list stands still while the user is about to choose from it.
-    if (forced || !held(list) || !shown.length) {
+    const matching = all.filter(matchesFilters);
+    // Pause list updates while the user is pointing at it or navigating it.
+    if (forced || !isInteracting(list) || !shown.length) {
       shown = matching;
       arrange(list, shown.map((trace) => entries.get(`${trace.id} ${trace.count}`, trace)));
       entries.sweep();
     }
     const fresh = matching.length && shown.length && matching[0].id !== shown[0].id;
-    say(at("traces-said"), `${matching.length} of ${plural(all.length, "trace")}${fresh ? ", held still" : ""}`);
+    say(at("traces-said"), `${matching.length} of ${plural(all.length, "trace")}${fresh ? ", paused" : ""}`);
     const id = chosen ?? (all.find((trace) => trace.errors && !trace.handled) ?? all.find((trace) => trace.errors) ?? all[0])?.id;
     if (id !== undefined) choose(id, false);
   }
