@@ -23,13 +23,13 @@ def test_whoever_is_told_gets_it_again_and_again() -> None:
                 assert client.recv(1) == b""
 
 
-def test_nobody_gets_it_by_chance() -> None:
+def test_reserved_port_is_not_assigned_to_others() -> None:
     with kept_ports(1) as [port], socket.create_server(("127.0.0.1", 0)) as server:
         assert server.getsockname()[1] != port
         with socket.socket() as client, pytest.raises(OSError, match="in use"):
             client.bind(("127.0.0.1", port))
 
 
-def test_nobody_listens_there_yet() -> None:
+def test_reserved_port_is_not_listening() -> None:
     with kept_ports(1) as [port], pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))

@@ -128,7 +128,7 @@ def test_a_stream_ends_with_its_client() -> None:
     assert ended == [True]
 
 
-def test_it_lives_and_refuses_websockets() -> None:
+def test_app_handles_lifespan_and_rejects_websockets() -> None:
     async def talk(kind: str, *told: str) -> list[str]:
         said, waiting = [], list(told)
 

@@ -64,7 +64,7 @@ def totals(receiver: Receiver, name: str) -> list[Any]:
 
 
 @pytest.mark.parametrize("kind", SERVERS)
-def test_all_workers_of_fastapi_are_one(kind: str, tmp_path: Path) -> None:
+def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path) -> None:
     port, folder = free_port(), tmp_path / "metrics"
     program, *arguments = SERVERS[kind].format(port=port).split()
     with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:

@@ -18,7 +18,7 @@ from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
 
-def test_it_has_the_numbers_of_the_process_in_both_formats() -> None:
+def test_endpoint_serves_process_metrics_in_both_formats() -> None:
     orders = metrics.counter("page.orders", event="page.order", description="Orders taken")
     with metrics.Aggregate([orders]):
         heliograph.execute("page.order", {}, {})

@@ -37,7 +37,7 @@ def latest(page: ReceivedPage) -> dict[str, list[Any]]:
     return found
 
 
-def test_what_is_received_is_shown() -> None:
+def test_received_telemetry_is_shown() -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(Batch())
         page.take(Batch(spans=(span("a", name="order", status="error", status_message="gone"),)))

@@ -43,7 +43,7 @@ print(json.dumps([found["traces"][0]["name"], found["logs"][0][1]["body"]]))
 
 
 @pytest.mark.thorough
-def test_its_spans_and_records_are_there_whichever_was_first(tmp_path: Path) -> None:
+def test_provider_data_is_recorded_in_either_setup_order(tmp_path: Path) -> None:
     for when in ("early", "late"):
         command = [sys.executable, "-W", "ignore", "-c", PROGRAM, str(tmp_path / when), when]
         answer = subprocess.run(command, capture_output=True, text=True, check=False)

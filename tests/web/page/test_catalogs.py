@@ -32,7 +32,7 @@ def ask(routes: Routes, path: str, **query: str) -> Any:
 
 
 @pytest.mark.thorough
-def test_those_of_the_service_come_first(tmp_path: Path) -> None:
+def test_service_catalogs_come_first(tmp_path: Path) -> None:
     routes = live_page(Page(folder=tmp_path, authenticated=True))
     assert "stall" not in [each["name"] for each in ask(routes, "catalogs.json")["catalogs"]]
 
@@ -48,7 +48,7 @@ def test_those_of_the_service_come_first(tmp_path: Path) -> None:
     assert found["faults"] == []
 
 
-def test_one_that_contradicts_an_installed_one_is_there_with_the_reason(tmp_path: Path) -> None:
+def test_conflicting_catalog_is_shown_with_its_error(tmp_path: Path) -> None:
     routes = live_page(Page(folder=tmp_path, authenticated=True))
     events = "events: {heliograph.catalog.violation: {brief: Mine}}"
     text = f"catalog: mine\nversion: 1.0.0\nbrief: Mine\n{events}\n"

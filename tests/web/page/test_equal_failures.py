@@ -52,7 +52,7 @@ def fill(history: History) -> None:
     fail(history, "t3", "KeyError: ann", '"/srv/shop/orders.py", line 60, in describe')
 
 
-def test_they_are_one_line_whatever_their_message_and_route(tmp_path: Path) -> None:
+def test_failures_are_grouped_across_messages_and_routes(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite")
     fill(history)
     first, *others = history.latest(0, MOST)["overview"]["troubles"]

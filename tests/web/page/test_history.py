@@ -57,9 +57,7 @@ def test_a_trace_of_two_workers_is_one(history: History) -> None:
     assert history.trace("t2") is None
 
 
-def test_what_the_page_asks_its_own_database_makes_no_spans(
-    history: History, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     """They would be written as well, and make the next ones."""
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -92,7 +90,7 @@ def test_only_what_has_changed_is_read_again(history: History) -> None:
 
 
 @pytest.mark.medium
-def test_nothing_is_missed_that_several_workers_write(history: History) -> None:
+def test_concurrent_writes_are_all_returned(history: History) -> None:
     """A page asks for what came after the last number, also while other workers write."""
     ended = threading.Event()
 
@@ -186,7 +184,7 @@ def test_a_failure_keeps_its_text_whichever_span_is_written_first(history: Histo
     assert (whole["about"], whole["failure"]) == ("/orders/7", "KeyError: 'customer'")
 
 
-def test_what_old_failures_have_in_common_is_found_behind_others(history: History) -> None:
+def test_common_values_of_old_failures_are_found(history: History) -> None:
     def failed(number: int, tenant: str, message: str) -> tuple[str, dict[str, Any]]:
         given = {"status": "error", "message": message, "attributes": {"tenant": tenant}}
         return f"t{number}", span("a", name="GET", **given)
@@ -198,7 +196,7 @@ def test_what_old_failures_have_in_common_is_found_behind_others(history: Histor
     assert (found["value"], found["failed"], found["all_failed"]) == ("nordwind", 5, 5)
 
 
-def test_each_route_has_its_failures_and_its_slowest_request(history: History) -> None:
+def test_routes_report_failures_and_slowest_request(history: History) -> None:
     usual = [(f"t{n}", span("a", name="GET /", end=NOW + n * 10**6)) for n in range(1, 101)]
     failed = ("t0", span("a", name="POST /", status="error"))
     history.write([*usual, failed], [], worker())
@@ -208,7 +206,7 @@ def test_each_route_has_its_failures_and_its_slowest_request(history: History) -
     assert (second["name"], second["failed"], second["under"]) == ("POST /", 1, 10**6)
 
 
-def test_what_most_failed_requests_have_in_common_is_named(history: History) -> None:
+def test_common_values_of_failed_requests_are_reported(history: History) -> None:
     def request(number: int, tenant: str, **given: Any) -> tuple[str, dict[str, Any]]:
         attributes = {"shop.tenant": tenant, "url.path": f"/orders/{number}", "http.route": "/o"}
         attributes |= {"http.response.status_code": 500} if given else {}
@@ -285,7 +283,7 @@ def test_the_file_stays_within_its_size(tmp_path: Path) -> None:
 
 
 @pytest.mark.medium
-def test_what_has_no_room_at_all_is_refused(tmp_path: Path) -> None:
+def test_batch_larger_than_the_database_is_rejected(tmp_path: Path) -> None:
     history = History(tmp_path / "page.sqlite", size=2**20)
     logs = [log(body=f"{number}" * 80) for number in range(9000)]
     with pytest.raises(sqlite3.OperationalError, match="full"):
@@ -294,9 +292,7 @@ def test_what_has_no_room_at_all_is_refused(tmp_path: Path) -> None:
     assert names(history) == ["a"]
 
 
-def test_one_worker_after_the_other_prunes(
-    history: History, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_workers_take_turns_pruning(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     begin = NOW // 1_000_000
     at(monkeypatch, begin)
     history.write([("t1", span("a"))], [], worker())
@@ -318,7 +314,7 @@ def found(history: History, text: str, **given: Any) -> list[str]:
     return [each["id"] for each in history.search(text, **given)["traces"]]
 
 
-def test_all_words_are_found_wherever_they_are(history: History) -> None:
+def test_search_finds_all_terms_in_any_field(history: History) -> None:
     history.write(
         [
             ("t1", span("a", attributes={"order.id": 4711, "customer": "Ångström"})),

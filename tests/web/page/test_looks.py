@@ -19,7 +19,7 @@ PARTS = "header, h1, form, #waterfall, .title, .list, .entry, #minutes"
 
 
 @pytest.mark.slow
-def test_nothing_is_wider_than_the_window(chromium: Browser) -> None:
+def test_layout_never_overflows_the_window(chromium: Browser) -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         common: dict[str, Any] = {"attributes": {LONG: LONG}, "sender": f"{LONG[:60]}:1"}
         failed = span("a", name=LONG, status="error", message=LONG, end=NOW + 10**10, **common)

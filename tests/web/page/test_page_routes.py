@@ -48,7 +48,7 @@ def test_news_are_what_has_come_since(routes: Routes, history: History) -> None:
     assert [key for topic, key, _ in news["items"] if topic == "trace"] == ["t2"]
 
 
-def test_it_names_the_packages_that_a_service_lacks(history: History) -> None:
+def test_page_lists_missing_packages(history: History) -> None:
     for packages in ([], ["opentelemetry-instrumentation-flask"]):
         routes = page_routes(history, lambda: {"entries": []}, lambda: packages)  # noqa: B023
         (head,) = [

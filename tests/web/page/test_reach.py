@@ -106,7 +106,7 @@ def test_the_failed_line_of_code_is_near_by_mouse_and_by_keyboard(page: Page) ->
 
 
 @pytest.mark.slow
-def test_all_texts_can_be_read_and_fit_each_window(page: Page) -> None:
+def test_text_is_readable_and_fits_every_window(page: Page) -> None:
     page.wait("document.querySelectorAll('#entry-list button').length > 50")
     page.wait("document.querySelector('#route-list button')")
     page.do("document.querySelectorAll('details').forEach((each) => { each.open = true; })")

@@ -87,7 +87,7 @@ def test_spans_are_there_though_the_exporters_queue_is_full(
     assert {each["name"] for each in traces(history)} == {"shop.buy"}
 
 
-def test_nobody_waits_for_a_locked_file_and_what_has_no_room_is_counted(
+def test_locked_database_never_blocks_and_drops_are_counted(
     history: History,
     recording: Recorder,
     buy: Callable[[int], None],
@@ -140,7 +140,7 @@ def test_the_last_batch_is_written_at_the_end(history: History, buy: Callable[[i
     assert not recording._items
 
 
-def test_what_belongs_to_the_page_is_left_out(recording: Recorder, often: None) -> None:
+def test_page_requests_are_not_recorded(recording: Recorder, often: None) -> None:
     def ask() -> None:
         for _ in range(2_000):
             recording.ignore(uuid.uuid4().int)

@@ -53,7 +53,7 @@ def order_until_both_have_answered(service: Service) -> int:
 
 @SIZES
 @pytest.mark.thorough
-def test_both_workers_are_on_one_page(service: Service, chromium: Browser, width: int) -> None:
+def test_page_shows_both_workers(service: Service, chromium: Browser, width: int) -> None:
     count = order_until_both_have_answered(service)
     with chromium.page(service.url, width=width, height=900) as page:
         # What failed is seen first, with its reason, its spans and its log events.

@@ -61,11 +61,11 @@ def test_without_frames_of_the_application_the_last_one_stays() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "Error: no money\n    at pay (shop.js:3:7)", "{}"])
-def test_those_of_other_languages_stay(text: str) -> None:
+def test_stack_traces_of_other_languages_are_unchanged(text: str) -> None:
     assert folded(text) == text
 
 
-def test_one_that_is_too_long_loses_whole_lines_at_its_beginning() -> None:
+def test_long_stack_trace_loses_whole_leading_lines() -> None:
     lines = [f"{number:0100}" for number in range(50)]
 
     first, *rest = folded("\n".join(lines)).splitlines()

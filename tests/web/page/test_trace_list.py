@@ -40,7 +40,9 @@ def listed(page: Page) -> list[str]:
 
 
 @pytest.mark.slow
-def test_it_is_filtered_and_holds_still_for_the_user(page: Page, received: ReceivedPage) -> None:
+def test_trace_list_filters_and_pauses_during_interaction(
+    page: Page, received: ReceivedPage
+) -> None:
     kinds = {"errors": [MARKUP], "retries": ["again"], "kept": ["slow", MARKUP]}
     for kind, names in (kinds | {"": ["again", "slow", MARKUP]}).items():
         page.choose("#trace-kind", kind)
