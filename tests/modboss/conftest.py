@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import trustme
 
-from heliograph.modboss.links.request_and_answer import Exchange
+from heliograph.modboss.links.exchange import Exchange
 from heliograph.modboss.virtual import Silence, VirtualDevice, server_connections
 
 # On a busy machine a request may take longer than the ten seconds that users wait for one.

@@ -125,7 +125,7 @@ def test_one_name_gives_a_value_several_a_dictionary(make: Make) -> None:
 
 @pytest.mark.parametrize("schema", ["Boiler", None, int, {"a": 1}])
 def test_what_is_no_schema_is_refused_at_once(schema: Any) -> None:
-    with pytest.raises(TypeError, match="is not a schema; give a class derived from Schema"):
+    with pytest.raises(TypeError, match="is not a schema; expected a subclass of Schema"):
         Device(schema, Tcp("127.0.0.1"))
 
 
@@ -334,7 +334,7 @@ def test_a_link_given_is_shared_and_not_closed(server: VirtualServer) -> None:
             async with AsyncDevice(Thermostat, link) as one, AsyncDevice(Thermostat, link) as two:
                 assert await one.read("setpoint") == await two.read("setpoint") == 21
             assert link.connected
-            with pytest.raises(OptionError, match="give them to the Link"):
+            with pytest.raises(OptionError, match="pass them to the Link"):
                 AsyncDevice(Thermostat, link, connect_delay=1)
         with pytest.raises(LinkClosedError):
             await one.read("setpoint")

@@ -36,7 +36,7 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
     (
         UnknownNamesError(["a", "b"], "Pump"),
         LookupError,
-        "schema Pump has no mappings of these names: 'a', 'b'",
+        "schema Pump has no mappings with these names: 'a', 'b'",
     ),
     (
         NotReadableError(["a"], "Pump"),
@@ -54,7 +54,7 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
     (
         DuplicateNamesError(["a"], "Pump"),
         ValueError,
-        "schema Pump is given these names twice: 'a'",
+        "schema Pump received duplicate names: 'a'",
     ),
     (
         EncodeError("a", "coil", 5, 7, "no bit"),
@@ -70,26 +70,26 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
     (
         WrongCountError("coil", 5, 3, 2),
         ValueError,
-        "2 values came where 3 were requested, coil from address 5",
+        "received 2 values but requested 3, coil from address 5",
     ),
     (
         WrongCountError("coil", 5, 3, 2, ["a", "b"]),
         ValueError,
-        "2 values came for 'a', 'b' where 3 were requested, coil from address 5",
+        "received 2 values for 'a', 'b' but requested 3, coil from address 5",
     ),
     (
         BatchTooLargeError("big", "write", "coil", 2000, 1968),
         ValueError,
         (
             "big has 2000 addresses of coil, but one write takes at most 1968; raise "
-            "max_batch_writes of the schema, if the device allows it, or divide the mapping"
+            "max_batch_writes of the schema, if the device allows it, or split the mapping"
         ),
     ),
     (RefusedError("a", "illegal"), KeyError, "the device refused to read a: illegal"),
     (
         RefusedError("a", "timeout"),
         KeyError,
-        "the device answers other requests, but none for a: timeout",
+        "the device responds to other requests, but not for a: timeout",
     ),
     (RefusedError("a", {"code": 2}), KeyError, "the device refused to read a: {'code': 2}"),
     (DeviceError("timeout"), OSError, "timeout"),

@@ -558,7 +558,7 @@ async def test_run_polls_until_it_is_cancelled() -> None:
         ({"every": math.inf}, OptionError, "every is inf"),
         ({"every": 1, "names": ["flow", "nothing"]}, UnknownNamesError, "nothing"),
         ({"every": 1, "names": "flow", "dead_bands": {"back": 1}}, OptionError, "not in the group"),
-        ({"every": 1, "dead_bands": {"back": -1}}, OptionError, "from 0"),
+        ({"every": 1, "dead_bands": {"back": -1}}, OptionError, "non-negative"),
         ({"every": 1, "max_gap": -1}, OptionError, "max_gap is -1"),
     ],
 )

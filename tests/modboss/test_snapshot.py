@@ -138,7 +138,7 @@ def test_another_failure_is_the_callers() -> None:
 
 
 def test_a_wrong_count_is_an_error() -> None:
-    with pytest.raises(WrongCountError, match="2 values came where 3 were requested"):
+    with pytest.raises(WrongCountError, match="received 2 values but requested 3"):
         dump({"holding_register": [range(3)]}, lambda *_: [1, 2])
 
 
@@ -235,7 +235,7 @@ def text_of(**changes: Any) -> str:
         (text_of(format="?"), "is not a snapshot"),
         (text_of(version=2), "has version 2; this program reads version 1"),
         (text_of(device_id=True), "device_id is True"),
-        (text_of(source=7), "source is 7; it must be text or null"),
+        (text_of(source=7), "source is 7; it must be a string or null"),
         (text_of(objects=[]), "objects is []; it must be an object"),
         (text_of(objects={"register": {}}), "objects: 'register' is not an object type"),
         (text_of(objects={"coil": [1]}), "objects: coil is [1]; it must be an object"),

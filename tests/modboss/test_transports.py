@@ -66,7 +66,7 @@ def test_text_makes_a_transport(url: str, transport: Transport) -> None:
         ("tcp://192.168.1:502", "'192.168.1' is neither"),
         ("tls://${PLC}", "is neither a host name"),
         ("fe80::1", "write [fe80::1]"),
-        ("tcp://10.0.0.7/path", "means nothing here"),
+        ("tcp://10.0.0.7/path", "unexpected path"),
         ("tcp://10.0.0.7?retries=3", "no option 'retries'"),
         ("tcp://10.0.0.7?context=1", "no option 'context'"),
         ("tcp://10.0.0.7?timeout", "bad query field"),
@@ -78,7 +78,7 @@ def test_text_makes_a_transport(url: str, transport: Transport) -> None:
         ("rtu:///dev/ttyUSB0?baud=9600", "no option 'baud'; did you mean 'baudrate'?"),
         ("rtu:///dev/ttyUSB0?speed=9600", "write baudrate"),
         ("rtu:///dev/ttyUSB0?databits=8", "write bytesize"),
-        ("rtu:///dev/ttyUSB0?unit=3", "give it as unit"),
+        ("rtu:///dev/ttyUSB0?unit=3", "set it with unit"),
         ("tcp://10.0.0.7?baudrate=9600", "its options are timeout"),
         ("rtu:///dev/ttyUSB0?parity=M", "parity is 'M'"),
         ("ttyUSB0", "a serial line is rtu:///dev/ttyUSB0"),
@@ -87,7 +87,7 @@ def test_text_makes_a_transport(url: str, transport: Transport) -> None:
         ("tcp:///dev/ttyUSB0", "a serial line is rtu:///dev/ttyUSB0"),
         ("serial:///dev/tty.usb-1", "a serial line is rtu:///dev/tty.usb-1"),
         ("COM3", "a serial line is rtu://COM3"),
-        ("rtu:///dev/ttyUSB0?baudrate=0", "0 is not a number of bits"),
+        ("rtu:///dev/ttyUSB0?baudrate=0", "invalid baudrate 0"),
         ("rtu:///dev/ttyUSB0?bytesize=7", "RTU frames need 8 data bits"),
         ("rtu:///dev/ttyUSB0?local_echo=perhaps", "must be true or false"),
         ("tls://plc?key=us.key", "a key without a certificate"),
@@ -139,7 +139,7 @@ def test_parameters_that_are_none_are_refused(kind: Any, parameters: dict[str, A
 def test_a_port_is_an_integer_and_a_host_a_text(port: Any) -> None:
     with pytest.raises(TypeError, match=r"Tcp: port .* is not an integer"):
         Tcp("h", port)
-    with pytest.raises(TypeError, match="Tcp: 5 is not a text"):
+    with pytest.raises(TypeError, match="Tcp: 5 is not a string"):
         Tcp(5)  # type: ignore[arg-type]  # on purpose
 
 

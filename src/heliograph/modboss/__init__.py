@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Modbus devices by name: schemas, reads and writes, with an event for everything that happens.
+"""A Modbus client that reads and writes values by name and emits an event for every operation.
 
-`heliograph.modboss.events` has the handles and types of what `catalogs/modboss.yaml` describes.
+`heliograph.modboss.events` contains the typed event handles generated from `catalogs/modboss.yaml`.
 """
 
 from __future__ import annotations
@@ -163,8 +163,8 @@ __all__ = [
     "write",
 ]
 
-# The modules of these names. A name is imported when it is first used: every run of pytest loads
-# the plugin of this package, which must not load all of it.
+# The public names, by module. They are imported lazily because every pytest run loads this
+# package's plugin, which must not import the whole package.
 _MODULES = {
     "codecs.base": "Metadata",
     "device": "AsyncDevice Device VerifyError",

@@ -1,25 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What can go wrong between a name and a device.
+"""The exception hierarchy of `heliograph.modboss`.
 
 ModbossError
- ├── SchemaError (ValueError)            a definition is wrong; `.faults` has all of it
- ├── OptionError (ValueError)            an option of an operation is wrong
- ├── UnknownNamesError (LookupError)     names that the schema lacks; `.names`
- ├── NotReadableError (ValueError)       names that cannot be read; `.names`
- ├── NotWritableError (ValueError)       names that cannot be written; `.names`
- ├── DuplicateNamesError (ValueError)    names that are given twice; `.names`
- ├── RefusedError (KeyError)             a value that is missing because the device refused it
- ├── UndecodedError (KeyError)           a value that is missing because it has no meaning
+ ├── SchemaError (ValueError)            invalid schema definition; `.faults` lists all errors
+ ├── OptionError (ValueError)            invalid option
+ ├── UnknownNamesError (LookupError)     names that are not in the schema; `.names`
+ ├── NotReadableError (ValueError)       read of write-only mappings; `.names`
+ ├── NotWritableError (ValueError)       write to read-only mappings; `.names`
+ ├── DuplicateNamesError (ValueError)    names that occur more than once; `.names`
+ ├── RefusedError (KeyError)             a value is missing because the device rejected the read
+ ├── UndecodedError (KeyError)           a value is missing because it could not be decoded
  ├── MappingValueError                   `.name`, `.address`, `.value`, `.detail`
- │    ├── EncodeError (ValueError)       a value that the encoding cannot hold
- │    ├── DecodeError (ValueError)       registers that the encoding gives no meaning
- │    └── BadValueError (TypeError)      something that is no value of the encoding at all
- ├── WrongCountError (ValueError)        a device gave more or fewer values than asked for
- ├── BatchTooLargeError (ValueError)     a mapping is larger than the limit of one request
+ │    ├── EncodeError (ValueError)       the encoding cannot represent the value
+ │    ├── DecodeError (ValueError)       the registers are invalid in this encoding
+ │    └── BadValueError (TypeError)      the value has the wrong type for the encoding
+ ├── WrongCountError (ValueError)        a read returned more or fewer values than requested
+ ├── BatchTooLargeError (ValueError)     a mapping does not fit in one request
  └── DeviceError (OSError)               a device or its link failed; `.reason`, `.written`
 
-A codec raises `CodecError`, which the caller gets as `EncodeError` or `DecodeError`, or
-`NotAValueError`, which the caller gets as `BadValueError`.
+Codecs raise `CodecError`, which reaches the caller as `EncodeError` or `DecodeError`, and
+`NotAValueError`, which reaches the caller as `BadValueError`.
 """
 
 from __future__ import annotations
@@ -62,29 +62,30 @@ __all__ = [
     "unknown_names",
 ]
 
-_SHORT: Final = reprlib.Repr()
-_SHORT.maxstring = _SHORT.maxother = 80
-_SHORT.maxlist = _SHORT.maxtuple = _SHORT.maxdict = _SHORT.maxset = 8
+_TRUNCATING_REPR: Final = reprlib.Repr()
+_TRUNCATING_REPR.maxstring = _TRUNCATING_REPR.maxother = 80
+_TRUNCATING_REPR.maxlist = _TRUNCATING_REPR.maxtuple = _TRUNCATING_REPR.maxdict = (
+    _TRUNCATING_REPR.maxset
+) = 8
 
 
-_LINES: Final = 100
-"""How many faults a message shows; more than anyone fixes at once."""
+_MAX_FAULTS_SHOWN: Final = 100
 
 
 def shown(value: object) -> str:
-    """`value` as a message shows it: its representation, cut where it grows long."""
-    return _SHORT.repr(value)
+    """Return `repr(value)`, truncated to a length that suits an error message."""
+    return _TRUNCATING_REPR.repr(value)
 
 
 def listed(names: Sequence[object]) -> str:
-    """List names as a message does: the first eight, and how many more there are."""
+    """Format names for an error message: the first eight, then a count of the rest."""
     shown_names = [shown(name) for name in names[:8]]
     more = f" and {len(names) - 8} more" if len(names) > 8 else ""
     return ", ".join(shown_names) + more
 
 
 class ModbossError(Exception):
-    """Base of all errors that callers of `heliograph.modboss` get."""
+    """Base class of the errors that `heliograph.modboss` raises to its callers."""
 
 
 # -- Definitions ----------------------------------------------------------------------------------
@@ -92,18 +93,18 @@ class ModbossError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that is wrong with a definition."""
+    """One validation error in a schema definition."""
 
     code: str
-    """What kind of fault it is, such as `invalid_mode`; the reference of schemas lists them."""
+    """The error code, such as `invalid_mode`. The schema reference lists all codes."""
     mapping: str | None
-    """Name of the mapping at fault; None where several are, or the schema itself."""
+    """Name of the invalid mapping, or None if the error concerns several or the whole schema."""
     text: str
     """What is wrong and how to fix it."""
     parameters: MappingOf[str, Any] = field(default_factory=dict)
-    """What the text is about, by name: an `object_type`, an `option`, and so on."""
+    """Structured details of the error, such as `object_type` or `option`."""
     where: str | None = None
-    """File and line, with a colon between; None if the definition lies in no file."""
+    """The location as `file:line`, or None if the definition does not come from a file."""
 
     def __str__(self) -> str:
         place = f"{self.where}: " if self.where is not None else ""
@@ -112,11 +113,11 @@ class Fault:
 
 
 class SchemaError(ModbossError, ValueError):
-    """A schema's definition is wrong. The text lists all of its problems.
+    """A schema definition is invalid. The message lists its errors.
 
     Attributes:
-        schema: Name of the schema, or the file it was to be read from.
-        faults: What is wrong, in the order of definition.
+        schema: Name of the schema, or of the file it was being loaded from.
+        faults: The errors, in definition order.
     """
 
     def __init__(self, schema: str, faults: Sequence[Fault]) -> None:
@@ -127,8 +128,8 @@ class SchemaError(ModbossError, ValueError):
     def __str__(self) -> str:
         if len(self.faults) == 1:
             return f"schema {self.schema}: {self.faults[0]}"
-        lines = "".join([f"\n  {fault}" for fault in self.faults[:_LINES]])
-        more = len(self.faults) - _LINES
+        lines = "".join([f"\n  {fault}" for fault in self.faults[:_MAX_FAULTS_SHOWN]])
+        more = len(self.faults) - _MAX_FAULTS_SHOWN
         rest = f"\n  and {more} more, in .faults" if more > 0 else ""
         return f"schema {self.schema} has {len(self.faults)} faults:{lines}{rest}"
 
@@ -137,11 +138,11 @@ class SchemaError(ModbossError, ValueError):
 
 
 class OptionError(ModbossError, ValueError):
-    """An option of an operation is unknown, or has a value that it cannot have.
+    """An option is unknown or has an invalid value.
 
     Attributes:
         code: `unknown_options`, `invalid_max_gap` or `invalid_option`.
-        options: Names of the options at fault.
+        options: Names of the offending options.
     """
 
     def __init__(
@@ -156,7 +157,7 @@ class OptionError(ModbossError, ValueError):
 
 
 class _NamesError(ModbossError):
-    _complaint = ""
+    _problem = ""
 
     def __init__(self, names: Sequence[Any], schema: str, mend: str = "") -> None:
         super().__init__(names, schema, mend)
@@ -165,77 +166,80 @@ class _NamesError(ModbossError):
 
     def __str__(self) -> str:
         fix = f"; {self.args[2]}" if self.args[2] else ""
-        return f"schema {self.schema} {self._complaint}: {listed(self.names)}{fix}"
+        return f"schema {self.schema} {self._problem}: {listed(self.names)}{fix}"
 
 
-# Names that an error lists of those there are.
-_SOME: Final = 10
+_MAX_KNOWN_NAMES_SHOWN: Final = 10
 
 
 class UnknownNamesError(_NamesError, LookupError):
-    """Names that the schema has no mappings of.
+    """The schema has no mappings with these names.
 
     Attributes:
-        names: Those names, in the order of the request.
+        names: The unknown names, in request order.
         schema: Name of the schema.
     """
 
-    _complaint = "has no mappings of these names"
+    _problem = "has no mappings with these names"
 
 
 def unknown_names(unknown: Sequence[Any], schema: str, known: Iterable[str]) -> UnknownNamesError:
-    """Make the error for names that a schema lacks, with the nearest that it has, or some."""
+    """Create an `UnknownNamesError` that suggests similar names or lists some valid ones."""
     names = list(known)
-    near = [did_you_mean(str(name), names) for name in unknown[:3]]
-    more = ", ..." if len(names) > _SOME else ""
-    fix = " ".join(dict.fromkeys(filter(None, near))) or f"it has {', '.join(names[:_SOME])}{more}"
+    suggestions = [did_you_mean(str(name), names) for name in unknown[:3]]
+    more = ", ..." if len(names) > _MAX_KNOWN_NAMES_SHOWN else ""
+    fix = (
+        " ".join(dict.fromkeys(filter(None, suggestions)))
+        or f"it has {', '.join(names[:_MAX_KNOWN_NAMES_SHOWN])}{more}"
+    )
     return UnknownNamesError(unknown, schema, fix)
 
 
 class NotReadableError(_NamesError, ValueError):
-    """Names of mappings that can only be written.
+    """A read requested write-only mappings.
 
     Attributes:
-        names: Those names, in the order of the request.
+        names: The write-only mappings, in request order.
         schema: Name of the schema.
     """
 
-    _complaint = "cannot read these mappings, their mode is 'w'"
+    _problem = "cannot read these mappings, their mode is 'w'"
 
 
 class NotWritableError(_NamesError, ValueError):
-    """Names of mappings that can only be read.
+    """A write included read-only mappings.
 
     Attributes:
-        names: Those names, in the order of the request.
+        names: The read-only mappings, in request order.
         schema: Name of the schema.
     """
 
-    _complaint = "cannot write these mappings, their mode is 'r'"
+    _problem = "cannot write these mappings, their mode is 'r'"
 
 
 class DuplicateNamesError(_NamesError, ValueError):
-    """Names that are requested, or given values, more than once.
+    """A read or write named the same mapping more than once.
 
     Attributes:
-        names: Those names, in the order of the request.
+        names: The duplicate names, in request order.
         schema: Name of the schema.
     """
 
-    _complaint = "is given these names twice"
+    _problem = "received duplicate names"
 
 
-SILENT: Final = ("timeout", "gateway_target", "lost")  # a reason may be unhashable: no set
-"""The reasons of requests without an answer: none came in time, a gateway got none, or the device
-closed the connection instead, as some do when they lack a register."""
+# A tuple rather than a set, because the reason that is looked up may be unhashable.
+NO_RESPONSE_REASONS: Final = ("timeout", "gateway_target", "lost")
+"""Reasons that mean the device did not respond: the request timed out here or at a gateway, or the
+device closed the connection, as some do when asked for a register that they don't have."""
 
 
 class RefusedError(ModbossError, KeyError):
-    """A value that is not there because the device refused to give it, or is silent about it.
+    """A value is missing because the device rejected or ignored the request for it.
 
     Attributes:
         name: Name of the mapping.
-        reason: The `reason` of the `DeviceError` it was refused with.
+        reason: The `reason` of the underlying `DeviceError`.
     """
 
     again: bool = False
@@ -247,20 +251,20 @@ class RefusedError(ModbossError, KeyError):
 
     def __str__(self) -> str:
         reason = self.reason if isinstance(self.reason, str) else shown(self.reason)
-        if reason in SILENT:
-            what = "the connection ends" if reason == "lost" else reason
-            return f"the device answers other requests, but none for {self.name}: {what}"
+        if reason in NO_RESPONSE_REASONS:
+            what = "it closes the connection" if reason == "lost" else reason
+            return f"the device responds to other requests, but not for {self.name}: {what}"
         return f"the device refused to read {self.name}: {reason}"
 
 
 class UndecodedError(ModbossError, KeyError):
-    """A value that is not there because its registers or bits have no meaning.
+    """A value is missing because its registers or bits could not be decoded.
 
     Attributes:
         name: Name of the mapping.
-        reason: What the codec raised, as a read raises it: a `DecodeError` or a `BadValueError`
-            that names the mapping, its address and the registers; or any other exception.
-        again: Whether logs have named such a value of the mapping before.
+        reason: The exception that the read would otherwise have raised. This is a `DecodeError` or
+            `BadValueError` with the mapping, address and registers, or whatever the codec raised.
+        again: Whether an impossible value of this mapping has already been logged.
     """
 
     def __init__(self, name: str, reason: Exception) -> None:
@@ -281,13 +285,13 @@ class UndecodedError(ModbossError, KeyError):
 class CodecError(Exception):
     """Raised by a codec that cannot encode a value, or decode registers.
 
-    The caller of the operation gets an `EncodeError` or a `DecodeError` that also names the
-    mapping and its address.
+    The caller of the operation receives an `EncodeError` or `DecodeError` that adds the mapping's
+    name and address.
 
     Args:
-        detail: What is wrong with the value, as text.
-        code: Kind of the fault, for programs; built-in codecs give one, such as `out_of_range`.
-        parameters: What the detail is about, by name.
+        detail: A description of what is wrong with the value.
+        code: A machine-readable error code, such as `out_of_range`. Built-in codecs set one.
+        parameters: Structured details of the error.
     """
 
     def __init__(self, detail: str, code: str | None = None, **parameters: Any) -> None:
@@ -301,25 +305,25 @@ class CodecError(Exception):
 
 
 class NotAValueError(TypeError):
-    """Raised by a codec that is given what is no value of its encoding at all.
+    """Raised by a codec whose input has the wrong type or is outside the encoding's domain.
 
-    Unlike a `CodecError` it is a fault of the program, or of the schema: an operation ends with
-    `exception` events. The caller gets a `BadValueError` that names the mapping and its address.
+    Unlike `CodecError`, this indicates a bug in the application or schema, so the operation emits
+    `exception` events. The caller receives a `BadValueError` with the mapping's name and address.
     """
 
 
 class MappingValueError(ModbossError):
-    """A value and an encoding do not agree.
+    """Base class of errors in encoding or decoding a mapping's value.
 
     Attributes:
         name: Name of the mapping.
-        object_type: What it maps.
-        address: Its first address.
+        object_type: The mapping's object type.
+        address: The mapping's starting address.
         value: The value to encode, or the list of registers or bits to decode.
-        detail: What is wrong, in the codec's words.
-        code: Kind of the fault, for programs: `out_of_range`, `text_too_long`, `not_ascii`,
-            `value_count_mismatch` and others; None if the codec gives none.
-        parameters: What the detail is about, by name.
+        detail: The codec's description of the error.
+        code: A machine-readable error code, such as `out_of_range`, `text_too_long`, `not_ascii`
+            or `value_count_mismatch`. None if the codec did not set one.
+        parameters: Structured details of the error.
     """
 
     _action = "take"
@@ -349,23 +353,23 @@ class MappingValueError(ModbossError):
 
 
 class EncodeError(MappingValueError, ValueError):
-    """A value that the mapping's encoding cannot hold."""
+    """The mapping's encoding cannot represent the value."""
 
     _action = "encode"
 
 
 class DecodeError(MappingValueError, ValueError):
-    """Registers or bits that the mapping's encoding gives no meaning."""
+    """The registers or bits are not valid in the mapping's encoding."""
 
     _action = "decode"
 
 
 class ImpossibleValueError(DecodeError):
-    """A value that the device cannot have, by what its schema or its gateway's file says.
+    """A decoded value matches an ignore rule in the schema or the gateway configuration.
 
     Attributes:
-        value: The value, decoded.
-        again: Whether there was such a value of the mapping before: logs name it once.
+        value: The decoded value.
+        again: Whether this mapping has had an impossible value before. Only the first is logged.
     """
 
     again: bool = False
@@ -376,18 +380,18 @@ class ImpossibleValueError(DecodeError):
 
 
 class BadValueError(MappingValueError, TypeError):
-    """Something that is no value of the encoding at all, such as a boolean that is 5."""
+    """A value has the wrong type or is outside the encoding's domain, such as 5 for a boolean."""
 
 
 class WrongCountError(ModbossError, ValueError):
-    """A device, or the function that reads it, returned another number of values than requested.
+    """A device or read function returned a different number of values than requested.
 
     Attributes:
-        object_type: What was read.
-        address: The first address.
-        expected: How many values were asked for.
-        received: How many came.
-        names: The mappings that were to be read.
+        object_type: The object type that was read.
+        address: The starting address.
+        expected: The number of values requested.
+        received: The number of values returned.
+        names: The mappings in the request.
     """
 
     def __init__(
@@ -408,20 +412,20 @@ class WrongCountError(ModbossError, ValueError):
     def __str__(self) -> str:
         about = f" for {listed(self.names)}" if self.names else ""
         return (
-            f"{self.received} values came{about} where {self.expected} were requested, "
+            f"received {self.received} values{about} but requested {self.expected}, "
             f"{self.object_type} from address {self.address}"
         )
 
 
 class BatchTooLargeError(ModbossError, ValueError):
-    """A mapping has more addresses than one request may have; mappings are never split.
+    """A mapping has more addresses than fit in one request. Mappings are never split.
 
     Attributes:
         name: Name of the mapping.
         operation: `read` or `write`.
-        object_type: What it maps.
-        count: Its number of addresses.
-        limit: How many addresses one request may have.
+        object_type: The mapping's object type.
+        count: The mapping's number of addresses.
+        limit: The maximum number of addresses per request.
     """
 
     def __init__(
@@ -438,29 +442,29 @@ class BatchTooLargeError(ModbossError, ValueError):
         return (
             f"{self.name} has {self.count} addresses of {self.object_type}, but one "
             f"{self.operation} takes at most {self.limit}; raise max_batch_{self.operation}s of "
-            "the schema, if the device allows it, or divide the mapping"
+            "the schema, if the device allows it, or split the mapping"
         )
 
 
 class DeviceError(ModbossError, OSError):
-    """A device refused a request, or did not answer, or its link failed.
+    """A device rejected a request or did not respond, or its link failed.
 
-    A read or write function raises it for a failed request, which may then be tried again. What
-    the caller of the operation gets at last is the same error.
+    A read or write function raises this error to mark a request as failed and eligible for a
+    retry. If the last attempt fails, the same error propagates to the caller of the operation.
 
     Args:
-        reason: The problem: a text, or a word for programs.
+        reason: A message or a machine-readable identifier.
 
     Attributes:
-        reason: As it was given.
-        refusal: Whether the device refuses these addresses or this many of them, so that asking for
-            fewer may help. False unless a subclass, or the code that raises it, says so.
-        details: What the callback's stop event carries beside the result.
-        doubt: Of a write that may have been carried out all the same, what is known, in words; else
-            empty. Such a write is not sent again, since it would be done twice.
-        written: Of a write, names of the mappings whose values the device has taken.
-        not_written: Of a write, names of the mappings whose values it has not, or may not have.
-        unknown: Those of `not_written` that the device may have taken.
+        reason: The constructor argument.
+        refusal: Whether the device rejects these addresses or their quantity, so that a smaller
+            request may succeed. False unless a subclass or the raising code sets it.
+        details: Additional metadata for the callback's stop event.
+        doubt: If a failed write may have been executed anyway, a description of what is known
+            about it; otherwise empty. Such a write is not retried, since it could execute twice.
+        written: For a write, the mappings that the device accepted.
+        not_written: For a write, the mappings that the device did not confirm.
+        unknown: The subset of `not_written` that the device may nevertheless have written.
     """
 
     refusal: bool = False

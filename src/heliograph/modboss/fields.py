@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fields: mappings as they are written in the body of a schema, and the types of their values."""
+"""Field factories for the four Modbus object types, used to declare mappings in a schema class."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ _T = TypeVar("_T")
 
 
 class BitFields:
-    """Makes fields of single bits; `coil` and `discrete_input` are the two of them.
+    """Factory for bit fields. Its two instances are `coil` and `discrete_input`.
 
     Args:
-        object_type: What the fields map.
+        object_type: The object type that the fields map.
     """
 
     def __init__(self, object_type: ObjectType) -> None:
@@ -103,27 +103,27 @@ class BitFields:
     ) -> Field[Any]: ...
 
     def __call__(self, address: Address, codec: Any = None, **options: Any) -> Field[Any]:
-        """Make a field of one bit or of several.
+        """Create a field of one or more bits.
 
-        Problems are raised when the schema is made.
+        The arguments are validated when the schema class is created.
 
         Args:
-            address: The first address on the wire, from 0, or a range of all of them.
-            codec: How the value lies there: `boolean`, `bits`, or an object that encodes and
-                decodes; 0 and 1 as they are if None.
-            options: Those of `FieldOptions`, and `count`.
+            address: The zero-based protocol address of the first bit, or a range of addresses.
+            codec: The encoding: `boolean`, `bits`, or a custom codec object. None returns the
+                raw values 0 and 1.
+            options: The keys of `FieldOptions`, and `count`.
         """
         return Field(self._object_type, address, codec, options)
 
 
 holding_register: Final = RegisterFields("holding_register")
-"""Makes a field of a holding register, or several: 16 bits each, to be read and written."""
+"""Creates a field of one or more holding registers (16-bit, read-write)."""
 
 input_register: Final = RegisterFields("input_register")
-"""Makes a field of an input register, or several: 16 bits each, only to be read."""
+"""Creates a field of one or more input registers (16-bit, read-only)."""
 
 coil: Final = BitFields("coil")
-"""Makes a field of a coil, or several: one bit each, to be read and written."""
+"""Creates a field of one or more coils (single-bit, read-write)."""
 
 discrete_input: Final = BitFields("discrete_input")
-"""Makes a field of a discrete input, or several: one bit each, only to be read."""
+"""Creates a field of one or more discrete inputs (single-bit, read-only)."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a Modbus device has: four tables of objects, and how many of them one request may have."""
+"""The Modbus data model: the four object types and the maximum quantity per request."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final, Literal, TypeAlias, get_args
 
 ObjectType: TypeAlias = Literal["holding_register", "input_register", "coil", "discrete_input"]
-"""The four tables of a Modbus device."""
+"""The four primary tables of the Modbus data model."""
 
 Mode: TypeAlias = Literal["r", "rw", "w"]
 """Whether a mapping can be read, written, or both."""
@@ -20,7 +20,7 @@ WRITABLE: Final[frozenset[ObjectType]] = frozenset({"holding_register", "coil"})
 MAX_ADDRESS: Final = 0xFFFF
 """Largest address that a Modbus request can hold."""
 
-# The most addresses of one request: Modbus Application Protocol V1.1b3, sections 6.1 to 6.12.
+# Maximum addresses per request: Modbus Application Protocol V1.1b3, sections 6.1 to 6.12.
 READ_LIMITS: Final[Mapping[ObjectType, int]] = {
     "holding_register": 125,
     "input_register": 125,

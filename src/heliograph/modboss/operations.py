@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads, writes and encodes by mapping name, over any function that reads or writes a block.
+"""Read, write and encode values by mapping name, using any function that transfers a block.
 
-The operations themselves are generators that do no I/O (`read_operation`, `write_operation`). They
-are driven here: for plain functions, and for coroutine functions.
+The operations are sans-I/O generators (`engine.read_operation` and `engine.write_operation`). This
+module contains their synchronous and asynchronous drivers.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ __all__ = ["aread", "awrite", "encode", "read", "usual_aread", "write"]
 
 
 class DecodedOptions(TypedDict, total=False):
-    """Options of reads that do not change the type of a value."""
+    """The read options that do not affect the type of the returned values."""
 
     max_gap: MaxGap
     max_attempts: int
@@ -62,7 +62,7 @@ class DecodedOptions(TypedDict, total=False):
 
 
 class ReadOptions(DecodedOptions, total=False):
-    """Options of reads."""
+    """All read options."""
 
     decode: bool
     debug: bool
@@ -106,55 +106,54 @@ def read(
 
         values = read(Thermostat, ["outdoor_temp", "setpoint"], read_func)
 
-    Executes the events of `modboss.read`, and those of `modboss.read_callback` for every call of
-    the read function. Validation errors come before any event. Events are built only if a
-    handler is attached when the read begins.
+    Emits the `modboss.read` span, and a `modboss.read_callback` span for every call of the read
+    function. Validation errors are raised before any event. Events are only built if a handler is
+    attached when the read starts.
 
     Args:
-        schema: What the device holds.
-        names: A name, names, or `"all"` for everything readable. A field of the schema's class
-            stands for its name, and lets type checkers know the value's type.
-        read_func: Called with object type, starting address and count, for each batch; returns the
-            values, one as it is or in a list. Raising a `DeviceError` fails the request, which may
-            be retried; whatever else it raises ends the operation.
-        options: Those below, by keyword.
+        schema: The device's register map.
+        names: A name, an iterable of names, or `"all"` for every readable mapping. Passing a
+            schema field instead of its name lets type checkers infer the value's type.
+        read_func: Called for each batch with the object type, starting address and count. It
+            returns a list of values, or a bare value if the count is 1. A `DeviceError` fails the
+            request, which may be retried; any other exception aborts the operation.
+        options: The keyword arguments below.
 
     Keyword Args:
-        max_gap: How many other addresses may be read to join two batches, or by object
-            type how many. All of them must belong to mappings that are `gap_safe`.
-        max_attempts: How often a batch is attempted, from 1. There is no pause between.
-        decode: Whether values are decoded; if not, they are given as they were read.
-        debug: Whether a value comes in a dict of all that is known of it: `type`, `address_range`,
-            `as` (the codec), `mode`, `gap_safe`, `encoded_value` and, if decoded, `value`.
-        context: Handed to codecs that take metadata, and to events.
-        retry: How a batch is retried, in place of `max_attempts`.
-        on_refusal: What to do with a block that the device refuses, that is, an error with
-            `refusal`: `"raise"` it, or `"split"` the block, so that one mapping that the device
-            lacks does not take its neighbours down. Names that stay refused are left out of what
-            is returned, a `Reading`, whose `refused` has their reasons; if nothing else was asked
-            for, or nothing at all could be read, the error is raised. Registers about which a
-            device is silent, while it answers other requests, count as refused.
-        refusals: With `on_refusal="split"`, remembers from read to read what the device refuses.
-        origin: What a device adds to the events.
-        on_decode_error: What to do with a value that has no meaning, such as a state that an enum
-            does not list: `"raise"` it, or `"omit"` it, so that it does not hide the others. A
-            `Reading` is returned, whose `undecoded` has the exceptions by name. A single name has
-            no others; its error is always raised.
+        max_gap: Maximum number of unrequested addresses to read in order to merge two batches,
+            overall or per object type. All of them must belong to `gap_safe` mappings.
+        max_attempts: Maximum number of attempts per batch, at least 1. Retries are immediate.
+        decode: Whether to decode the values. If false, the raw registers or bits are returned.
+        debug: Whether to return each value as a dict with the keys `type`, `address_range`, `as`
+            (the codec), `mode`, `gap_safe`, `encoded_value` and, if decoded, `value`.
+        context: Included in events and passed to codecs that accept metadata.
+        retry: A retry policy for each batch, as an alternative to `max_attempts`.
+        on_refusal: How to handle a batch that the device rejects (an error with `refusal` set).
+            `"raise"` raises the error. `"split"` bisects the batch, so that one unsupported
+            mapping does not fail its neighbors. Rejected mappings are then omitted from the
+            returned `Reading` and listed in its `refused`; if nothing could be read, the error is
+            raised. Registers for which an otherwise responsive device times out count as rejected.
+        refusals: With `on_refusal="split"`, remembers the rejected mappings across reads.
+        origin: Supplies device metadata for the events.
+        on_decode_error: How to handle a value that cannot be decoded, such as a state that its
+            enum does not define. `"raise"` raises the error. `"omit"` returns the other values in
+            a `Reading`, whose `undecoded` holds the exceptions by name. When a single name is
+            read, its error is always raised.
 
     Returns:
-        The value of a single name; else values by name, in the order of the names.
+        The value for a single name, otherwise a dict of values by name, in request order.
 
     Raises:
-        OptionError: An option is none.
-        UnknownNamesError: The schema has no mappings of these names.
-        NotReadableError: They can only be written.
-        DuplicateNamesError: They are asked for twice.
-        BatchTooLargeError: A mapping is larger than one request may be; nothing was read.
-        DeviceError: The last attempt at a batch failed; it is the error that the read function
-            raised, with a note that says what was read.
-        WrongCountError: The read function returned more or fewer values than it was asked for.
-        DecodeError: The registers have no meaning in the encoding of their mapping.
-        BadValueError: They are no registers of this encoding at all.
+        OptionError: An option is invalid.
+        UnknownNamesError: A name is not in the schema.
+        NotReadableError: A mapping is write-only.
+        DuplicateNamesError: A name occurs more than once.
+        BatchTooLargeError: A mapping does not fit in one request. Nothing was read.
+        DeviceError: The last attempt at a batch failed. This is the read function's error, with
+            an added note that describes the batch.
+        WrongCountError: The read function returned more or fewer values than requested.
+        DecodeError: The registers are not valid in the mapping's encoding.
+        BadValueError: The read function returned values outside the encoding's domain.
     """
     checked = Options(**options)
     return _drive(reading(schema, names, checked), read_func, checked.retry)
@@ -194,9 +193,9 @@ async def aread(
     read_func: AsyncReadFunc,
     **options: Any,
 ) -> Any:
-    """Do what `read` does, with a read function that is awaited.
+    """Read mappings by name with an async read function. See `read` for the arguments.
 
-    Cancelled, it ends its spans with `exception` events of the kind `cancelled`.
+    On cancellation, the open spans emit `exception` events of kind `cancelled`.
     """
     checked = Options(**options)
     return await _adrive(reading(schema, names, checked), read_func, checked.retry)
@@ -205,13 +204,13 @@ async def aread(
 def usual_aread(
     schema: type[Schema], read_func: AsyncReadFunc, **options: Any
 ) -> Callable[[Name | Iterable[Name]], Coroutine[Any, Any, Any]]:
-    """Give `aread` with everything but the names; the options are checked once."""
+    """Bind every argument of `aread` except the names, validating the options only once."""
     checked = Options(**options)
 
-    def usual(names: Name | Iterable[Name]) -> Coroutine[Any, Any, Any]:
+    def bound_read(names: Name | Iterable[Name]) -> Coroutine[Any, Any, Any]:
         return _adrive(reading(schema, names, checked), read_func, checked.retry)
 
-    return usual
+    return bound_read
 
 
 def write(
@@ -226,43 +225,44 @@ def write(
     refusals: Refusals | None = None,
     origin: Origin | None = None,
 ) -> None:
-    """Write values by name, neighbors in one request.
+    """Write values by name, combining adjacent mappings into one request.
 
         write(Thermostat, {"setpoint": 21.5, "mode": "heating"}, write_func)
 
-    All values are encoded before anything is written. Executes the events of `modboss.write`, and
-    those of `modboss.write_callback` for every call of the write function. Validation errors, and
-    values that cannot be encoded, come before any event. Events are built only if a handler is
-    attached when the write begins.
+    All values are encoded before anything is written. Emits the `modboss.write` span, and a
+    `modboss.write_callback` span for every call of the write function. Validation and encoding
+    errors are raised before any event. Events are only built if a handler is attached when the
+    write starts.
 
     Args:
-        schema: What the device holds.
-        values: Values by name, or pairs of name and value. A field of the schema's class stands
-            for its name.
-        write_func: Called with object type, starting address and values, a list of them or one
-            as it is, for each batch; what it returns is ignored. Raising a `DeviceError` fails the
-            request, which may be retried; whatever else it raises ends the operation.
-        max_attempts: How often a batch is attempted, from 1. There is no pause between.
-        context: Handed to codecs that take metadata, and to events.
-        retry: How a batch is retried, in place of `max_attempts`.
-        on_refusal: What to do with a block that the device refuses, that is, an error with
-            `refusal`: `"raise"` it, or `"split"` the block and write the rest. What stays refused
-            is raised after that.
-        refusals: With `on_refusal="split"`, remembers from write to write what the device refuses,
-            which then is written in requests of its own.
-        origin: What a device adds to the events.
+        schema: The device's register map.
+        values: A mapping of names to values, or (name, value) pairs. A schema field can be used
+            instead of its name.
+        write_func: Called for each batch with the object type, the starting address and a list of
+            values, or a bare value if there is only one. Its return value is ignored. A
+            `DeviceError` fails the request, which may be retried; any other exception aborts the
+            operation.
+        max_attempts: Maximum number of attempts per batch, at least 1. Retries are immediate.
+        context: Included in events and passed to codecs that accept metadata.
+        retry: A retry policy for each batch, as an alternative to `max_attempts`.
+        on_refusal: How to handle a batch that the device rejects (an error with `refusal` set).
+            `"raise"` raises the error immediately. `"split"` bisects the batch, writes what the
+            device accepts, and then raises the error if any mapping is still rejected.
+        refusals: With `on_refusal="split"`, remembers the rejected mappings across writes, so that
+            they are written in separate requests.
+        origin: Supplies device metadata for the events.
 
     Raises:
-        OptionError: An option is none.
-        UnknownNamesError: The schema has no mappings of these names.
-        NotWritableError: They can only be read.
-        DuplicateNamesError: They are given twice.
-        EncodeError: An encoding cannot hold its value; nothing was written.
-        BadValueError: A value is none of its encoding at all; nothing was written.
-        BatchTooLargeError: A mapping is larger than one request may be; nothing was written.
-        DeviceError: The last attempt at a batch failed. Its `written` has the names of the mappings
-            that the device has taken, `not_written` those that it has not, or may not have: a
-            request may have been carried out though its answer was lost.
+        OptionError: An option is invalid.
+        UnknownNamesError: A name is not in the schema.
+        NotWritableError: A mapping is read-only.
+        DuplicateNamesError: A name occurs more than once.
+        EncodeError: An encoding cannot represent its value. Nothing was written.
+        BadValueError: A value has the wrong type for its encoding. Nothing was written.
+        BatchTooLargeError: A mapping does not fit in one request. Nothing was written.
+        DeviceError: The last attempt at a batch failed. `written` lists the mappings that the
+            device confirmed, and `not_written` the others. A request whose response was lost may
+            have been executed anyway.
     """
     checked = Options(
         max_attempts=max_attempts,
@@ -287,9 +287,9 @@ async def awrite(
     refusals: Refusals | None = None,
     origin: Origin | None = None,
 ) -> None:
-    """Do what `write` does, with a write function that is awaited.
+    """Write values by name with an async write function. See `write` for the arguments.
 
-    Cancelled, it ends its spans with `exception` events of the kind `cancelled`.
+    On cancellation, the open spans emit `exception` events of kind `cancelled`.
     """
     checked = Options(
         max_attempts=max_attempts,
@@ -308,35 +308,35 @@ def encode(
     *,
     context: MappingOf[str, Any] = EMPTY,
 ) -> dict[tuple[ObjectType, int], Any]:
-    """Encode values by name, as `write` would, without writing them; read-only mappings too.
+    """Encode values by name as `write` would, without writing them or emitting events.
 
-    Executes no events.
+    Unlike `write`, this also accepts read-only mappings.
 
     Args:
-        schema: What the device holds.
-        values: Values by name, or pairs of name and value. A field of the schema's class stands
-            for its name.
-        context: Handed to codecs that take metadata.
+        schema: The device's register map.
+        values: A mapping of names to values, or (name, value) pairs. A schema field can be used
+            instead of its name.
+        context: Passed to codecs that accept metadata.
 
     Returns:
-        Registers and bits by object type and address, sorted.
+        The registers and bits, keyed and sorted by (object type, address).
 
     Raises:
-        OptionError: An option is none.
-        UnknownNamesError: The schema has no mappings of these names.
-        DuplicateNamesError: They are given twice.
-        EncodeError: An encoding cannot hold its value.
-        BadValueError: A value is none of its encoding at all.
+        OptionError: An option is invalid.
+        UnknownNamesError: A name is not in the schema.
+        DuplicateNamesError: A name occurs more than once.
+        EncodeError: An encoding cannot represent its value.
+        BadValueError: A value has the wrong type for its encoding.
     """
     return encoding(schema, values, context)
 
 
 class Abandoned(BaseException):
-    """Seen in events only: a coroutine was closed before its operation had ended."""
+    """An operation's coroutine was closed before it finished. Only appears in events."""
 
 
 def _drive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None) -> Any:
-    """Carry out the effects that an operation yields."""
+    """Run an operation's generator, performing the calls and sleeps that it yields."""
     reply: Any
     try:
         effect = steps.send(None)
@@ -345,11 +345,11 @@ def _drive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None
                 if isinstance(effect, tuple):
                     reply = function(*effect)
                     if type(reply) is not list and hasattr(reply, "__await__"):
-                        raise _coroutine(function, reply)
+                        raise _awaitable_error(function, reply)
                 else:
                     sleep = None if retry is None else retry.sleep
                     reply = (sleep or time.sleep)(effect)
-            except BaseException as error:  # noqa: BLE001 - the operation decides
+            except BaseException as error:  # noqa: BLE001 - handled by the operation
                 reply = Raised(error)
             effect = steps.send(reply)
     except StopIteration as ended:
@@ -357,7 +357,7 @@ def _drive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None
 
 
 async def _adrive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy | None) -> Any:
-    """Carry out the effects that an operation yields, and await them."""
+    """Run an operation's generator, awaiting the calls and sleeps that it yields."""
     reply: Any
     try:
         effect = steps.send(None)
@@ -377,19 +377,19 @@ async def _adrive(steps: Steps, function: Callable[..., Any], retry: RetryPolicy
                     if reply is not None:
                         reply = await reply
             except GeneratorExit:
-                # The coroutine is closed. Without this, its spans would never end.
+                # The coroutine is being closed. Unwind the operation so that its spans end.
                 with suppress(Abandoned):
                     steps.throw(Abandoned("the operation's coroutine was closed"))
                 raise
-            except BaseException as error:  # noqa: BLE001 - the operation decides
+            except BaseException as error:  # noqa: BLE001 - handled by the operation
                 reply = Raised(error)
             effect = steps.send(reply)
     except StopIteration as ended:
         return ended.value
 
 
-def _coroutine(function: Any, reply: Any) -> TypeError:
-    """Return the error for a coroutine in place of a value, and close the coroutine."""
+def _awaitable_error(function: Any, reply: Any) -> TypeError:
+    """Close an awaitable returned to the synchronous driver, and return the error to raise."""
     if hasattr(reply, "close"):
         reply.close()  # or Python would warn that it was never awaited
     return TypeError(

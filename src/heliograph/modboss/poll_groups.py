@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Groups of values that are polled together, and what changed in them."""
+"""Poll groups and their updates, including change detection and deadband filtering."""
 
 from __future__ import annotations
 
@@ -20,21 +20,20 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class Update:
-    """What changed in one group since the reader's last update of it.
+    """The changes in one poll group since the consumer's previous update.
 
     Attributes:
-        group: Whose values these are.
-        changed: The values that changed, by name; all of them the first time.
-        values: The latest values of the group, by name. Don't change it.
-        failure: Why the latest cycle gave no values; None if it did.
-        at: Time of the latest cycle, seconds since the epoch.
-        merged: How many updates this one is made of: above 1 if its reader was slow, which then
-            gets the latest values only.
-        missing: The names of the group without a value, while others arrived, and why: a
-            `RefusedError` or an `UndecodedError`, whose text names the mapping and the reason.
-            `values` lacks these names. There is an update when a name comes or goes.
-        times: Name -> when the device gave the value, where several requests read the group; see
-            `read_at`.
+        group: The group that was polled.
+        changed: The changed values by name. The first update contains all values.
+        values: The group's latest values by name. Treat this as read-only.
+        failure: The error of the latest cycle, or None if it succeeded.
+        at: Time of the latest cycle, in seconds since the epoch.
+        merged: The number of updates coalesced into this one. It exceeds 1 when the consumer was
+            too slow, in which case only the latest values are included.
+        missing: A `RefusedError` or `UndecodedError` for each mapping that had no value in an
+            otherwise successful cycle. These names are absent from `values`. An update is sent
+            whenever this set of names changes.
+        times: When each value was received, if the group takes several requests. See `read_at`.
     """
 
     group: PollGroup
@@ -52,30 +51,30 @@ class Update:
         return self.group.device
 
     def read_at(self, name: str) -> float:
-        """Return when the device gave a value, in seconds since the epoch.
+        """Return when a value was received, in seconds since the epoch.
 
-        On a slow line, that may be long before the end of the cycle.
+        On a slow serial line, this can be well before the end of the cycle.
         """
         return self.times.get(name, self.at)
 
 
 @dataclass(slots=True, eq=False)
 class PollGroup:
-    """Mappings of one device that are read together; `Polling.add` makes it.
+    """Mappings of one device that are polled together. Created by `Polling.add`.
 
     Attributes:
-        device: The device.
-        name: What events call the group.
-        names: The mappings.
-        every: Seconds between two readings; None for once.
-        dead_bands: Mapping name -> by how much a value must differ from the last one in an update.
-        values: The values of the last update, by name.
-        failure: Why the latest cycle gave no values; None if it did, or there was none yet.
-        missed: How many cycles were left out because the one before was still under way.
-        at: Time of the latest cycle, seconds since the epoch.
-        missing: The names without a value in the latest cycle that gave any, and why.
-        times: Name -> when the device gave the value; empty if one request reads the group.
-        follows: Whether `names` become those that the device turns out to have.
+        device: The device to poll.
+        name: The group's name in events.
+        names: The names of the mappings.
+        every: The polling interval in seconds, or None to read once.
+        dead_bands: By mapping name, the deadband that a change must exceed to be reported.
+        values: The last reported values by name.
+        failure: The error of the latest cycle, or None if it succeeded or none has run yet.
+        missed: The number of cycles skipped because the previous one was still running.
+        at: Time of the latest cycle, in seconds since the epoch.
+        missing: The mappings that had no value in the latest successful cycle, with the reasons.
+        times: When each value was received. Empty if the group takes a single request.
+        follows: Whether `names` tracks the mappings discovered on the device.
     """
 
     device: AsyncDevice[Any]
@@ -84,12 +83,12 @@ class PollGroup:
     every: float | None
     dead_bands: Mapping[str, float]
     _read: Callable[[], Awaitable[dict[str, Any]]]
-    _ordinal: int  # among all that were ever added
+    _ordinal: int  # the number of groups added before this one
     values: dict[str, Any] = field(default_factory=dict)
     failure: Exception | None = None
     missed: int = 0
     at: float = 0.0
-    _failed: int = 0  # cycles in a row
+    _failed: int = 0  # consecutive failed cycles
     missing: Mapping[str, RefusedError | UndecodedError] = field(default_factory=dict)
     times: Mapping[str, float] = field(default_factory=dict)
     follows: bool = False
@@ -98,7 +97,7 @@ class PollGroup:
         return f"<PollGroup {self.name!r} of {self.device.name}, {len(self.names)} mappings>"
 
     def update(self, changed: dict[str, Any], failure: Exception | None) -> Update:
-        """Make an update of the latest cycle."""
+        """Create an `Update` for the latest cycle."""
         return Update(
             self,
             changed,
@@ -110,43 +109,43 @@ class PollGroup:
         )
 
     def take(self, values: dict[str, Any]) -> dict[str, Any]:
-        """Take what was read; give what of it changed."""
-        known = self.values
+        """Record the values of a cycle and return those that changed."""
+        previous = self.values
         self.missing, self.times = (
             (values.missing, values.times) if isinstance(values, Reading) else (EMPTY, EMPTY)
         )
         if self.follows:
             self.names = (*values, *self.missing)
-        if not self.missing and len(values) == len(known):
-            # The same names in the same order, compared without a step of Python's own.
-            differing = compress(values.items(), map(ne, values.values(), known.values()))
+        if not self.missing and len(values) == len(previous):
+            # The names and their order are unchanged, so the comparison can run entirely in C.
+            differing = compress(values.items(), map(ne, values.values(), previous.values()))
             changed = dict(differing)
         else:
-            changed = {n: v for n, v in values.items() if n not in known or v != known[n]}
-        if not changed and len(values) == len(known):
+            changed = {n: v for n, v in values.items() if n not in previous or v != previous[n]}
+        if not changed and len(values) == len(previous):
             return changed
         bands = self.dead_bands
-        kept = False
+        suppressed = False
         for name, value in list(changed.items()):
-            if value != value or name in bands:  # noqa: PLR0124 - that is how NaN is known
-                before = known.get(name)
+            if value != value or name in bands:  # noqa: PLR0124 - NaN check
+                before = previous.get(name)
                 nan = value != value and before != before  # noqa: PLR0124 - both are NaN
-                if nan or (name in bands and _within(before, value, bands[name])):
+                if nan or (name in bands and _within_deadband(before, value, bands[name])):
                     del changed[name]
-                    kept = True
-        # A reader may hold the old dict, so make a new one. Drop names that are missing now: their
-        # last values would look new each time.
-        if changed or len(values) != len(known):
+                    suppressed = True
+        # Build a new dict, because a consumer may still hold the old one. Names that are now
+        # missing are dropped; otherwise their stale values would look current.
+        if changed or len(values) != len(previous):
             self.values = (
-                {n: changed[n] if n in changed else known[n] for n in values}
-                if kept
+                {n: changed[n] if n in changed else previous[n] for n in values}
+                if suppressed
                 else dict(values)
             )
         return changed
 
 
-def _within(before: Any, value: Any, band: float) -> bool:
+def _within_deadband(before: Any, value: Any, band: float) -> bool:
     try:
         return bool(abs(value - before) <= band)
-    except TypeError:  # it is not a number, or was none
+    except TypeError:  # not a number, or no previous value
         return False

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pytest plugin of Modbus: virtual devices as a fixture.
+"""A pytest plugin with the `modbus_server` fixture, which serves simulated Modbus devices.
 
-It is there as soon as heliograph is installed, and imports nothing of Modbus until a test asks:
+The plugin is registered when heliograph is installed. Its imports are deferred until a test uses
+the fixture:
 
     def test_the_setpoint_is_written(modbus_server):
         server = modbus_server(Thermostat, {"outdoor_temp": 21.5})
@@ -27,7 +28,7 @@ __all__ = ["ServeModbus"]
 
 
 class ServeModbus(Protocol):
-    """What the fixture `modbus_server` is; for annotations."""
+    """The type of the `modbus_server` fixture, for annotations."""
 
     def __call__(
         self,
@@ -38,18 +39,18 @@ class ServeModbus(Protocol):
         """Serve devices until the test ends.
 
         Args:
-            what: A schema, of which a device is made, or a device.
-            more: After a schema its values, if any; after a device further ones.
-            options: Those of `heliograph.modboss.virtual.VirtualServer`.
+            what: A virtual device, or a schema to create one from.
+            more: The initial values if `what` is a schema, otherwise additional devices.
+            options: Keyword arguments for `heliograph.modboss.virtual.VirtualServer`.
         """
         ...
 
 
 @pytest.fixture
 def modbus_server() -> Iterator[ServeModbus]:
-    """Serves virtual Modbus devices, each call another server, in threads until the test ends.
+    """Serve virtual Modbus devices until the test ends. Each call starts a server in a thread.
 
-    A test fails if a script of one of its devices did.
+    The test fails if one of the devices' scripts raised an exception.
     """
     from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 

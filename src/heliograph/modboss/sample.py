@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small device to try commands with, before you have described one of your own.
+"""A sample schema for trying out the commands before you have written your own.
 
 heliograph modbus serve --schema heliograph.modboss.sample:Boiler --set 'flow_temp=sine(60, 10, 30)'
 """
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Boiler(Schema):
-    """Two temperatures of a boiler, with a limit for one of them, and the one that it aims at."""
+    """A boiler with a flow temperature (with an alarm), a return temperature and a setpoint."""
 
     flow_temp: Field[float] = input_register(0, "int16", scale=0.1, unit="Cel", alarm_above=75)
     return_temp: Field[float] = input_register(1, "int16", scale=0.1, unit="Cel")

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The times of a Modbus link: its default time-out, and the pauses that devices need.
+"""Modbus timing: the response timeout, the RTU inter-frame delay and the turnaround delay.
 
-All but `FRAME_GAP` are in seconds. The numbers of sections are those of MODBUS over Serial Line
-V1.02.
+Section numbers refer to MODBUS over Serial Line V1.02, which covers RS-485 and RS-232.
 """
 
 from __future__ import annotations
@@ -10,18 +9,19 @@ from __future__ import annotations
 from typing import Final
 
 DEFAULT_TIMEOUT: float = 3.0
-"""For each answer, and for connecting; pymodbus' default, and a long time for a device."""
+"""Seconds to wait for a connection and for each response. This is pymodbus's default, which is
+generous for most devices."""
 
-AFTER_CONNECTING: Final = (0.0, 1.2, 5.5)
-"""Before the first request, after each connection in a row that ended with its first request:
-dongles and serial servers need 1 to 5 s. Then from the beginning, without a pause."""
+CONNECT_DELAYS_S: Final = (0.0, 1.2, 5.5)
+"""Delays between connecting and sending the first request, because some dongles and serial device
+servers need 1 to 5 s. A link moves on to the next delay, wrapping around, whenever the device
+closes the connection on the first request."""
 
-FRAME_GAP: Final = 3.5
-"""The silence that tells two frames on an RTU line apart, in characters; 2.5.1.1."""
-SHORTEST_FRAME_GAP: Final = 0.00175
-"""The least silence between two frames on an RTU line, in seconds. Above 19,200 baud, 3.5
-characters would take less."""
+INTER_FRAME_DELAY_CHARS: Final = 3.5
+"""The silent interval between two RTU frames (t3.5), in character times; section 2.5.1.1."""
+MIN_INTER_FRAME_DELAY_S: Final = 0.00175
+"""The fixed inter-frame delay above 19,200 baud, where 3.5 character times would be shorter."""
 
-AFTER_BROADCAST: Final = 0.2
-"""After a request to all units, which do not answer; 2.4.1 has 0.1 to 0.2. Without this pause, they
-take the next request for a part of this one."""
+TURNAROUND_DELAY_S: Final = 0.2
+"""The delay after a broadcast, which gets no response; section 2.4.1 suggests 0.1 to 0.2 s.
+Without it, the units would treat the next request as part of the broadcast."""

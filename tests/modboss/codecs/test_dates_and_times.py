@@ -182,7 +182,7 @@ def test_a_device_may_have_a_time_zone(zone: str, hour: int) -> None:
         ({"parts": "year month day day"}, "write what each register holds"),
         ({"parts": "year/month/day"}, "write what each register holds"),
         ({"parts": 7}, "write what each register holds"),
-        ({"encoding": "utf-8"}, "write 'bcd', or leave it out"),
+        ({"encoding": "utf-8"}, "write 'bcd', or omit it"),
         ({"zone": "Europe/Atlantis"}, "such as 'Europe/Berlin', or '\\+01:00'"),
         ({"zone": 1}, "such as 'Europe/Berlin'"),
     ],

@@ -163,7 +163,7 @@ def test_bit_0_is_the_least_significant_one_of_all_registers() -> None:
 def test_a_flag_must_be_known() -> None:
     error = refused(NamedFlags({0: "alarm"}), ["alram"])
 
-    assert (error.code, str(error)) == ("not_a_member", "'alram' is none of 'alarm'")
+    assert (error.code, str(error)) == ("not_a_member", "'alram' is not one of 'alarm'")
 
 
 @pytest.mark.parametrize("value", ["alarm", 5, None])
@@ -197,7 +197,7 @@ def test_a_number_without_a_name_has_no_meaning() -> None:
 def test_a_name_must_be_known(value: object) -> None:
     error = refused(Choice({0: "off", 7: "auto"}), value)
 
-    assert str(error).endswith("is none of 'off', 'auto'")
+    assert str(error).endswith("is not one of 'off', 'auto'")
 
 
 def test_many_names_are_cut_in_messages() -> None:

@@ -97,7 +97,10 @@ def test_the_other_values_are_as_they_were() -> None:
             "missing is 'x', which is not a",
         ),
         ({"codec": "ascii", "count": 1, "missing": 0x10000}, "missing is 65536, which 1 registers"),
-        ({"codec": "date", "missing": -1}, "missing is -1; write a number from 0, or a text"),
+        (
+            {"codec": "date", "missing": -1},
+            "missing is -1; expected a non-negative integer or a string",
+        ),
         ({"codec": "boolean", "missing": 0xFFFF}, "boolean takes no missing"),
     ],
     ids=repr,
@@ -116,7 +119,7 @@ def test_a_state_without_a_name_is_its_number_where_the_field_allows_it() -> Non
         assert each.encode(7) == [7]
     with pytest.raises(DecodeError, match="7 is not a member of enum"):
         mapping(enum={0: "off"}).decode([7])
-    with pytest.raises(SchemaError, match="unlisted is 'yes'; write 'number', or leave it out"):
+    with pytest.raises(SchemaError, match="unlisted is 'yes'; write 'number', or omit it"):
         mapping(enum={0: "off"}, unlisted="yes")
     with pytest.raises(SchemaError, match="uint16 takes no unlisted"):
         mapping(codec="uint16", unlisted="number")

@@ -125,7 +125,7 @@ def test_utf16_has_one_character_in_each_register() -> None:
     assert decode(spaced, [0x4100, 0x4200, 0x2000, 0x2000]) == "AB"
     assert refused(codec("utf16"), "ABC", 2).code == "text_too_long"
     assert refused(codec("utf16"), "\ud800", 2).code == "not_utf16"
-    with pytest.raises(CodecError, match="0xd800 is half a character of UTF-16"):
+    with pytest.raises(CodecError, match="0xd800 is an unpaired UTF-16 surrogate"):
         codec("utf16").decode([0x41, 0xD800], about(2))
 
 

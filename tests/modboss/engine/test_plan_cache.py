@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.modboss.engine.plan_cache import MOST_PLANS, PlanCache
+from heliograph.modboss.engine.plan_cache import MAX_PLANS, PlanCache
 
 
 def test_a_plan_is_found_by_its_key() -> None:
@@ -18,9 +18,9 @@ def test_a_plan_is_found_by_its_key() -> None:
 
 def test_a_full_cache_begins_anew() -> None:
     cache: PlanCache[int] = PlanCache()
-    for number in range(MOST_PLANS):
+    for number in range(MAX_PLANS):
         cache.put(number, number)
-    assert len(cache) == MOST_PLANS
+    assert len(cache) == MAX_PLANS
 
     cache.put("one more", 1)
     assert len(cache) == 1

@@ -9,8 +9,8 @@ import pytest
 
 from heliograph.modboss import Schema, read
 from heliograph.modboss.engine.operation_options import MaxGap
-from heliograph.modboss.engine.plan_cache import MOST_PLANS
-from heliograph.modboss.engine.requested_names import MANY, planner_of
+from heliograph.modboss.engine.plan_cache import MAX_PLANS
+from heliograph.modboss.engine.requested_names import IDENTITY_LOOKUP_THRESHOLD, planner_of
 
 
 def test_plans_are_kept_by_names_and_gaps() -> None:
@@ -33,29 +33,35 @@ def test_plans_are_kept_by_names_and_gaps() -> None:
 
 def test_the_plan_of_many_names_is_found_by_the_very_same_tuple() -> None:
     schema = Schema.from_mappings(
-        "S", [{"name": f"n{at}", "type": "coil", "address": at} for at in range(2 * MANY)]
+        "S",
+        [
+            {"name": f"n{at}", "type": "coil", "address": at}
+            for at in range(2 * IDENTITY_LOOKUP_THRESHOLD)
+        ],
     )
 
     def read_func(_type: str, start: int, count: int) -> list[int]:
         return [address % 2 for address in range(start, start + count)]
 
     planner = planner_of(schema)
-    names = tuple(f"n{at}" for at in range(2 * MANY))
+    names = tuple(f"n{at}" for at in range(2 * IDENTITY_LOOKUP_THRESHOLD))
     other = tuple(reversed(names))
     for _ in range(3):
         for each in (names, other, list(names)):
             for gap in (0, 1):
                 assert list(read(schema, each, read_func, max_gap=gap)) == list(each)
     assert len(planner.reads) == 4
-    assert planner.kept(names, 0) is planner.kept(tuple(reversed(other)), 0)
-    assert planner.kept(names, 1) is not planner.kept(names, 0)
-    assert planner.kept((*names, "n0"), 0) is None
+    assert planner.cached_by_identity(names, 0) is planner.cached_by_identity(
+        tuple(reversed(other)), 0
+    )
+    assert planner.cached_by_identity(names, 1) is not planner.cached_by_identity(names, 0)
+    assert planner.cached_by_identity((*names, "n0"), 0) is None
 
 
 def test_plans_are_bounded() -> None:
     schema = Schema.from_mappings("S", [{"name": "n", "type": "coil", "address": 0}])
 
-    for gap in range(MOST_PLANS + 1):
+    for gap in range(MAX_PLANS + 1):
         assert read(schema, "n", lambda *_: 1, max_gap=gap) == 1
     assert len(planner_of(schema).reads) == 1
 
@@ -76,6 +82,6 @@ def test_a_plan_is_light_for_the_garbage_collector() -> None:
     gc.collect()  # which takes tuples of strings and numbers off its lists
     gc.collect()
 
-    assert len(planner_of(schema).read_plan(planner_of(schema).asked(names), 0).batches) == 8
+    assert len(planner_of(schema).read_plan(planner_of(schema).readable(names), 0).batches) == 8
     # One for each name would be 1,000. Threads of earlier tests have added more than 100.
     assert len(gc.get_objects()) - before < 500

@@ -281,8 +281,8 @@ def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> No
     [
         (Silence(), "timeout"),
         (Refuse(11), "gateway_target"),
-        (Close(), "the connection ends"),
-        (Reset(), "the connection ends"),
+        (Close(), "it closes the connection"),
+        (Reset(), "it closes the connection"),
     ],
 )
 @in_loop
@@ -290,7 +290,7 @@ async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
     monkeypatch: pytest.MonkeyPatch, fault: Fault, reason: str
 ) -> None:
     # The pauses for devices that are slow after connecting would only make this slow.
-    monkeypatch.setattr("heliograph.modboss.links.device_habits.AFTER_CONNECTING", (0.0,))
+    monkeypatch.setattr("heliograph.modboss.links.connection_quirks.CONNECT_DELAYS_S", (0.0,))
     small = schema(6)
     virtual = VirtualDevice(small, {f"n{at}": at for at in range(6)})
     virtual.inject(fault, addresses=[3])

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
-from heliograph.modboss.links.device_habits import Habits
+from heliograph.modboss.links.connection_quirks import ConnectionQuirks
 
 
 class Closed(NamedTuple):
@@ -26,7 +26,7 @@ ONE_ANSWER = Closed(1, 1)
 
 
 @pytest.mark.parametrize(
-    ("connections", "answers_once"),
+    ("connections", "closes_after_response"),
     [
         pytest.param([ONE_ANSWER], False, id="one may be chance"),
         pytest.param([ONE_ANSWER, Closed(1, 1, explained=True)], True, id="closes after one"),
@@ -74,24 +74,24 @@ ONE_ANSWER = Closed(1, 1)
     ],
 )
 def test_what_a_device_needs_shows_in_how_its_connections_end(
-    connections: list[Closed], answers_once: bool
+    connections: list[Closed], closes_after_response: bool
 ) -> None:
-    habits = Habits()
+    quirks = ConnectionQuirks()
     found = []
     for each in connections:
-        pause = habits.pause(reads=True)
-        habits.closed_by_device(each.requests, each.answers, each.idle)
-        habits.ended(each.answers)
-        found.append(each._replace(pause=pause, explained=habits.explained))
+        pause = quirks.next_connect_delay(reads=True)
+        quirks.closed_by_device(each.requests, each.answers, each.idle)
+        quirks.ended(each.answers)
+        found.append(each._replace(pause=pause, explained=quirks.explains_disconnect))
     assert found == connections
-    assert habits.answers_once == answers_once
+    assert quirks.closes_after_response == closes_after_response
 
 
 def test_a_write_is_never_the_one_that_tries_without_the_pause() -> None:
-    habits = Habits()
-    habits.pause(reads=True)
-    habits.closed_by_device(1, 0, 0.1)
-    habits.ended(0)
-    habits.ended(1)
-    assert habits.pause(reads=False) == 1.2
-    assert habits.pause(reads=True) == 0
+    quirks = ConnectionQuirks()
+    quirks.next_connect_delay(reads=True)
+    quirks.closed_by_device(1, 0, 0.1)
+    quirks.ended(0)
+    quirks.ended(1)
+    assert quirks.next_connect_delay(reads=False) == 1.2
+    assert quirks.next_connect_delay(reads=True) == 0

@@ -133,7 +133,7 @@ async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None
 @in_loop
 async def test_a_serial_server_reached_as_a_device_is_named() -> None:
     async with answering(lambda r: [r]) as port, Link(Tcp("127.0.0.1", port, SHORT)) as link:
-        with pytest.raises(ReplyTimeoutError, match=r"write rtu\+tcp:// for tcp://"):
+        with pytest.raises(ReplyTimeoutError, match=r"use rtu\+tcp:// instead of tcp://"):
             await link.unit().read("holding_register", 1, 1)
         with pytest.raises(ReplyTimeoutError):
             await link.unit().write("holding_register", 1, 60)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from pymodbus.framer import FramerAscii, FramerRTU, FramerSocket
 from pymodbus.pdu import DecodePDU
 
-from heliograph.modboss.links.frames import Frame, answer_size, frames
+from heliograph.modboss.links.frames import Frame, frames, response_size
 from heliograph.modboss.transports import Framing
 
 THEIRS = {"mbap": FramerSocket, "rtu": FramerRTU, "ascii": FramerAscii}
@@ -31,7 +31,7 @@ answers = st.one_of(
 def test_both_libraries_make_and_read_the_same_frames(
     framing: Framing, unit: int, number: int, pdu: bytes
 ) -> None:
-    ours, theirs = frames(framing, answer_size), THEIRS[framing](DecodePDU(False))
+    ours, theirs = frames(framing, response_size), THEIRS[framing](DecodePDU(False))
     expected = Frame(unit, number if framing == "mbap" else 0, pdu)
 
     made = ours.encode(unit, number, pdu)
@@ -49,7 +49,7 @@ def test_both_libraries_make_and_read_the_same_frames(
 def test_a_part_of_a_frame_is_none(
     framing: Framing, unit: int, pdu: bytes, data: st.DataObject
 ) -> None:
-    made = frames(framing, answer_size).encode(unit, 1, pdu)
+    made = frames(framing, response_size).encode(unit, 1, pdu)
     cut = made[: data.draw(st.integers(0, len(made) - 1))]
 
-    assert frames(framing, answer_size).decode(cut, (unit, pdu[0])) == (0, None)
+    assert frames(framing, response_size).decode(cut, (unit, pdu[0])) == (0, None)

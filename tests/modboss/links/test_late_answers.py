@@ -23,7 +23,7 @@ from heliograph.modboss import (
     Tcp,
     holding_register,
 )
-from heliograph.modboss.links.late_answers import Answered, LateAnswers
+from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
 from tests.modboss.links.slow import LOST, WAYS, Slow, slow
 from tests.modboss.serving import in_loop, listening
 
@@ -221,68 +221,68 @@ async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_
 
 
 def test_only_an_answer_that_would_be_wrong_needs_a_check() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     late.missed(1, 3, 2, address=7)
-    assert not late.confuses(1, 3, 2, 7)
-    assert late.confuses(1, 3, 2, 8)
-    assert late.confuses(1, 3, 1, 7)
-    assert not late.confuses(1, 4, 2, 7)
-    assert not late.confuses(1, 6, 0, 7)
-    assert not late.confuses(2, 3, 2, 8)
+    assert not late.is_ambiguous(1, 3, 2, 7)
+    assert late.is_ambiguous(1, 3, 2, 8)
+    assert late.is_ambiguous(1, 3, 1, 7)
+    assert not late.is_ambiguous(1, 4, 2, 7)
+    assert not late.is_ambiguous(1, 6, 0, 7)
+    assert not late.is_ambiguous(2, 3, 2, 8)
 
     late.missed(1, 6, 0, address=7)
-    assert late.confuses(1, 3, 2, 7), "the value may be that of before the write"
-    assert late.confuses(1, 6, 0, 7)
+    assert late.is_ambiguous(1, 3, 2, 7), "the value may be that of before the write"
+    assert late.is_ambiguous(1, 6, 0, 7)
 
 
 def test_a_late_answer_ends_the_doubt() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     late.missed(1, 3, 2)
     assert 1 in late
     assert 2 not in late
 
-    assert not late.came(1, Answered(3, 2))
-    assert not late.came(2, Answered(3, 4))
-    assert late.came(1, Answered(3, 4))
+    assert not late.record_unsolicited(1, ResponseSignature(3, 2))
+    assert not late.record_unsolicited(2, ResponseSignature(3, 4))
+    assert late.record_unsolicited(1, ResponseSignature(3, 4))
     assert not late
 
 
 def test_an_exception_may_answer_any_request_of_its_function() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     late.missed(1, 3, 2)
 
-    assert late.came(1, Answered(3, None))
+    assert late.record_unsolicited(1, ResponseSignature(3, None))
 
 
 def test_a_check_has_another_function_and_then_another_count() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     late.missed(1, 3, 1)
-    assert late.check(1, 3) == (4, 1)
+    assert late.choose_probe(1, 3) == (4, 1)
     late.missed(1, 4, 1)
-    late.unanswered(1)
-    assert late.check(1, 3) == (3, 2)
-    assert late.check(1, 1) == (1, 1)
-    assert late.check(1, 16) == (4, 1)
+    late.probe_failed(1)
+    assert late.choose_probe(1, 3) == (3, 2)
+    assert late.choose_probe(1, 1) == (1, 1)
+    assert late.choose_probe(1, 16) == (4, 1)
 
-    late.answered(1, 3, 2, refused=False)
+    late.responded(1, 3, 2, refused=False)
     assert not late
 
 
 def test_a_check_that_looks_like_an_earlier_one_leaves_a_doubt() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     for function in (3, 4, 4):
         late.missed(1, function, 1)
-    late.answered(1, 4, 1, refused=True)
-    assert late.check(1, 3) == (3, 1)
+    late.responded(1, 4, 1, refused=True)
+    assert late.choose_probe(1, 3) == (3, 1)
 
-    late.answered(1, 3, 1, refused=False)
+    late.responded(1, 3, 1, refused=False)
     assert not late
 
 
 def test_a_unit_that_is_off_fills_no_memory() -> None:
-    late = LateAnswers()
+    late = LateResponses()
     for _ in range(1000):
         late.missed(1, 3, 1)
     for _ in range(4):
-        assert late.came(1, Answered(3, 2))
+        assert late.record_unsolicited(1, ResponseSignature(3, 2))
     assert not late

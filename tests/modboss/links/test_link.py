@@ -96,7 +96,7 @@ async def test_silence_is_a_timeout_and_the_next_request_succeeds(
         await soon(lambda: unit.read("holding_register", 0, 1))
         server.inject(Silence(), times=1)
 
-        with pytest.raises(ReplyTimeoutError, match=r"no answer within 0\.4 s") as raised:
+        with pytest.raises(ReplyTimeoutError, match=r"no response within 0\.4 s") as raised:
             await unit.read("holding_register", 3, 2)
 
         assert raised.value.reason == "timeout"
@@ -233,7 +233,7 @@ async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path])
         unit = link.unit()
         server.inject(Cut(6), times=1)
 
-        with pytest.raises(CorruptReplyError, match="the answer is not a Modbus frame"):
+        with pytest.raises(CorruptReplyError, match="the response is not a Modbus frame"):
             await unit.read("holding_register", 3, 2)
 
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]

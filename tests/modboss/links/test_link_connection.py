@@ -383,11 +383,11 @@ async def test_who_is_cancelled_when_it_is_ones_turn_passes_it_on(
     certificates: dict[str, Path],
 ) -> None:
     async with served("tcp", certificates) as (_, transport), Link(transport) as link:
-        await link._enter()
+        await link._acquire()
         second = asyncio.create_task(link.unit().read("holding_register", 2, 1))
         third = asyncio.create_task(link.unit().read("holding_register", 3, 1))
         await asyncio.sleep(0)
-        link._leave()  # gives the turn to the second, which has not run yet
+        link._release()  # gives the turn to the second, which has not run yet
         second.cancel()
 
         assert await third == [3]

@@ -218,7 +218,7 @@ async def test_a_connection_in_use_is_not_closed() -> None:
 @pytest.mark.parametrize("option", ["connect_delay", "close_after", "message_spacing"])
 @pytest.mark.parametrize("value", [-1, 3600, "1", True, float("nan")])
 def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> None:
-    with pytest.raises(ValueError, match=f"{option} is .*; it must be seconds, from 0"):
+    with pytest.raises(ValueError, match=f"{option} is .*; it must be a number of seconds from 0"):
         Link(Tcp("127.0.0.1"), **{option: value})
 
 
@@ -351,7 +351,7 @@ async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> N
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
         with pytest.raises(LinkLostError):
             await link.unit().read("holding_register", 1, 1)
-    with pytest.raises(ValueError, match="must be seconds, from 0"):
+    with pytest.raises(ValueError, match="must be a number of seconds from 0"):
         Early(-1)
     with pytest.raises(ValueError, match="number"):
         WrongTransaction(number=-1)
@@ -367,7 +367,7 @@ async def test_a_pause_after_connecting_is_kept_if_it_helps(
     async def rest(_client: object, seconds: float) -> None:
         pauses.append(seconds)
 
-    monkeypatch.setattr("heliograph.modboss.links.modbus_client.ModbusClient.rest", rest)
+    monkeypatch.setattr("heliograph.modboss.links.modbus_client.ModbusClient.wait_connected", rest)
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Close(), calls=lost)
     async with (

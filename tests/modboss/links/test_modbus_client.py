@@ -80,10 +80,10 @@ def good_rtu(request: bytes) -> list[bytes]:
 @pytest.mark.parametrize(
     ("answer", "error", "complaint"),
     [
-        (lambda _: [], ReplyTimeoutError, "no answer within"),
-        (lambda r: [mbap(r, b"\x04\x02\x00\x07")], DesyncError, "the answer is for function 4"),
-        (lambda r: [mbap(r, b"\x84\x02")], DesyncError, "the answer is for function 4"),
-        (lambda r: [mbap(r, b"\x03\x02\x00\x07", unit=9)], DesyncError, "device id 9"),
+        (lambda _: [], ReplyTimeoutError, "no response within"),
+        (lambda r: [mbap(r, b"\x04\x02\x00\x07")], DesyncError, "the response is for function 4"),
+        (lambda r: [mbap(r, b"\x84\x02")], DesyncError, "the response is for function 4"),
+        (lambda r: [mbap(r, b"\x03\x02\x00\x07", unit=9)], DesyncError, "unit ID 9"),
         (lambda r: [b"\xff\xfe" + mbap(r, b"\x03\x02\x00\x07")[2:]], DesyncError, "number 65534"),
         (
             lambda r: [r[:2] + b"\x12\x34\x00\x05\x01\x03\x02\x00\x07"],
@@ -92,7 +92,7 @@ def good_rtu(request: bytes) -> list[bytes]:
         ),
         (lambda r: [mbap(r, b"\x03\x03\x00\x07\x00")], CorruptReplyError, "half a register"),
         (lambda r: [mbap(r, b"\x03\x08\x00\x07")], CorruptReplyError, "too short"),
-        (lambda r: [mbap(r, b"\x2a\x00\x00")], CorruptReplyError, "function 42, which is unknown"),
+        (lambda r: [mbap(r, b"\x2a\x00\x00")], CorruptReplyError, "unknown function code 42"),
         (lambda r: [mbap(r, b"\x03\x02\x00\x07")[:9]], CorruptReplyError, "not a Modbus frame"),
         (lambda _: [b"\x00" * 300], CorruptReplyError, "not a Modbus frame"),
         (lambda _: [b"HTTP/1.1 400 Bad Request\r\n\r\n"], CorruptReplyError, "not a Modbus frame"),
@@ -179,7 +179,7 @@ async def test_where_frames_have_no_number_an_answer_of_another_size_is_passed_o
     ):
         assert await link.unit().read("holding_register", 0, 2) == [7, 7]
         unit = link.unit(timeout=SHORT)
-        with pytest.raises(DesyncError, match="the answer belongs to another request"):
+        with pytest.raises(DesyncError, match="the response belongs to another request"):
             await unit.read("holding_register", 0, 2)
         assert await soon(lambda: unit.read("holding_register", 0, 2)) == [7, 7]
 

@@ -182,9 +182,9 @@ def test_a_client_without_a_connection_says_so(server: VirtualServer) -> None:
 @in_loop
 async def test_a_device_refuses_what_its_client_decides() -> None:
     client = AsyncModbusTcpClient("127.0.0.1", port=5020)
-    with pytest.raises(OptionError, match="give the Device a ModbusTcpClient"):
+    with pytest.raises(OptionError, match="pass the Device a ModbusTcpClient"):
         Device(Thermostat, client)
-    with pytest.raises(OptionError, match="give the Device a ModbusTcpClient"):
+    with pytest.raises(OptionError, match="pass the Device a ModbusTcpClient"):
         Device(Thermostat, Link(client))
-    with pytest.raises(OptionError, match="timeout and close_after: the program's own"):
+    with pytest.raises(OptionError, match="timeout and close_after: your pymodbus client"):
         AsyncDevice(Thermostat, client, timeout=1, close_after=5)

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Encodings: how values lie in registers and bits.
+"""Codecs that convert between Python values and Modbus registers or bits.
 
-A mapping names its codec, such as `"float32"`, and gives it options, such as `word_order="little"`.
-The classes here are for what names cannot say, and for codecs of your own that build upon them.
+A mapping usually selects its codec by name, such as `"float32"`, with options such as
+`word_order="little"`. Use these classes for encodings that a name cannot express, or as building
+blocks for custom codecs.
 
-`raw`, `boolean`, `unsigned_int`, `signed_int` and `ascii` behave as those of ModBoss 0.2.0 do. Two
-things are fixed: a negative `signed_int` is encoded as two's complement, and `unsigned_int` refuses
-floats.
+`raw`, `boolean`, `unsigned_int`, `signed_int` and `ascii` behave as in ModBoss 0.2.0, with two
+fixes: a negative `signed_int` is encoded as two's complement, and `unsigned_int` rejects floats.
 """
 
 from heliograph.modboss.codecs.arrays import Array

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Several values of one encoding, one after the other."""
+"""The array codec: consecutive values with the same encoding."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ _T = TypeVar("_T")
 
 
 class Array(RegisterCodec[list[_T]]):
-    """A list of values. Orders of words and bytes are those of each element.
+    """A list of values. Word order and byte order apply within each element.
 
     Args:
-        element: Encoding of each; it says how many registers an element takes.
-        length: How many elements; as many as the registers of the mapping hold, if None.
+        element: The codec of the elements, which must have a fixed number of registers.
+        length: The number of elements. Defaults to as many as fit in the mapping.
 
     Raises:
-        ValueError: The element does not say how many registers it takes, or the length is below 1.
+        ValueError: The element has no fixed size, or the length is less than 1.
     """
 
     def __init__(self, element: Codec[_T], length: int | None = None) -> None:
@@ -31,7 +31,7 @@ class Array(RegisterCodec[list[_T]]):
                 f"an array of {element} needs elements with a fixed number of registers"
             )
         if length is not None and (type(length) is not int or length < 1):
-            raise ValueError(f"the length of an array is {shown(length)}; it must be from 1")
+            raise ValueError(f"the length of an array is {shown(length)}; it must be at least 1")
         self._element: RegisterCodec[Any] = element
         self._size = 2 * element.registers
         self.name: str = f"{element.name}[{'' if length is None else length}]"
@@ -55,7 +55,7 @@ class Array(RegisterCodec[list[_T]]):
             try:
                 parts.append(self._element.to_bytes(each, self._size))
             except CodecError as error:
-                raise _at(at, error) from None
+                raise _with_element_index(at, error) from None
         return b"".join(parts)
 
     def from_bytes(self, data: bytes, /) -> list[_T]:
@@ -64,10 +64,10 @@ class Array(RegisterCodec[list[_T]]):
             try:
                 values.append(self._element.from_bytes(data[at : at + self._size]))
             except CodecError as error:
-                raise _at(at // self._size, error) from None
+                raise _with_element_index(at // self._size, error) from None
         return values
 
 
-def _at(position: int, error: CodecError) -> CodecError:
+def _with_element_index(position: int, error: CodecError) -> CodecError:
     parameters = {**error.parameters, "element": position}
     return CodecError(f"element {position}: {error.detail}", error.code, **parameters)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a codec is, and what the built-in ones have in common."""
+"""The codec base classes, and word order and byte order (endianness) handling."""
 
 from __future__ import annotations
 
@@ -29,34 +29,34 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 Endian: TypeAlias = Literal["big", "little"]
-"""What comes first: `big` the most significant part, `little` the least significant one."""
+"""Whether the most significant (`big`) or least significant (`little`) part comes first."""
 
 Compiled: TypeAlias = "tuple[str | None, Callable[[Any], Any] | None]"
-"""A code of `struct` for big-endian registers, and what turns what it unpacks into the value."""
+"""A `struct` format code for big-endian registers, and a function to post-process its result."""
 
 _ENDIANS: Final = get_args(Endian)
 
 
 class Metadata(NamedTuple):
-    """What a codec gets to know of its mapping, if it takes a second argument."""
+    """Information about the mapping, passed to codec functions that accept a second argument."""
 
     name: str
     """Name of the mapping."""
     object_type: ObjectType
-    """What it maps."""
+    """The mapping's object type."""
     address_count: int
-    """How many registers or bits it has."""
+    """The mapping's number of registers or bits."""
     context: Mapping[str, Any]
-    """The caller's own, as given to the operation."""
+    """The `context` that the caller passed to the operation."""
 
 
 class Codec(ABC, Generic[_T]):
-    """Base of the built-in codecs; one of your own needs no base, only the two methods.
+    """Base class of the built-in codecs. A custom codec only needs `encode` and `decode` methods.
 
     Attributes:
-        name: What it is called in schemas and messages.
-        registers: How many registers a value takes; None if the mapping says it.
-        bits: Whether it can stand for coils and discrete inputs.
+        name: The codec's name in schemas and error messages.
+        registers: The number of registers per value, or None if the mapping determines it.
+        bits: Whether the codec can be used for coils and discrete inputs.
     """
 
     name: str
@@ -68,8 +68,8 @@ class Codec(ABC, Generic[_T]):
         """Encode a value into one register or bit, or a list of them.
 
         Raises:
-            CodecError: The encoding cannot hold the value.
-            NotAValueError: It is no value of this encoding at all.
+            CodecError: The encoding cannot represent the value.
+            NotAValueError: The value has the wrong type.
         """
 
     @abstractmethod
@@ -77,20 +77,20 @@ class Codec(ABC, Generic[_T]):
         """Decode one register or bit, or a list of them.
 
         Raises:
-            CodecError: The encoding gives them no meaning.
-            NotAValueError: They are no registers or bits.
+            CodecError: The registers or bits are not valid in this encoding.
+            NotAValueError: The input does not consist of registers or bits.
         """
 
-    def fitted(self, count: int) -> Codec[_T]:  # noqa: ARG002 - for those that depend on it
-        """Return the codec for so many addresses: itself, if the count makes no difference.
+    def fitted(self, count: int) -> Codec[_T]:  # noqa: ARG002 - used by subclasses
+        """Return this codec specialized for a mapping of `count` addresses, by default itself.
 
         Raises:
-            ValueError: It cannot have so many; the text says how many.
+            ValueError: The codec does not support this count. The message lists the valid ones.
         """
         return self
 
-    def compiled(self, count: int) -> Compiled:  # noqa: ARG002 - for those that can be compiled
-        """Say how `struct` decodes that many registers; a pair of None if it does not."""
+    def compiled(self, count: int) -> Compiled:  # noqa: ARG002 - used by subclasses
+        """Return how to decode `count` registers with `struct`, or `(None, None)` if impossible."""
         return None, None
 
     def __repr__(self) -> str:
@@ -98,14 +98,14 @@ class Codec(ABC, Generic[_T]):
 
 
 class RegisterCodec(Codec[_T]):
-    """A codec that sees its registers as bytes, the high byte of each register first."""
+    """A codec that treats its registers as a byte string, with each register's high byte first."""
 
     @abstractmethod
     def to_bytes(self, value: _T, size: int, /) -> bytes:
-        """Encode a value into that many bytes.
+        """Encode a value into `size` bytes.
 
         Raises:
-            CodecError: The encoding cannot hold the value.
+            CodecError: The encoding cannot represent the value.
         """
 
     @abstractmethod
@@ -113,7 +113,7 @@ class RegisterCodec(Codec[_T]):
         """Decode the bytes of all registers of the mapping.
 
         Raises:
-            CodecError: The encoding gives them no meaning.
+            CodecError: The bytes are not valid in this encoding.
         """
 
     def encode(self, value: _T, metadata: Metadata, /) -> list[int]:
@@ -138,7 +138,7 @@ class RegisterCodec(Codec[_T]):
 
 
 class Order:
-    """The order of a value's registers, and of the two bytes in each; `big` in most devices."""
+    """The word order of a value and the byte order in each register. Most devices use `big`."""
 
     __slots__ = ("big", "byte_order", "word_order")
 
@@ -151,10 +151,10 @@ class Order:
         self.big: bool = word_order == byte_order == "big"
 
     def __call__(self, data: bytes) -> bytes:
-        """Bring bytes from the order of the registers to big-endian, or back."""
+        """Convert bytes from the device's order to big-endian, or back."""
         if self.big:
             return data
-        # The reverse of all bytes reverses the words and the bytes in each.
+        # Reversing all bytes reverses both the word order and the byte order.
         if self.word_order == self.byte_order:
             return data[::-1]
         swapped = bytearray(len(data))

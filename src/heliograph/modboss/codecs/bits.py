@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bits as they are, as booleans, and as parts of a number."""
+"""Codecs for raw values, booleans, bit lists and bit fields."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 
 class BitChange(NamedTuple):
-    """What a write changes of a register whose other bits stay as they are."""
+    """The masks of the bits that a write sets and clears in one register."""
 
     set_bits: int
     clear_bits: int
 
     def then(self, later: BitChange | int) -> BitChange:
-        """This change and another one; a number changes all bits."""
+        """Combine this change with a later one. An integer overwrites all bits."""
         set_bits, clear_bits = later if isinstance(later, BitChange) else (later, 0xFFFF - later)
         return BitChange(
             self.set_bits & ~clear_bits | set_bits, self.clear_bits & ~set_bits | clear_bits
@@ -34,10 +34,10 @@ class BitChange(NamedTuple):
 
 
 class Part(OnInteger[Any]):
-    """One bit as a boolean, or several neighbouring bits as a number or a name.
+    """A single bit as a boolean, or a range of bits as a number or enum name.
 
-    Several are given by the first and the last one; bit 0 is the least significant one. Their
-    number is multiplied by `scale` before `offset` is added.
+    A range is `(first, last)`, inclusive, where bit 0 is the least significant. Its value is
+    multiplied by `scale` before `offset` is added.
     """
 
     name = "bit"
@@ -85,7 +85,7 @@ class Part(OnInteger[Any]):
         return bool(part) if self._mask == 1 else part
 
     def put(self, value: Any, held: list[int]) -> list[int]:
-        """Put a value into registers, whose other bits stay as they are."""
+        """Return the registers `held` with this part set to `value` and other bits unchanged."""
         size = 2 * len(held)
         data = b"".join([each.to_bytes(2, "big") for each in held])
         plain = self.plain(len(held))
@@ -95,7 +95,7 @@ class Part(OnInteger[Any]):
 
 
 class Raw(Codec[Any]):
-    """Registers and bits as they are: one as a number, several as a list."""
+    """Registers and bits without conversion: an integer for one address, a list for several."""
 
     name = "raw"
     bits = True
@@ -135,8 +135,8 @@ class Boolean(Codec[bool]):
 class Bits(Codec[list[bool]]):
     """Bits as a list of booleans.
 
-    Those of coils and discrete inputs are in their order, those of registers the least significant
-    one first.
+    Coils and discrete inputs are listed in address order. The bits of each register are listed
+    starting with the least significant.
     """
 
     name = "bits"
@@ -148,7 +148,7 @@ class Bits(Codec[list[bool]]):
         per_address = 16 if metadata.object_type.endswith("register") else 1
         wanted = per_address * metadata.address_count
         if len(value) != wanted:
-            text = f"{len(value)} bits are not the {wanted} of the mapping"
+            text = f"got {len(value)} bits, but the mapping has {wanted}"
             raise CodecError(text, "wrong_length", expected=wanted, received=len(value))
         return [
             sum(bit << at for at, bit in enumerate(value[first : first + per_address]))
@@ -164,21 +164,20 @@ class Bits(Codec[list[bool]]):
 
 
 class BitField(OnInteger[dict[str, int]]):
-    """Several small numbers in one integer, each in bits of its own.
+    """Several small numbers packed into one integer, decoded as a dict.
 
-    Values are dicts of numbers. Bits that belong to no part are left out, and written as 0.
+    Bits outside every part are ignored when reading and written as 0.
 
     Args:
-        parts: The bits of each part, such as `{"running": 0, "stage": (1, 3)}`: a bit, or the first
-            and the last one; bit 0 is the least significant one.
-        base: The integer's encoding.
+        parts: Each part's bit or inclusive bit range, such as `{"running": 0, "stage": (1, 3)}`.
+            Bit 0 is the least significant.
+        base: The underlying integer type.
         word_order: Order of the registers.
-        byte_order: Order of the bytes in each.
-        missing: The number, or several, that means that there is no value.
+        byte_order: Order of the bytes in each register.
+        missing: One or more sentinel values that decode to None.
 
     Raises:
-        ValueError: There are no parts, or they overlap, or an option has a value that it cannot
-            have.
+        ValueError: `parts` is empty or has overlapping bits, or an option is invalid.
     """
 
     name = "bitfield"
@@ -196,18 +195,18 @@ class BitField(OnInteger[dict[str, int]]):
         if not isinstance(given, MappingOf) or not given:
             raise ValueError(f"a bit field has parts such as {{'running': 0}}, not {shown(parts)}")
         self._parts: dict[str, tuple[int, int]] = {}
-        taken = 0
+        used_bits = 0
         for name, bits in given.items():
             first, last = _first_and_last(name, bits)
             mask = (1 << last - first + 1) - 1
-            if taken & mask << first:
+            if used_bits & mask << first:
                 raise ValueError(f"bits of {shown(name)} belong to another part, too")
-            taken |= mask << first
+            used_bits |= mask << first
             self._parts[name] = first, mask
-        self._taken = taken
+        self._used_bits = used_bits
 
     def numbers(self) -> Iterable[int]:
-        return [self._taken]
+        return [self._used_bits]
 
     def parts(self) -> dict[str, tuple[int, int]]:
         return {
@@ -231,7 +230,7 @@ class BitField(OnInteger[dict[str, int]]):
 
 
 def _first_and_last(name: str, bits: Any) -> tuple[int, int]:
-    """Return the first and the last bit that a definition gives."""
+    """Validate a bit or bit range and return it as an inclusive `(first, last)` pair."""
     pair = bits if isinstance(bits, tuple) else (bits, bits)
     if len(pair) == 2 and all(type(bit) is int for bit in pair):
         first, last = pair

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Dates and times."""
+"""Codecs for dates, date-times and Unix timestamps."""
 
 from __future__ import annotations
 
@@ -23,30 +23,30 @@ _BASES: Final[dict[int, IntName]] = {2: "uint32", 4: "uint64"}
 
 
 class _Calendar(RegisterCodec[_T]):
-    """A date, perhaps with a time, whose parts lie in registers or halves of them.
+    """A date or date-time whose components each occupy a register or one byte of a register.
 
     Args:
-        parts: What lies in each register: `year`, `month`, `day`, `hour`, `minute`, `second` or
-            `weekday`, `-` for nothing, and two for its high and its low half, such as `day/hour`.
-            `yy`, and `year` in a half, are the years since 2000.
-        encoding: `bcd` if each half holds two decimal digits.
+        parts: The content of each register: `year`, `month`, `day`, `hour`, `minute`, `second`,
+            `weekday`, or `-` if unused. A pair such as `day/hour` names the high and low byte.
+            `yy`, and `year` in a single byte, count the years since 2000.
+        encoding: `bcd` if each byte holds two decimal digits.
     """
 
-    _usual: str
-    """All parts that a value has."""
+    _components: str
+    """All components of a value, which is also the default layout."""
 
     def __init__(self, parts: Any = None, encoding: str | None = None) -> None:
         if encoding not in {None, "bcd"}:
-            raise ValueError(f"encoding is {shown(encoding)}; write 'bcd', or leave it out")
+            raise ValueError(f"encoding is {shown(encoding)}; write 'bcd', or omit it")
         self._bcd = encoding == "bcd"
-        given: Any = self._usual if parts is None else parts
+        given: Any = self._components if parts is None else parts
         texts = given if isinstance(given, list | tuple) else [given]
         registers = " ".join(map(str, texts)).replace(",", " ").replace(";", " ").split()
         halves = [each.split("/") for each in registers]
         self._names = [
             "yy" if part == "year" and len(each) == 2 else part for each in halves for part in each
         ]
-        known, found = self._usual.split(), [each for each in self._names if each != "-"]
+        known, found = self._components.split(), [each for each in self._names if each != "-"]
         needed = {*known[:3]} - {"year" if each == "yy" else each for each in found}
         unknown = {*found} - {*known, "yy", "weekday"}
         if needed or unknown or len({*found}) < len(found) or any(len(each) > 2 for each in halves):
@@ -55,12 +55,12 @@ class _Calendar(RegisterCodec[_T]):
                 f"'year/month day/hour minute/second': {', '.join(known)}, yy, weekday or -"
             )
         self.registers: int | None = len(halves)
-        self._form = struct.Struct(
+        self._struct = struct.Struct(
             ">" + "".join("H" if len(each) == 1 else "BB" for each in halves)
         )
 
     def _packed(self, moment: dt.date) -> bytes:
-        """Make the registers of a date, or of a date and time."""
+        """Encode a date or date-time into register bytes."""
         numbers = [
             moment.isoweekday() if name == "weekday" else getattr(moment, name, 0)
             for name in self._names
@@ -73,11 +73,11 @@ class _Calendar(RegisterCodec[_T]):
                     raise CodecError(text, "out_of_range", codec=self.name, value=moment)
         if self._bcd:
             numbers = [int(str(number), 16) for number in numbers]
-        return self._form.pack(*numbers)
+        return self._struct.pack(*numbers)
 
     def _unpacked(self, data: bytes) -> tuple[int, ...]:
-        """Return the parts of a value, in the order in which Python takes them."""
-        numbers = list(self._form.unpack(data))
+        """Return the components in the argument order of the `date` or `datetime` constructor."""
+        numbers = list(self._struct.unpack(data))
         if self._bcd:
             try:
                 numbers = [int(f"{number:x}") for number in numbers]
@@ -86,16 +86,16 @@ class _Calendar(RegisterCodec[_T]):
                 raise CodecError(text, "not_decimal", codec=self.name) from None
         found = dict(zip(self._names, numbers, strict=True))
         if (year := found.get("yy")) is not None:
-            # Some devices give the whole year, and take the years since 2000.
+            # Some devices return the full year, but expect the years since 2000 when written.
             found["year"] = year + 2000 if year < 100 else year
-        return tuple([found.get(name, 0) for name in self._usual.split()])
+        return tuple([found.get(name, 0) for name in self._components.split()])
 
 
 class Date(_Calendar[dt.date]):
-    """A date in three registers: year, month and day; or as `parts` has it."""
+    """A date, by default in three registers (year, month, day). `parts` sets another layout."""
 
     name = "date"
-    _usual = "year month day"
+    _components = "year month day"
 
     def to_bytes(self, value: Any, _size: int, /) -> bytes:
         if not isinstance(value, dt.date) or isinstance(value, dt.datetime):
@@ -107,26 +107,26 @@ class Date(_Calendar[dt.date]):
         try:
             return dt.date(*parts)
         except ValueError as error:
-            raise _no_moment("date", parts, error) from None
+            raise _invalid_date_error("date", parts, error) from None
 
 
 class DateTime(_Calendar[dt.datetime]):
-    """A date and time in six registers, from the year to the second; or as `parts` has it.
+    """A date and time, by default in six registers from year to second.
 
-    Devices keep their own time there. Values have no time zone, unless `zone` says which one the
-    device has. What is shorter than a second is cut off when it is encoded.
+    Devices store their local time, so values are naive unless `zone` is set. Fractions of a second
+    are truncated when encoding.
 
     Args:
-        parts: What lies in each register.
-        encoding: `bcd` if each half holds two decimal digits.
+        parts: The content of each register, such as `year/month day/hour minute/second`.
+        encoding: `bcd` if each byte holds two decimal digits.
         zone: The device's time zone, such as `Europe/Berlin` or `+01:00`.
 
     Raises:
-        ValueError: An option has a value that it cannot have.
+        ValueError: An option is invalid.
     """
 
     name = "datetime"
-    _usual = "year month day hour minute second"
+    _components = "year month day hour minute second"
 
     def __init__(
         self, parts: Any = None, encoding: str | None = None, zone: str | None = None
@@ -150,22 +150,22 @@ class DateTime(_Calendar[dt.datetime]):
     def from_bytes(self, data: bytes, /) -> dt.datetime:
         parts = self._unpacked(data)
         try:
-            return dt.datetime(*parts, tzinfo=self._zone)  # type: ignore[misc, arg-type]  # six
+            return dt.datetime(*parts, tzinfo=self._zone)  # type: ignore[misc, arg-type]  # 6 parts
         except ValueError as error:
-            raise _no_moment("datetime", parts, error) from None
+            raise _invalid_date_error("datetime", parts, error) from None
 
 
 class Timestamp(RegisterCodec[dt.datetime]):
-    """A moment as seconds since the beginning of 1970 in UTC, unsigned, in two or four registers.
+    """A Unix timestamp: unsigned seconds since 1970-01-01 UTC, in two or four registers.
 
-    Values have the time zone UTC. What is shorter than a second is cut off when it is encoded.
+    Decoded values are in UTC. Fractions of a second are truncated when encoding.
 
     Args:
         word_order: Order of the registers.
-        byte_order: Order of the bytes in each.
+        byte_order: Order of the bytes in each register.
 
     Raises:
-        ValueError: An option has a value that it cannot have.
+        ValueError: An option is invalid.
     """
 
     name = "timestamp"
@@ -198,13 +198,13 @@ class Timestamp(RegisterCodec[dt.datetime]):
             raise CodecError(text, "out_of_range", codec=self.name, value=value) from None
 
     def from_bytes(self, data: bytes, /) -> dt.datetime:
-        return self._moment(self._seconds.from_bytes(data))
+        return self._to_datetime(self._seconds.from_bytes(data))
 
     def compiled(self, count: int) -> Compiled:
         code, finish = self._seconds.compiled(count)
-        return (code, self._moment) if finish is None else (code, self.from_bytes)
+        return (code, self._to_datetime) if finish is None else (code, self.from_bytes)
 
-    def _moment(self, seconds: int) -> dt.datetime:
+    def _to_datetime(self, seconds: int) -> dt.datetime:
         try:
             return _EPOCH + dt.timedelta(seconds=seconds)
         except OverflowError:
@@ -213,7 +213,7 @@ class Timestamp(RegisterCodec[dt.datetime]):
 
 
 def _zone(name: Any) -> dt.tzinfo:
-    """Find the time zone of a name, or of an offset from UTC."""
+    """Return the time zone for an IANA name or a UTC offset."""
     from zoneinfo import ZoneInfo
 
     with suppress(TypeError, ValueError, OSError, LookupError):
@@ -224,6 +224,6 @@ def _zone(name: Any) -> dt.tzinfo:
     raise ValueError(f"zone is {shown(name)}; {text}")
 
 
-def _no_moment(what: str, parts: tuple[int, ...], error: ValueError) -> CodecError:
+def _invalid_date_error(what: str, parts: tuple[int, ...], error: ValueError) -> CodecError:
     text = f"{', '.join(map(str, parts))} is not a {what}: {error}"
     return CodecError(text, f"not_a_{what}", parts=parts)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Numbers that stand for names: enums and flags."""
+"""Codecs for enums and flags, which map integers and bits to names."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.codecs.numbers import IntName, Number
 
 Unlisted: TypeAlias = Literal["number"]
-"""What is read in place of a state without a name: its number."""
+"""With `"number"`, an enum value that has no name decodes to its integer."""
 
 _T = TypeVar("_T")
 _E = TypeVar("_E", bound=enum.Enum)
@@ -28,12 +28,11 @@ _UNSIGNED: dict[int, IntName] = {1: "uint16", 2: "uint32", 4: "uint64"}
 
 
 class OnInteger(RegisterCodec[_T]):
-    """A codec that gives the integers of one, two or four registers another meaning.
+    """Base class of the codecs that reinterpret an integer of one, two or four registers.
 
     Args:
-        base: The integer's encoding; the unsigned one of as many registers as the mapping has, if
-            None.
-        missing: The number, or several, that means that there is no value, which is then None.
+        base: The underlying integer type. Defaults to the unsigned type of the mapping's size.
+        missing: One or more sentinel values that decode to None.
     """
 
     def __init__(
@@ -45,7 +44,7 @@ class OnInteger(RegisterCodec[_T]):
     ) -> None:
         self._order: tuple[Endian, Endian] = word_order, byte_order
         self._missing = missing
-        # Without a base it is checked once it is known how many registers there are.
+        # Without a base, `missing` is validated in `fitted`, once the size is known.
         checked = missing if base is not None else None
         self._base = integer(base or "uint16", word_order, byte_order, missing=checked)
         self.registers: int | None = self._base.registers if base is not None else None
@@ -60,7 +59,7 @@ class OnInteger(RegisterCodec[_T]):
 
     @abstractmethod
     def numbers(self) -> Iterable[int]:
-        """Give all numbers that it must be able to encode."""
+        """Return the integers that the underlying type must be able to represent."""
 
     def fitted(self, count: int) -> Codec[_T]:
         if self.registers is None:
@@ -81,20 +80,20 @@ class OnInteger(RegisterCodec[_T]):
         return fitted
 
     def plain(self, count: int) -> Number:
-        """Give the codec of the integer alone, without numbers that mean that there is no value."""
+        """Return the codec of the underlying integer, without the `missing` sentinels."""
         name = _UNSIGNED[count] if self.registers is None else self._base.name
-        return integer(name, *self._order)  # type: ignore[arg-type]  # it was made by that name
+        return integer(name, *self._order)  # type: ignore[arg-type]  # the name is an IntName
 
     def labels(self) -> tuple[str, ...]:
-        """Say what its states or bits are called; nothing if they have no names."""
+        """Return the names of the states or bits, if they have any."""
         return ()
 
     def parts(self) -> dict[str, tuple[int, int]]:
-        """Give the first and the last bit of each part with a name; nothing if it is a whole."""
+        """Return the inclusive bit range of each named part, if the value has parts."""
         return {}
 
     def part(self, name: str) -> dict[str, Any] | None:
-        """Say how a schema defines one of these parts by itself; None if none has that name."""
+        """Return the mapping options that select only the named part, or None if it is unknown."""
         bits = self.parts().get(name)
         if bits is None:
             return None
@@ -111,41 +110,40 @@ class OnInteger(RegisterCodec[_T]):
         return self._base.to_bytes(None if absent else self.to_number(value), size)
 
     def from_bytes(self, data: bytes, /) -> _T:
-        return self._meaning(self._base.from_bytes(data))
+        return self._from_optional_number(self._base.from_bytes(data))
 
     def compiled(self, count: int) -> Compiled:
         code, finish = self._base.compiled(count)
         if finish is None:
             return code, self.from_number
-        return code, lambda number: self._meaning(finish(number))
+        return code, lambda number: self._from_optional_number(finish(number))
 
     def checked(self, part: Any, most: int, name: str = "it") -> int:
-        """Return a number that is to go into some bits, which must hold it."""
+        """Return `part` after checking that it is an integer from 0 to `most`."""
         if not isinstance(part, int) or not 0 <= part <= most:
             text = f"{name} is {shown(part)}, which is not an integer from 0 to {most}"
             raise CodecError(text, "out_of_range", codec=self.name, value=part)
         return part
 
-    def _meaning(self, number: int | None) -> _T:
+    def _from_optional_number(self, number: int | None) -> _T:
         if number is None:
-            return None  # type: ignore[return-value]  # as `missing` says
+            return None  # type: ignore[return-value]  # only if `missing` is set
         return self.from_number(number)
 
 
 class Enumeration(OnInteger[_E]):
-    """A member of an `enum.Enum` whose values are integers, or a set of them if it is a `Flag`.
+    """A member of an `enum.Enum` with integer values, or a combination of `enum.Flag` members.
 
     Args:
-        members: The class.
-        base: The integer's encoding.
+        members: The enum class.
+        base: The underlying integer type.
         word_order: Order of the registers.
-        byte_order: Order of the bytes in each.
-        missing: The number, or several, that means that there is no value.
-        unlisted: `number` reads a state that is not a member as its number, which is else refused.
+        byte_order: Order of the bytes in each register.
+        missing: One or more sentinel values that decode to None.
+        unlisted: With `"number"`, an unknown value decodes to its integer instead of failing.
 
     Raises:
-        ValueError: It has no members, or values that are no integers, or an option has a value that
-            it cannot have.
+        ValueError: The enum is empty or has non-integer values, or an option is invalid.
     """
 
     def __init__(
@@ -198,12 +196,12 @@ class Enumeration(OnInteger[_E]):
             return self._members(number)
         except ValueError:
             if self._unlisted:
-                return number  # type: ignore[return-value]  # as `unlisted` says
-            raise _no_member(self.name, number, self._numbers) from None
+                return number  # type: ignore[return-value]  # only if `unlisted` is set
+            raise _not_a_member_error(self.name, number, self._numbers) from None
 
 
 class _Named(OnInteger[_T]):
-    """States or bits that have names, of which several may be the same."""
+    """Base class of the codecs that name states or bits. Names need not be unique."""
 
     _names: dict[int, str]
 
@@ -211,7 +209,7 @@ class _Named(OnInteger[_T]):
         return tuple(dict.fromkeys(self._names.values()))
 
     def shared(self) -> dict[str, list[int]]:
-        """Give the names of several numbers, and these; which of them to write is unknown."""
+        """Return the names that have several numbers, and are therefore ambiguous to write."""
         numbers: dict[str, list[int]] = {}
         for number, name in self._names.items():
             numbers.setdefault(name, []).append(number)
@@ -219,21 +217,21 @@ class _Named(OnInteger[_T]):
 
 
 class Choice(_Named[str]):
-    """One of several names, by number: an enum without a class, for data.
+    """An enum defined by a dict instead of a class, which decodes to a name.
 
-    Several numbers may have one name, as they do in some manuals; the first of them is encoded. A
-    schema takes such a codec for what is only read.
+    As in some device manuals, several numbers may share a name. The first of them is used for
+    encoding, and schemas only accept such a codec for read-only mappings.
 
     Args:
-        names: What each number is called, such as `{0: "off", 1: "auto"}`.
-        base: The integer's encoding.
+        names: The name of each number, such as `{0: "off", 1: "auto"}`.
+        base: The underlying integer type.
         word_order: Order of the registers.
-        byte_order: Order of the bytes in each.
-        missing: The number, or several, that means that there is no value.
-        unlisted: `number` reads a state without a name as its number, which is else refused.
+        byte_order: Order of the bytes in each register.
+        missing: One or more sentinel values that decode to None.
+        unlisted: With `"number"`, an unknown value decodes to its integer instead of failing.
 
     Raises:
-        ValueError: There are no names, or an option has a value that it cannot have.
+        ValueError: `names` is empty, or an option is invalid.
     """
 
     name = "enum"
@@ -260,7 +258,7 @@ class Choice(_Named[str]):
         if self._unlisted and type(value) is int:
             return value
         if number is None:
-            text = f"{shown(value)} is none of {listed([*self._by_name])}"
+            text = f"{shown(value)} is not one of {listed([*self._by_name])}"
             raise CodecError(text, "not_a_member", codec=self.name, value=value)
         return number
 
@@ -269,27 +267,27 @@ class Choice(_Named[str]):
             return self._names[number]
         except KeyError:
             if self._unlisted:
-                return number  # type: ignore[return-value]  # as `unlisted` says
-            raise _no_member(self.name, number, self._names) from None
+                return number  # type: ignore[return-value]  # only if `unlisted` is set
+            raise _not_a_member_error(self.name, number, self._names) from None
 
 
 class NamedFlags(_Named[frozenset[str]]):
-    """The names of the bits that are set: flags without a class, for data.
+    """Flags defined by a dict instead of a class, which decode to the names of the set bits.
 
-    A set bit without a name is called `bit` and its number, so that nothing is lost. Several bits
-    may have one name; the first of them is encoded. A schema takes such a codec for what is only
-    read.
+    An unnamed bit is reported by its number, as in `bit7`, so that no information is lost. Several
+    bits may share a name. The first of them is used for encoding, and schemas only accept such a
+    codec for read-only mappings.
 
     Args:
-        names: What each bit is called, such as `{0: "alarm", 15: "running"}`; bit 0 is the least
-            significant one.
-        base: The integer's encoding.
+        names: The name of each bit, such as `{0: "alarm", 15: "running"}`. Bit 0 is the least
+            significant.
+        base: The underlying integer type.
         word_order: Order of the registers.
-        byte_order: Order of the bytes in each.
-        missing: The number, or several, that means that there is no value.
+        byte_order: Order of the bytes in each register.
+        missing: One or more sentinel values that decode to None.
 
     Raises:
-        ValueError: There are no names, or an option has a value that it cannot have.
+        ValueError: `names` is empty, or an option is invalid.
     """
 
     name = "flags"
@@ -322,7 +320,7 @@ class NamedFlags(_Named[frozenset[str]]):
         for name in value:
             bit = self._bits.get(name)
             if bit is None:
-                text = f"{shown(name)} is none of {listed([*self._names.values()])}"
+                text = f"{shown(name)} is not one of {listed([*self._names.values()])}"
                 raise CodecError(text, "not_a_member", codec=self.name, value=name)
             number |= 1 << bit
         return number
@@ -340,7 +338,7 @@ class NamedFlags(_Named[frozenset[str]]):
 def _checked_unlisted(unlisted: Any) -> bool:
     if unlisted in (None, "number"):
         return unlisted is not None
-    raise ValueError(f"unlisted is {shown(unlisted)}; write 'number', or leave it out")
+    raise ValueError(f"unlisted is {shown(unlisted)}; write 'number', or omit it")
 
 
 def _checked_names(what: str, names: Any) -> dict[int, str]:
@@ -361,6 +359,6 @@ def _first_numbers(names: MappingOf[int, str]) -> dict[str, int]:
     return numbers
 
 
-def _no_member(name: str, number: int, numbers: Iterable[int]) -> CodecError:
+def _not_a_member_error(name: str, number: int, numbers: Iterable[int]) -> CodecError:
     text = f"{number} is not a member of {name}, which has {listed([*numbers])}"
     return CodecError(text, "not_a_member", codec=name, value=number)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Texts, bytes, and the addresses of networks."""
+"""Codecs for strings, byte strings, and IP and MAC addresses."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ _T = TypeVar("_T")
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 Pad: TypeAlias = Literal["nul", "space"]
-"""What fills up the registers behind a text."""
+"""The padding that fills the registers after a string."""
 
 _PADS: Final[dict[Pad, bytes]] = {"nul": b"\0", "space": b" "}
 
 
 def text_in(data: bytes) -> tuple[bytes, bool]:
-    """Return a text up to its first NUL, and whether each register holds one character of it.
+    """Return a string's bytes up to the first NUL, and whether it has one character per register.
 
-    Some devices keep texts so, with NUL in the other halves. Read as two characters a register,
-    such a text would be empty, or end behind its first character.
+    Some devices store one character per register, with NUL in the other byte. Read as two
+    characters per register, such a string would be empty or end after its first character.
 
-    One register is no such text, nor are two characters in high halves: what a device leaves behind
-    a shorter text looks the same.
+    This layout is not assumed for a single register, or for only two characters in the high bytes,
+    because leftovers after a shorter string look the same.
     """
     high, low = data[::2], data[1::2]
     if not any(high) and len(low) > 1 and low[0]:
@@ -42,7 +42,7 @@ def text_in(data: bytes) -> tuple[bytes, bool]:
 
 
 class _Ordered(RegisterCodec[_T]):
-    """A codec whose registers, or the bytes in them, may come in another order."""
+    """Base class of the codecs with configurable word order and byte order."""
 
     def __init__(self, word_order: Endian = "big", byte_order: Endian = "big") -> None:
         self._order = Order(word_order, byte_order)
@@ -63,16 +63,15 @@ class _Ordered(RegisterCodec[_T]):
 
 
 class _PaddedText(_Ordered[str]):
-    """A text, filled up with NUL or spaces; it ends at the first NUL.
+    """A string that is padded with NUL or spaces and ends at the first NUL.
 
     Args:
-        byte_order: `little` if the first byte lies in the low half of a register.
-        pad: What fills registers up behind the text: `nul`, or `space`, which is then taken off the
-            end when the text is decoded.
+        byte_order: `little` if the first byte is the low byte of its register.
+        pad: The padding after the string: `nul`, or `space`, which is stripped when decoding.
     """
 
     _encoding: str
-    _bytes = "bytes"
+    _byte_label = "bytes"
 
     def __init__(self, byte_order: Endian = "big", pad: Pad = "nul") -> None:
         super().__init__("big", byte_order)
@@ -84,7 +83,7 @@ class _PaddedText(_Ordered[str]):
         data = self._encoded(value)
         if len(data) > size:
             registers = size // 2
-            text = f"its {len(data)} {self._bytes} do not fit {registers} registers of 2 bytes"
+            text = f"its {len(data)} {self._byte_label} do not fit {registers} registers of 2 bytes"
             raise CodecError(text, "text_too_long", registers=registers, max_bytes=size)
         return data.ljust(size, self._pad)
 
@@ -93,7 +92,7 @@ class _PaddedText(_Ordered[str]):
             raise NotAValueError(f"text is encoded from a string, not {shown(value)}")
         if "\0" in value:
             raise CodecError(
-                f"{shown(value)} contains NUL, where the device would cut it off", "has_nul"
+                f"{shown(value)} contains NUL, where the device would truncate it", "has_nul"
             )
         try:
             return value.encode(self._encoding)
@@ -103,19 +102,18 @@ class _PaddedText(_Ordered[str]):
 
 
 class Ascii(_PaddedText):
-    """Text, two characters a register, the first in the high byte, filled up with NUL.
+    """A NUL-terminated ASCII string with two characters per register, the first in the high byte.
 
-    Text is encoded into holding registers only, and ends at the first NUL when it is decoded. Bytes
-    above 127, which encoding refuses, are decoded as Latin-1. Text with one character in each
-    register is read, too; to write it so, use `utf16`.
+    Encoding only supports holding registers and rejects non-ASCII characters. Decoding treats bytes
+    above 127 as Latin-1, and also accepts one character per register; use `utf16` to write that
+    layout.
 
     Args:
-        byte_order: `little` if the first character lies in the low half of a register.
-        pad: What fills registers up behind the text: `nul`, or `space`, which is then taken off
-            the end when the text is decoded.
+        byte_order: `little` if the first character is the low byte of its register.
+        pad: The padding after the string: `nul`, or `space`, which is stripped when decoding.
 
     Raises:
-        ValueError: An option has a value that it cannot have.
+        ValueError: An option is invalid.
     """
 
     name = "ascii"
@@ -129,7 +127,7 @@ class Ascii(_PaddedText):
         return super().encode(value, metadata)
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
-        # DEL is refused with what lies above it, as in the original.
+        # DEL (0x7F) is rejected too, as in ModBoss.
         if any(character >= "\x7f" for character in value):
             raise CodecError(f"{shown(value)} has characters that are not ASCII", "not_ascii")
         if len(value) > size:
@@ -151,33 +149,33 @@ class Ascii(_PaddedText):
 
 
 class Utf8(_PaddedText):
-    """Text in UTF-8, two bytes a register, filled up with NUL; it ends at the first one.
+    """A NUL-terminated UTF-8 string with two bytes per register.
 
-    Text with one character in each register is read, too; to write it so, use `utf16`.
+    Decoding also accepts one character per register; use `utf16` to write that layout.
     """
 
     name = "utf8"
     _encoding = "utf-8"
-    _bytes = "bytes of UTF-8"
+    _byte_label = "bytes of UTF-8"
 
     def decode_bytes(self, data: bytes, /) -> str:
-        text, spaced = text_in(data)
+        text, one_per_register = text_in(data)
         if self._pad == b" ":
             text = text.rstrip(b" ")
         try:
             return text.decode()
         except UnicodeDecodeError as error:
-            if spaced:  # then each is a character by its number, not a part of one
+            if one_per_register:  # each byte is then a code point, not part of a UTF-8 sequence
                 return text.decode("latin-1")
             detail = f"byte 0x{text[error.start]:02x} is not UTF-8"
             raise CodecError(detail, "not_utf8", position=error.start) from None
 
 
 class Text(_PaddedText):
-    """Text for people, such as a maker's name: whatever a device holds, it is read.
+    """A leniently decoded string for display, such as a manufacturer's name.
 
-    It ends at the first NUL, and spaces at its end are taken off. Bytes that the encoding gives no
-    meaning are read as `�`.
+    It ends at the first NUL, and trailing spaces are stripped. Invalid bytes decode to `�` (U+FFFD)
+    instead of raising an error.
     """
 
     name = "text"
@@ -200,9 +198,9 @@ class Text(_PaddedText):
 
 
 class Utf16(_PaddedText):
-    """Text in UTF-16, one character a register, filled up with NUL; it ends at the first one.
+    """A NUL-terminated UTF-16 string with one code unit per register.
 
-    So do devices keep texts that have one character in each register, such as 0x0041 for `A`.
+    Use this for devices that store one character per register, such as 0x0041 for `A`.
     """
 
     name = "utf16"
@@ -217,14 +215,14 @@ class Utf16(_PaddedText):
 
     def decode_bytes(self, data: bytes, /) -> str:
         text = data.decode(self._encoding, "surrogatepass").partition("\0")[0]
-        if half := _SURROGATE.search(text):
-            detail = f"0x{ord(half[0]):04x} is half a character of UTF-16"
-            raise CodecError(detail, "not_utf16", position=half.start())
+        if surrogate := _SURROGATE.search(text):
+            detail = f"0x{ord(surrogate[0]):04x} is an unpaired UTF-16 surrogate"
+            raise CodecError(detail, "not_utf16", position=surrogate.start())
         return text.rstrip(" ") if self._pad == b" " else text
 
 
 class Bytes(_Ordered[bytes]):
-    """Bytes as they are, two a register, as many as the registers hold."""
+    """A byte string with two bytes per register that fills the whole mapping."""
 
     name = "bytes"
 
@@ -233,7 +231,7 @@ class Bytes(_Ordered[bytes]):
             raise NotAValueError(f"bytes are encoded from bytes, not {shown(value)}")
         data = bytes(value)
         if len(data) != size:
-            text = f"{len(data)} bytes are not the {size} that the registers hold"
+            text = f"got {len(data)} bytes, but the registers hold {size}"
             raise CodecError(text, "wrong_length", expected=size, received=len(data))
         return data
 
@@ -255,7 +253,7 @@ class IPv4(_Ordered[ipaddress.IPv4Address]):
 
 
 class IPv6(_Ordered[ipaddress.IPv6Address]):
-    """An IPv6 address in eight registers, in the order in which it is written."""
+    """An IPv6 address in eight registers, in network byte order."""
 
     name = "ipv6"
     registers: int | None = 8
@@ -271,7 +269,7 @@ class IPv6(_Ordered[ipaddress.IPv6Address]):
 
 
 class Mac(_Ordered[str]):
-    """A MAC address in three registers, as a text like `00:1a:2b:3c:4d:5e`."""
+    """A MAC address in three registers, as a string such as `00:1a:2b:3c:4d:5e`."""
 
     name = "mac"
     registers: int | None = 3
@@ -284,9 +282,9 @@ class Mac(_Ordered[str]):
 
 
 class Eui48(_Ordered[str | None]):
-    """A MAC address in the last three of four registers, as SunSpec has it.
+    """A MAC address in the last three of four registers, as defined by SunSpec.
 
-    It is None where all bits are 0, or all are 1. The first register is written as 0.
+    All zeros and all ones decode to None. The first register of an address is written as 0.
     """
 
     name = "eui48"

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What happens to a read or a write: check, plan, request, decode."""
+"""The sans-I/O engine behind reads and writes: validation, batch planning, retries, decoding."""

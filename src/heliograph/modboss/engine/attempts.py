@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The attempts at each request of an operation: what to call is yielded, the result sent in.
+"""The retry loop for one request, and the effect protocol between operations and their drivers.
 
-What the operations do is written once, as generators that do no I/O. They yield effects: a tuple is
-the arguments of the read or write function, a number the seconds to wait. A driver carries them
-out, and sends in what the function returned, or what it raised as `Raised`; see `operations`.
+Operations are sans-I/O generators, so that one implementation serves sync and async callers. They
+yield effects: a tuple of arguments for the read or write function, or a number of seconds to sleep.
+A driver in `operations` performs the effect and sends back the function's return value, or its
+exception wrapped in `Raised`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _T = TypeVar("_T")
 
 
 def at_once(coroutine: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine that never suspends, since the functions it awaits block instead."""
+    """Run a coroutine to completion without an event loop. It may block but must never suspend."""
     try:
         coroutine.send(None)
     except StopIteration as ended:
@@ -45,7 +46,7 @@ def at_once(coroutine: Coroutine[Any, Any, _T]) -> _T:
 
 
 class Raised:
-    """What is sent in where there is no reply: the exception that came in its place."""
+    """Wraps the exception that an effect raised, to be sent to the operation as its result."""
 
     __slots__ = ("_error",)
 
@@ -53,61 +54,61 @@ class Raised:
         self._error: BaseException | None = error
 
     def take(self) -> BaseException:
-        """Give the exception away, once: kept, it would be part of a cycle with its traceback."""
+        """Return the exception and drop the reference, to avoid a cycle through its traceback."""
         error, self._error = self._error, None
-        assert error is not None, "it is taken once"
+        assert error is not None, "take() may only be called once"
         return error
 
 
 NO_HANDLERS: Final = nullcontext()
-"""Stands for the span of an operation whose events have no handlers."""
+"""A no-op replacement for the span of an operation whose events have no handlers."""
 
 
 def has_handlers(span: Any) -> object:
-    """Say whether a span's events have handlers; without any, they are not built."""
+    """Return whether any of a span's events has a handler. If not, building them can be skipped."""
     return span.start.handlers or span.stop.handlers or span.exception.handlers
 
 
 class Calls:
-    """The calls of one operation: attempts at its batches, each in a span of its own."""
+    """Performs and counts the requests of one operation, with a callback span per attempt."""
 
     __slots__ = (
-        "_divides",
-        "_limit",
+        "_max_attempts",
         "_origin",
         "_policy",
         "_span",
+        "_splits",
         "attempts",
         "batches",
-        "given",
+        "metadata",
     )
 
     def __init__(
         self,
         span: ReadCallbackHandle | WriteCallbackHandle,
-        given: dict[str, Any],
+        metadata: dict[str, Any],
         options: Options,
     ) -> None:
         self._span: Any = span
-        self.given: dict[str, Any] = given
-        self._limit = options.attempts
+        self.metadata: dict[str, Any] = metadata
+        self._max_attempts = options.attempts
         self._policy = options.retry
         self._origin = options.origin
-        self._divides = options.splits  # a refused batch is not tried again as a whole
+        self._splits = options.splits  # a rejected batch is then split instead of retried
         self.attempts: int = 0
         self.batches: int = 0
 
     def make(
         self, batch: Batch, value: Any, raised: Raised | None = None, *, once: bool = False
     ) -> Steps:
-        """Attempt a batch, calling with its type, its address and `value`, as often as allowed.
+        """Request a batch, retrying as allowed. `value` is the count to read or values to write.
 
-        `raised` is how the first attempt has ended, if it was made; it has no events. With `once`
-        there is one attempt, whatever the options say.
+        If the caller already made the first attempt, `raised` is its failure, for which no events
+        are emitted here. `once` disables retries regardless of the options.
         """
         span, policy, origin = self._span, self._policy, self._origin
         request = (batch.object_type, batch.starting_address, value)
-        limit = 1 if once else self._limit
+        limit = 1 if once else self._max_attempts
         attempt = 0
         while True:
             attempt += 1
@@ -124,20 +125,20 @@ class Calls:
                     failure = error
                 raised = None
             else:
-                given = request_of(self.given, batch, attempt, limit)
+                metadata = request_of(self.metadata, batch, attempt, limit)
                 if origin is not None:
-                    given.update(_described(origin, span, batch))
-                with span.opened(given) as call:
+                    metadata.update(_request_metadata(origin, span, batch))
+                with span.opened(metadata) as call:
                     reply = yield request
                     if type(reply) is not Raised:
                         if span.stop.handlers:
                             result = Ok(None if span is WRITE_CALLBACK else reply)
-                            call.fill(_measured(span, batch), {"result": result})
+                            call.fill(_measurements(span, batch), {"result": result})
                         return reply
-                    failure = failed(call, span, batch, reply)
+                    failure = record_failure(call, span, batch, reply)
             if (
                 attempt >= limit
-                or (self._divides and failure.refusal)
+                or (self._splits and failure.refusal)
                 or is_final(failure, policy, writes=span is WRITE_CALLBACK)
             ):
                 break
@@ -158,33 +159,33 @@ class Calls:
             )
             raise failure
         finally:
-            del failure  # it refers to this frame, which would refer to it
+            del failure  # break the reference cycle between the exception and this frame
 
 
-def failed(call: Any, span: Any, batch: Batch, raised: Raised) -> DeviceError:
-    """Say in its span that a call has failed; what is no `DeviceError` ends the operation."""
+def record_failure(call: Any, span: Any, batch: Batch, raised: Raised) -> DeviceError:
+    """Record a failed call in its span. Return a `DeviceError`, and re-raise anything else."""
     try:
         raise raised.take()
     except DeviceError as error:
         if span.stop.handlers:
             result = {"result": Error(error.reason), **error.details}
-            call.fill(_measured(span, batch), result)
+            call.fill(_measurements(span, batch), result)
         return error
     except BaseException:
-        call.fill(_measured(span, batch))
+        call.fill(_measurements(span, batch))
         raise
 
 
-def _measured(span: Any, batch: Batch) -> MappingOf[str, int]:
+def _measurements(span: Any, batch: Batch) -> MappingOf[str, int]:
     return batch.measured if span is READ_CALLBACK else EMPTY
 
 
-def _described(origin: Origin, span: Any, batch: Batch) -> MappingOf[str, Any]:
+def _request_metadata(origin: Origin, span: Any, batch: Batch) -> MappingOf[str, Any]:
     describe = origin.write_request if span is WRITE_CALLBACK else origin.read_request
     return describe(batch.object_type, batch.address_count)
 
 
 def annotate(error: BaseException, note: str) -> None:
-    """Add a note to an exception, once even if the same exception is raised again and again."""
+    """Add a note to an exception, unless the same instance was raised and annotated before."""
     if note not in getattr(error, "__notes__", ()):
         error.add_note(note)

@@ -1,17 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which requests a set of mappings needs: mappings in, batches out, nothing else touched.
+"""Batch planning: a pure function that coalesces mappings into as few requests as possible.
 
-The rules are those of ModBoss 0.2.0. Mappings of one object type are taken by address, from the
-lowest up, and each joins the batch that is being made if
+The rules follow ModBoss 0.2.0. The mappings of each object type are visited in address order, and
+a mapping joins the current batch if
 
-*   the batch, the gap before the mapping and the mapping itself do not exceed the limit of one
-    request, and
-*   there is no gap, or it is no longer than `max_gap` and every address in it belongs to a mapping
-    that is safe to read unasked.
+*   the batch, the gap before the mapping and the mapping itself fit in one request, and
+*   there is no gap, or the gap is at most `max_gap` long and all its addresses belong to mappings
+    that are safe to read without being requested.
 
-Otherwise it begins the next batch. A mapping is never divided. One rule is our own: no
-batch crosses a fence, an address that a device has refused to be read across. Where mappings share
-addresses, a batch reads these once.
+Otherwise the mapping starts a new batch. A mapping is never split, and addresses shared by several
+mappings are read once. heliograph adds one rule: no batch crosses a *fence*, an address boundary
+that the device has refused to read across.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping
 
     Fences: TypeAlias = MappingOf[ObjectType, Sequence[int]]
-    """By object type, sorted addresses at which a batch has to begin."""
+    """The sorted addresses at which a new batch must start, by object type."""
 
 NO_FENCES: Final[Fences] = {}
 
@@ -39,27 +38,27 @@ _NAME: Final[Any] = attrgetter("name")
 
 
 class Batch(NamedTuple):
-    """A range of addresses of one type that one request reads or writes.
+    """A contiguous range of addresses of one object type that is read or written in one request.
 
-    Batches of a type share what they are batches of, so that a plan has few objects.
+    The batches of an object type share the `group` tuples, so that a plan allocates few objects.
     """
 
     object_type: ObjectType
     starting_address: int
     address_count: int
-    """How many addresses it has, gaps included."""
+    """The number of addresses, including gaps."""
     gap_addresses: int
-    """How many of the addresses belong to no requested mapping."""
+    """The number of addresses that belong to no requested mapping."""
     largest_gap: int
-    """Addresses of its largest single gap."""
+    """The length of the largest gap."""
     group: tuple[Mapping, ...]
-    """All mappings of the type that were requested, by address."""
+    """All requested mappings of this object type, in address order."""
     group_names: tuple[str, ...]
-    """Their names."""
+    """The names of the mappings in `group`."""
     begin: int
-    """Index of the batch's first mapping among them."""
+    """Index in `group` of the batch's first mapping."""
     end: int
-    """Index after the last one."""
+    """Index in `group` just past the batch's last mapping."""
 
     @property
     def mappings(self) -> tuple[Mapping, ...]:
@@ -71,12 +70,12 @@ class Batch(NamedTuple):
 
     @property
     def objects(self) -> int:
-        """How many of the addresses were requested."""
+        """The number of requested addresses, excluding gaps."""
         return self.address_count - self.gap_addresses
 
     @property
     def measured(self) -> dict[str, int]:
-        """What is measured of reading it."""
+        """The measurements for this batch's `read_callback` stop event."""
         return {"gap_addresses_read": self.gap_addresses, "largest_gap": self.largest_gap}
 
 
@@ -103,7 +102,7 @@ class SafeAddresses:
             self._runs[object_type] = firsts, ends
 
     def cover(self, object_type: ObjectType, first: int, end: int) -> bool:
-        """Say whether all addresses from `first` up to and without `end` are safe."""
+        """Return whether every address in `range(first, end)` is safe to read."""
         firsts, ends = self._runs.get(object_type, ((), ()))
         at = bisect_right(firsts, first) - 1
         return at >= 0 and ends[at] >= end
@@ -118,11 +117,11 @@ def plan(
     safe: SafeAddresses | None = None,
     fences: Fences = NO_FENCES,
 ) -> list[Batch]:
-    """Divide mappings into batches: types in the order in which they come, each type's by address.
+    """Group mappings into batches, ordered by object type (as first seen) and then by address.
 
-    No mapping may come twice; some may share addresses. By object type, `max_gap` is how long a
-    bridged gap may be, and `fences` are sorted addresses that no batch has others before. Only
-    addresses that are `safe` are bridged.
+    The mappings must be distinct but may overlap. `max_gap` is the longest gap to bridge, and
+    `fences` are the sorted addresses at which a batch must start, both by object type. A gap is
+    only bridged if `safe` covers it.
     """
     batches: list[Batch] = []
     for object_type, found in _by_type(mappings).items():
@@ -130,7 +129,7 @@ def plan(
         group = tuple(found)
         names = tuple(map(_NAME, group))
         limit = limits[object_type]
-        bridged = max_gap.get(object_type, 0) if max_gap and safe is not None else 0
+        max_bridged_gap = max_gap.get(object_type, 0) if max_gap and safe is not None else 0
         fenced = fences.get(object_type, ())
         begin = first = end = gaps = largest = 0
         for at, mapping in enumerate(group):
@@ -144,9 +143,13 @@ def plan(
                 and last - first <= limit
                 and (
                     not gap
-                    or (gap <= bridged and safe is not None and safe.cover(object_type, end, start))
+                    or (
+                        gap <= max_bridged_gap
+                        and safe is not None
+                        and safe.cover(object_type, end, start)
+                    )
                 )
-                and not (fenced and _crosses(fenced, end, start))
+                and not (fenced and _crosses_fence(fenced, end, start))
             ):
                 if gap:
                     gaps += gap
@@ -168,7 +171,7 @@ def plan(
 
 
 def batch_of(mappings: Sequence[Mapping]) -> Batch:
-    """Make one batch of mappings of one type that are sorted by address."""
+    """Create a single batch from mappings that have one object type and are sorted by address."""
     group = tuple(mappings)
     first = end = group[0].starting_address
     gaps = largest = 0
@@ -194,7 +197,7 @@ def _by_type(mappings: Iterable[Mapping]) -> dict[ObjectType, list[Mapping]]:
     return groups
 
 
-def _crosses(fenced: Sequence[int], end: int, start: int) -> bool:
-    """Say whether a fence stands where a mapping from `start` would join what ended at `end`."""
+def _crosses_fence(fenced: Sequence[int], end: int, start: int) -> bool:
+    """Return whether a fence lies between a batch's `end` and the next mapping's `start`."""
     at = bisect_left(fenced, end)
     return at < len(fenced) and fenced[at] <= start

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values made of what was read, a batch at a time."""
+"""Fast decoding of read responses, with one precompiled `struct` format per batch."""
 
 from __future__ import annotations
 
@@ -19,33 +19,34 @@ if TYPE_CHECKING:
     from heliograph.modboss.engine.batches import Batch
     from heliograph.modboss.schemas.mapping import Mapping
 
-_Program: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
+_CompiledStruct: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
 
+# Sentinels in `_places`, which otherwise holds each mapping's index among the unpacked values.
 _RAW: Final = -1
-"""Place of a mapping without a codec."""
-_SLOW: Final = -2
-"""Place of a mapping that only its codec can decode."""
+"""The mapping has no codec."""
+_NEEDS_CODEC: Final = -2
+"""The mapping must be decoded by calling its codec."""
 
 
 class Decoder:
-    """Makes values of the replies to batches.
+    """Decodes the responses to the batches of a read plan.
 
-    The registers of a batch are packed into bytes and unpacked again by one `struct` that has the
-    codes of all its mappings and skips the rest, so that most codecs need not be called at all.
-    Where that does not work, because a value has more than 16 bits or a codec is a user's own,
-    `Mapping.decode` is called.
+    A batch's registers are packed into bytes, then unpacked by a single `struct` format that
+    combines the format codes of its mappings and skips everything else. This avoids calling most
+    codecs. `Mapping.decode` is the fallback, for example for a custom codec or when a read function
+    returns a value that doesn't fit in 16 bits.
 
-    Everything is held in few flat tuples, which the garbage collector needs not walk through.
+    The state is kept in a few flat tuples to minimize work for the garbage collector.
     """
 
-    __slots__ = ("_alone", "_compiled", "_mappings", "_offsets", "_order", "_places", "_plain")
+    __slots__ = ("_compiled", "_fast_path", "_mappings", "_offsets", "_order", "_places", "_plain")
 
     def __init__(
         self, mappings: tuple[Mapping, ...], names: tuple[str, ...], batches: Sequence[Batch]
     ) -> None:
         self._mappings = mappings
-        compiled: list[_Program | None] = []
-        # First by the order of the batches, which is by type and address.
+        compiled: list[_CompiledStruct | None] = []
+        # These lists are built in batch order, and rearranged into request order below.
         found: list[str] = []
         offsets: list[int] = []
         places: list[int] = []
@@ -61,11 +62,11 @@ class Decoder:
                 found.append(mapping.name)
                 offsets.append(offset + address - start)
                 code = mapping.struct_code
-                if address < end:  # `struct` reads registers that mappings share for the first one
+                if address < end:  # `struct` can only unpack shared registers for the first mapping
                     grown = max(address + count - end, 0)
                     skipped += grown
                     end += grown
-                    places.append(_RAW if type(mapping.codec) is Raw else _SLOW)
+                    places.append(_RAW if type(mapping.codec) is Raw else _NEEDS_CODEC)
                     plain = False
                     continue
                 skipped += address - end
@@ -78,12 +79,12 @@ class Decoder:
                     plain = plain and mapping.finish is None
                 else:
                     skipped += count
-                    places.append(_RAW if type(mapping.codec) is Raw else _SLOW)
+                    places.append(_RAW if type(mapping.codec) is Raw else _NEEDS_CODEC)
                     plain = False
             if codes:
                 if skipped:
                     codes.append(f"{2 * skipped}x")
-                compiled.append(_program(batch.address_count, "".join(codes)))
+                compiled.append(_compile_struct(batch.address_count, "".join(codes)))
             else:
                 compiled.append(None)
             offset += batch.address_count
@@ -95,17 +96,17 @@ class Decoder:
         self._compiled = tuple(compiled)
         self._offsets = tuple(offsets)
         self._places = tuple(places)
-        # If `struct` makes all the values, they only have to be put in order.
+        # If `struct` produces all the final values, they only need to be reordered.
         self._plain = plain
         self._order: Callable[[Sequence[Any]], Sequence[Any]] | None = None
         if plain and self._places != tuple(range(place)):
             self._order = itemgetter(*self._places)
-        # Most reads are one batch of such values, in the order in which they were requested.
-        alone = plain and len(compiled) == 1 and self._order is None
-        self._alone = compiled[0] if alone else None
+        # Most reads are a single batch of such values that is already in request order.
+        fast_path = plain and len(compiled) == 1 and self._order is None
+        self._fast_path = compiled[0] if fast_path else None
 
     def encoded(self, replies: Sequence[list[Any]]) -> list[Any]:
-        """Give what was read of each mapping, in the order of the names: a value or a list."""
+        """Return each mapping's raw value or list of raw values, in request order."""
         raw = _joined(replies)
         values = []
         for mapping, offset in zip(self._mappings, self._offsets, strict=True):
@@ -119,18 +120,18 @@ class Decoder:
         context: MappingOf[str, Any],
         undecoded: dict[str, Exception] | None = None,
     ) -> Sequence[Any]:
-        """Decode what was read, in the order of the names.
+        """Return each mapping's decoded value, in request order.
 
-        If there is an `undecoded`, it is given the exceptions of codecs, by name, in place of the
-        caller. The values of these mappings are None.
+        If `undecoded` is passed, codec exceptions are stored in it by name instead of being raised,
+        and the values of those mappings are None.
         """
-        alone = self._alone
-        if alone is not None:
-            pack, unpack = alone
+        fast_path = self._fast_path
+        if fast_path is not None:
+            pack, unpack = fast_path
             try:
                 return unpack(pack(*replies[0]))
             except struct.error:
-                return self._each(replies, [], context, undecoded)
+                return self._decode_each(replies, [], context, undecoded)
         unpacked: list[Any] = []
         try:
             for program, reply in zip(self._compiled, replies, strict=True):
@@ -142,16 +143,16 @@ class Decoder:
         else:
             if self._plain:
                 return unpacked if self._order is None else self._order(unpacked)
-        return self._each(replies, unpacked, context, undecoded)
+        return self._decode_each(replies, unpacked, context, undecoded)
 
-    def _each(
+    def _decode_each(
         self,
         replies: Sequence[list[Any]],
         unpacked: list[Any],
         context: MappingOf[str, Any],
         undecoded: dict[str, Exception] | None,
     ) -> list[Any]:
-        """Decode one mapping after the other; `unpacked` is empty if that was not to be."""
+        """Decode the mappings one by one. `unpacked` is empty if bulk unpacking failed."""
         raw = _joined(replies)
         values = []
         for mapping, place, offset in zip(self._mappings, self._places, self._offsets, strict=True):
@@ -175,7 +176,7 @@ class Decoder:
             except Exception as error:
                 if undecoded is None:
                     raise
-                # The reading keeps the exception, and tracebacks would keep all of these frames.
+                # The reading stores the exception, whose traceback would keep these frames alive.
                 error.__cause__ = error.__context__ = None
                 undecoded[mapping.name] = error.with_traceback(None)
                 values.append(None)
@@ -183,8 +184,8 @@ class Decoder:
 
 
 @lru_cache(maxsize=512)
-def _program(count: int, codes: str) -> _Program:
-    """Make what packs and unpacks a batch; shared, because making it takes longer than using it."""
+def _compile_struct(count: int, codes: str) -> _CompiledStruct:
+    """Compile the pack and unpack functions for a batch. Cached, as compiling is slow."""
     return struct.Struct(f">{count}H").pack, struct.Struct(f">{codes}").unpack
 
 

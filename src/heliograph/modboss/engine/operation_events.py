@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the events of reads and writes carry, and what of it is prepared once for a plan.
+"""Event metadata for reads and writes, precomputed once per plan where possible.
 
-Most of it depends on the plan and the device alone, and copying a dict is several times as fast as
-making it. What differs each time is put into the copies: the context and the number of attempts.
+Most metadata depends only on the plan and the device, and copying a dict is several times faster
+than building one. The per-call values (the context and the attempt limit) are set on the copies.
 """
 
 from __future__ import annotations
@@ -18,29 +18,29 @@ if TYPE_CHECKING:
 
 
 class Origin(Protocol):
-    """What a device adds to the metadata of the events of its operations."""
+    """The device-specific metadata for the events of an operation."""
 
     @property
     def operation(self) -> Mapping[str, Any]:
-        """Metadata of operations and of their callbacks."""
+        """The metadata for both the operation and its callbacks."""
         ...
 
     def read_request(self, object_type: ObjectType, count: int, /) -> Mapping[str, Any]:
-        """Give metadata of the callback that reads so many objects of a type."""
+        """Return the callback metadata for a read of `count` objects."""
         ...
 
     def write_request(self, object_type: ObjectType, count: int, /) -> Mapping[str, Any]: ...
 
     @property
     def prepared(self) -> PlanCache[Prepared]:
-        """Where operations keep what they have prepared of all this."""
+        """The device's cache of precomputed metadata, by plan."""
         ...
 
 
 class Prepared:
-    """The events of a planned read, but for what differs each time; for copying.
+    """Templates for the events of a read plan, which callers copy and complete.
 
-    For each batch, `requests` has the metadata of the first attempt at it and what is measured.
+    `requests` holds the metadata and measurements for the first attempt at each batch.
     """
 
     __slots__ = ("operation", "requests")
@@ -65,17 +65,17 @@ class Prepared:
 def operation_of(
     schema_name: str, names: tuple[str, ...], context: Any, origin: Origin | None
 ) -> dict[str, Any]:
-    """Give the metadata that an operation's events and those of its callbacks have in common."""
-    given: dict[str, Any] = {"schema": schema_name, "names": names, "context": context}
+    """Return the metadata shared by the events of an operation and of its callbacks."""
+    metadata: dict[str, Any] = {"schema": schema_name, "names": names, "context": context}
     if origin is not None:
-        given.update(origin.operation)
-    return given
+        metadata.update(origin.operation)
+    return metadata
 
 
 def request_of(
     operation: Mapping[str, Any], batch: Batch, attempt: int, max_attempts: int
 ) -> dict[str, Any]:
-    """Give the metadata of a batch's callback, but for what a device adds."""
+    """Return the metadata of a batch's callback, without the device's function code fields."""
     return {
         **operation,
         "names": batch.names,

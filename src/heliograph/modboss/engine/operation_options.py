@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The options of reads and writes, checked before anything happens."""
+"""Validation of the options of reads and writes, before any request is sent."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.impossible_values import Judge
 
 MaxGap: TypeAlias = "int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None"
-"""How many addresses a bridged gap has at most: of all types, or by type."""
+"""The maximum length of a bridged gap, overall or by object type."""
 
 OnRefusal: TypeAlias = Literal["raise", "split"]
-"""What follows when a device refuses a block."""
+"""How to handle a batch that the device rejects."""
 
 OnDecodeError: TypeAlias = Literal["raise", "omit"]
-"""What follows when a value that was read has no meaning."""
+"""How to handle a value that cannot be decoded."""
 
 Gaps: TypeAlias = "int | tuple[int, ...]"
-"""A checked `max_gap`: of all types, or of each type in the order of `OBJECT_TYPES`."""
+"""A normalized `max_gap`: one value, or one per object type in the order of `OBJECT_TYPES`."""
 
 
 class Options:
-    """The options of a read or a write; `heliograph.modboss.read` says what they mean."""
+    """The validated options of a read or write. See `heliograph.modboss.read` for their meaning."""
 
     __slots__ = (
         "attempts",
@@ -64,61 +64,63 @@ class Options:
         judge: Judge | None = None,
     ) -> None:
         self.gaps: Gaps = check_gaps(max_gap)
-        self.attempts: int = _attempts(max_attempts, retry)
+        self.attempts: int = _check_attempts(max_attempts, retry)
         check_context(context)
         self.context: MappingOf[str, Any] = context
-        self.decode: bool = _boolean("decode", decode)
-        self.debug: bool = _boolean("debug", debug)
+        self.decode: bool = _check_boolean("decode", decode)
+        self.debug: bool = _check_boolean("debug", debug)
         self.retry: RetryPolicy | None = retry
-        self.splits: bool = _choice("on_refusal", on_refusal, "raise", "split")
+        self.splits: bool = _check_choice("on_refusal", on_refusal, "raise", "split")
         self.refusals: Refusals | None = refusals
         if refusals is not None:
             self._check_refusals()
-        self.omits: bool = _choice("on_decode_error", on_decode_error, "raise", "omit")
+        self.omits: bool = _check_choice("on_decode_error", on_decode_error, "raise", "omit")
         self.origin: Origin | None = origin
         self.judge: Judge | None = judge
 
     def _check_refusals(self) -> None:
-        """Refuse a memory that nothing would be put into."""
+        """Reject a `refusals` option that has the wrong type or would never be used."""
         given: object = self.refusals
         if not isinstance(given, Refusals):
             text = f"refusals is {shown(given)}; it must be a Refusals or None"
             raise OptionError(text, options=("refusals",))
         if not self.splits:
-            text = "refusals are remembered with on_refusal='split' only"
+            text = "refusals requires on_refusal='split'"
             raise OptionError(text, options=("refusals",))
 
 
 def check_gaps(max_gap: Any) -> Gaps:
-    """Return a `max_gap` as a key of plans."""
+    """Validate `max_gap` and return it in a hashable form, for use in plan cache keys."""
     if max_gap is None:
         return 0
     if isinstance(max_gap, list | tuple):
         try:
             max_gap = dict(max_gap)
         except (TypeError, ValueError):
-            _refuse_gap(f"max_gap is {shown(max_gap)}; a list must be of pairs, type and gap")
+            _raise_invalid_gap(
+                f"max_gap is {shown(max_gap)}; a list must contain (type, gap) pairs"
+            )
     if isinstance(max_gap, MappingOf):
         unknown = [each for each in max_gap if each not in OBJECT_TYPES]
         if unknown:
             types, listed = ", ".join(OBJECT_TYPES), ", ".join(map(shown, unknown))
-            _refuse_gap(f"max_gap has unknown object types: {listed}; there are: {types}")
+            _raise_invalid_gap(f"max_gap has unknown object types: {listed}; expected: {types}")
         for object_type, gap in max_gap.items():
-            if not _whole(gap, 0):
-                _refuse_gap(
-                    f"max_gap of {object_type} is {shown(gap)}; it must be an integer from 0"
+            if not _is_int_at_least(gap, 0):
+                _raise_invalid_gap(
+                    f"max_gap of {object_type} is {shown(gap)}; it must be a non-negative integer"
                 )
         return tuple([max_gap.get(each, 0) for each in OBJECT_TYPES])
-    if not _whole(max_gap, 0):
-        _refuse_gap(
-            f"max_gap is {shown(max_gap)}; it must be an integer from 0, or one for each object "
-            "type, such as {'holding_register': 8}"
+    if not _is_int_at_least(max_gap, 0):
+        _raise_invalid_gap(
+            f"max_gap is {shown(max_gap)}; it must be a non-negative integer, or one per "
+            "object type, such as {'holding_register': 8}"
         )
     return int(max_gap)
 
 
 def check_context(context: Any) -> None:
-    """Refuse a context that is not a mapping."""
+    """Raise `OptionError` unless the context is a mapping."""
     if not isinstance(context, MappingOf):
         raise OptionError(
             f"context is {shown(context)}; it must be a mapping, such as a dict",
@@ -126,10 +128,10 @@ def check_context(context: Any) -> None:
         )
 
 
-def _attempts(max_attempts: Any, retry: Any) -> int:
-    if not _whole(max_attempts, 1):
+def _check_attempts(max_attempts: Any, retry: Any) -> int:
+    if not _is_int_at_least(max_attempts, 1):
         raise OptionError(
-            f"max_attempts is {shown(max_attempts)}; it must be an integer from 1",
+            f"max_attempts is {shown(max_attempts)}; it must be a positive integer",
             options=("max_attempts",),
         )
     if retry is None:
@@ -146,23 +148,23 @@ def _attempts(max_attempts: Any, retry: Any) -> int:
     return retry.attempts
 
 
-def _boolean(option: str, value: Any) -> bool:
+def _check_boolean(option: str, value: Any) -> bool:
     if isinstance(value, bool):
         return value
     raise OptionError(f"{option} is {shown(value)}; it must be True or False", options=(option,))
 
 
-def _choice(option: str, value: Any, usual: str, other: str) -> bool:
-    """Say whether an option has the value that is not the usual one."""
-    if value in (usual, other):
+def _check_choice(option: str, value: Any, default: str, other: str) -> bool:
+    """Validate an option that has two choices, and return whether it is the non-default one."""
+    if value in (default, other):
         return bool(value == other)
-    text = f"{option} is {shown(value)}; it must be {usual!r} or {other!r}"
+    text = f"{option} is {shown(value)}; it must be {default!r} or {other!r}"
     raise OptionError(text, options=(option,))
 
 
-def _whole(value: Any, lowest: int) -> bool:
+def _is_int_at_least(value: Any, lowest: int) -> bool:
     return isinstance(value, int) and not isinstance(value, bool) and value >= lowest
 
 
-def _refuse_gap(text: str) -> NoReturn:
+def _raise_invalid_gap(text: str) -> NoReturn:
     raise OptionError(text, "invalid_max_gap", ("max_gap",))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plans that were made, by the names that were requested."""
+"""A bounded cache of read and write plans, keyed by the requested names."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ if TYPE_CHECKING:
 
 P = TypeVar("P")
 
-# Our choice: more than a program has different reads of one schema; those that make up their names
-# as they go begin anew, which costs a plan each.
-MOST_PLANS: Final = 256
+# More than the number of distinct reads that an application typically makes on one schema. One that
+# generates its name lists dynamically overflows the cache, which only costs replanning.
+MAX_PLANS: Final = 256
 
 
 class PlanCache(Generic[P]):
-    """A dictionary of plans that is emptied when it is full.
+    """A dict of plans that is cleared when it reaches its maximum size.
 
-    Plans are made of few objects, and the keys are tuples of strings, so that the garbage collector
-    has little to walk through. Threads that miss at the same time make the same plan twice.
+    Plans consist of few objects and the keys are tuples of strings, which keeps garbage collection
+    cheap. There is no lock: threads that miss concurrently just build the same plan twice.
     """
 
-    __slots__ = ("_most", "_plans", "get")
+    __slots__ = ("_max_size", "_plans", "get")
 
-    def __init__(self, most: int = MOST_PLANS) -> None:
-        self._most = most
+    def __init__(self, max_size: int = MAX_PLANS) -> None:
+        self._max_size = max_size
         self._plans: dict[Hashable, P] = {}
         self.get: Final = self._plans.get
 
     def put(self, key: Hashable, plan: P) -> P:
-        if len(self._plans) >= self._most:
+        if len(self._plans) >= self._max_size:
             self._plans.clear()
         self._plans[key] = plan
         return plan

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One read by name, as a generator without I/O (see `attempts`): check, plan, request, decode."""
+"""The read operation as a sans-I/O generator (see `attempts`): validate, plan, request, decode."""
 
 from __future__ import annotations
 
@@ -7,11 +7,22 @@ from collections.abc import Sequence
 from time import time
 from typing import TYPE_CHECKING, Any
 
-from heliograph.modboss.engine.attempts import NO_HANDLERS, Calls, Raised, failed, has_handlers
+from heliograph.modboss.engine.attempts import (
+    NO_HANDLERS,
+    Calls,
+    Raised,
+    has_handlers,
+    record_failure,
+)
 from heliograph.modboss.engine.operation_events import Prepared, operation_of
 from heliograph.modboss.engine.refusals import Refusals
 from heliograph.modboss.engine.refused_batches import Splitter
-from heliograph.modboss.engine.requested_names import MANY, ReadPlan, measured, planner_of
+from heliograph.modboss.engine.requested_names import (
+    IDENTITY_LOOKUP_THRESHOLD,
+    ReadPlan,
+    measured,
+    planner_of,
+)
 from heliograph.modboss.errors import (
     DecodeError,
     DeviceError,
@@ -41,16 +52,16 @@ if TYPE_CHECKING:
 def reading(
     schema: type[Schema], names: str | Field[Any] | Iterable[str | Field[Any]], options: Options
 ) -> Steps:
-    """Read mappings by name; the arguments are those of `heliograph.modboss.read`."""
+    """Read mappings by name. See `heliograph.modboss.read` for the arguments."""
     planner = schema._plans or planner_of(schema)
-    key, single = _asked(names)
-    plan = _known_plan(planner, key, options.gaps)
-    # Names are checked before the first event.
-    mappings = planner.asked(key) if plan is None else plan.mappings
+    key, single = _plan_key(names)
+    plan = _cached_plan(planner, key, options.gaps)
+    # Validate the names before emitting any event.
+    mappings = planner.readable(key) if plan is None else plan.mappings
     listed = tuple([each.name for each in mappings]) if plan is None else plan.names
 
     # Build events only if a handler is attached when the read starts.
-    reports = (
+    emits_events = (
         READ.start.handlers
         or READ.stop.handlers
         or READ.exception.handlers
@@ -58,43 +69,43 @@ def reading(
         or READ_CALLBACK.stop.handlers
         or READ_CALLBACK.exception.handlers
     )
-    work = _Work(schema, planner, listed, options)
+    state = _ReadState(schema, planner, listed, options)
     failure: DeviceError | DecodeError | None = None
     value: Any = None
-    with READ.opened(work.operation(plan)) if reports else NO_HANDLERS as span:
+    with READ.opened(state.operation(plan)) if emits_events else NO_HANDLERS as span:
         if plan is None:
             plan = planner.reads.put((key, options.gaps), planner.read_plan(mappings, options.gaps))
-        work.plan = work.taken = plan
+        state.plan = state.taken = plan
         try:
             try:
                 if options.splits:
-                    replies = yield from work.request_in_parts(key)
+                    replies = yield from state.request_in_parts(key)
                 else:
-                    replies = yield from work.request(reports)
+                    replies = yield from state.request(emits_events)
             except DeviceError as error:
                 failure = error
             else:
                 try:
-                    value = work.value(replies, single)
+                    value = state.value(replies, single)
                 except DecodeError as error:
                     failure = error
         except BaseException:
             if span is not None:
-                span.fill(work.measured())
+                span.fill(state.measured())
             raise
         if span is not None and READ.stop.handlers:
             reason = failure.reason if isinstance(failure, DeviceError) else failure
-            span.fill(work.measured(), {"result": Ok(value) if failure is None else Error(reason)})
+            span.fill(state.measured(), {"result": Ok(value) if failure is None else Error(reason)})
     if failure is None:
         return value
     try:
         raise failure
     finally:
-        del failure  # it refers to this frame, which would refer to it
+        del failure  # break the reference cycle between the exception and this frame
 
 
-def _asked(names: Any) -> tuple[str | tuple[Any, ...], bool]:
-    """Return names as a key of plans, and whether they are one name that stands for its value."""
+def _plan_key(names: Any) -> tuple[str | tuple[Any, ...], bool]:
+    """Return the plan cache key for the names, and whether the result is a single bare value."""
     if isinstance(names, tuple):
         return names, False
     if isinstance(names, str):
@@ -109,23 +120,23 @@ def _asked(names: Any) -> tuple[str | tuple[Any, ...], bool]:
         ) from None
 
 
-def _known_plan(planner: Planner, key: Any, gaps: Gaps) -> ReadPlan | None:
+def _cached_plan(planner: Planner, key: Any, gaps: Gaps) -> ReadPlan | None:
     try:
-        if type(key) is tuple and len(key) > MANY:
-            return planner.kept(key, gaps)
+        if type(key) is tuple and len(key) > IDENTITY_LOOKUP_THRESHOLD:
+            return planner.cached_by_identity(key, gaps)
         return planner.reads.get((key, gaps))
-    except TypeError:  # there is something among the names that is not hashable
+    except TypeError:  # one of the names is unhashable
         return None
 
 
-class _Work:
-    """A read under way: its plan, and how far its requests have come.
+class _ReadState:
+    """The state of one read in progress.
 
-    `taken` is the plan of what has been read: without what the device refused.
+    `taken` is the plan that was actually read, without the mappings that the device rejected.
     """
 
     __slots__ = (
-        "_begun",
+        "_batches_started",
         "_calls",
         "_names",
         "_options",
@@ -147,9 +158,9 @@ class _Work:
         self._refused: dict[str, object] = {}
         self.plan: ReadPlan
         self.taken: ReadPlan
-        self._begun = 0
+        self._batches_started = 0
         self._calls: Calls | None = None
-        self._times: list[float] = []  # when the reply to each request came, if there are several
+        self._times: list[float] = []  # when each response arrived, if there are several
 
     def operation(self, plan: ReadPlan | None) -> dict[str, Any]:
         """Return the metadata of the read's own events."""
@@ -158,36 +169,39 @@ class _Work:
             return operation_of(
                 self._schema.schema_name, self._names, options.context, options.origin
             )
-        given = _prepared(self._schema.schema_name, plan, options.origin).operation.copy()
-        given["context"] = options.context
-        return given
+        event_metadata = _prepared(self._schema.schema_name, plan, options.origin).operation.copy()
+        event_metadata["context"] = options.context
+        return event_metadata
 
     def measured(self) -> dict[str, int]:
-        """Say how much was attempted: so many batches once, and again those that `calls` took over.
+        """Return the measurements of the batches attempted so far.
 
-        With none begun, it was `calls` that made all of them.
+        `request` makes the first attempt at each batch itself and hands failures to `_calls`, which
+        counts that attempt again. With `request_in_parts`, `_calls` makes every attempt.
         """
-        plan, begun, calls = self.plan, self._begun, self._calls
+        plan, started, calls = self.plan, self._batches_started, self._calls
         if calls is None:
-            if begun == len(plan.batches):
+            if started == len(plan.batches):
                 return plan.measured
-            return measured(plan.batches[:begun], begun)
-        if not begun:
+            return measured(plan.batches[:started], started)
+        if not started:
             return measured(plan.batches[: calls.batches], calls.attempts)
-        return measured(plan.batches[:begun], begun - calls.batches + calls.attempts)
+        return measured(plan.batches[:started], started - calls.batches + calls.attempts)
 
     # -- Requests ---------------------------------------------------------------------------------
 
-    def request(self, reports: object) -> Generator[Effect, Any, list[list[Any]]]:
-        """Make the requests of the plan, and return the replies."""
+    def request(self, emits_events: object) -> Generator[Effect, Any, list[list[Any]]]:
+        """Perform the plan's requests and return the responses."""
         plan, options = self.plan, self._options
-        prepared = _prepared(self._schema.schema_name, plan, options.origin) if reports else None
-        # A read function may fill the same list again and again; alone it is used up at once.
+        prepared = (
+            _prepared(self._schema.schema_name, plan, options.origin) if emits_events else None
+        )
+        # A read function may reuse its list, so copy responses unless there is only one.
         several = len(plan.requests) > 1
         replies: list[list[Any]] = []
         for request in plan.requests:
-            batch = self._begun
-            self._begun += 1
+            batch = self._batches_started
+            self._batches_started += 1
             if prepared is not None and has_handlers(READ_CALLBACK):
                 metadata, measurements = prepared.requests[batch]
                 metadata = metadata.copy()
@@ -196,17 +210,19 @@ class _Work:
                 with READ_CALLBACK.opened(metadata) as call:
                     reply = yield request
                     if type(reply) is Raised:
-                        reply = Raised(failed(call, READ_CALLBACK, plan.batches[batch], reply))
+                        reply = Raised(
+                            record_failure(call, READ_CALLBACK, plan.batches[batch], reply)
+                        )
                     elif READ_CALLBACK.stop.handlers:
                         call.fill(measurements, {"result": Ok(reply)})
             else:
                 reply = yield request
             if type(reply) is Raised:
-                calls = self._begin_calls()
+                calls = self._ensure_calls()
                 calls.batches += 1
                 reply = yield from calls.make(plan.batches[batch], request[2], reply)
             if type(reply) is not list or len(reply) != request[2]:
-                reply = _checked(plan.batches[batch], reply)
+                reply = _checked_response(plan.batches[batch], reply)
             if several:
                 reply = reply.copy()
                 self._times.append(time())
@@ -214,19 +230,21 @@ class _Work:
         return replies
 
     def request_in_parts(self, key: Any) -> Generator[Effect, Any, list[list[Any]]]:
-        """Make the requests around what the device refuses, and divide those that it refuses."""
+        """Perform the requests, avoiding known refusals and splitting newly rejected batches."""
         options = self._options
-        memory = Refusals() if options.refusals is None else options.refusals
-        plan, self._refused = _around(memory, self._planner, self.plan, key, options.gaps)
+        refusals = Refusals() if options.refusals is None else options.refusals
+        plan, self._refused = _plan_around_refusals(
+            refusals, self._planner, self.plan, key, options.gaps
+        )
         self.plan = self.taken = plan
         replies: list[list[Any]] = []
 
         def take(batch: Batch, reply: Any) -> None:
-            replies.append(_checked(batch, reply).copy())
+            replies.append(_checked_response(batch, reply).copy())
             self._times.append(time())
 
-        calls = self._begin_calls()
-        splitter = Splitter(calls, "read", lambda batch: batch.address_count, take, memory)
+        calls = self._ensure_calls()
+        splitter = Splitter(calls, "read", lambda batch: batch.address_count, take, refusals)
         yield from splitter.run(plan.batches)
         if splitter.divided:
             self._refused |= {each.name: error.reason for each, error in splitter.refused.items()}
@@ -234,29 +252,29 @@ class _Work:
             self.taken = ReadPlan(wanted, splitter.accepted)
         return replies
 
-    def _begin_calls(self) -> Calls:
+    def _ensure_calls(self) -> Calls:
         if self._calls is None:
             options = self._options
-            given = operation_of(
+            event_metadata = operation_of(
                 self._schema.schema_name, self._names, options.context, options.origin
             )
-            self._calls = Calls(READ_CALLBACK, given, options)
+            self._calls = Calls(READ_CALLBACK, event_metadata, options)
         return self._calls
 
     # -- Values -----------------------------------------------------------------------------------
 
     def value(self, replies: list[list[Any]], single: bool) -> Any:
-        """Decode the replies: to the value of a single name, or else to values by name."""
-        # A single name has nothing beside it that a value without meaning could hide.
+        """Decode the responses into a bare value for a single name, or into a `Reading`."""
+        # A single name always raises its decode error, since there are no other values to return.
         undecoded: dict[str, Exception] | None = {} if self._options.omits and not single else None
         values = self._values(replies, undecoded)
         if single:
             return values[0]
         found = dict(zip(self.taken.names, values, strict=True))
         if undecoded:
-            self._leave_out(undecoded, found)
+            self._omit_undecoded(undecoded, found)
         refused = self._refused
-        if refused:  # in the order of the names
+        if refused:  # restore request order
             refused = {name: refused[name] for name in self._names if name in refused}
         times: dict[str, float] = {}
         if len(self._times) > 1:
@@ -267,13 +285,13 @@ class _Work:
     def _values(
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
-        """Give what the caller gets for each mapping, in the order of the names."""
+        """Return each mapping's result (decoded, raw or debug), in request order."""
         options, plan = self._options, self.taken
         if not options.debug:
             if not options.decode:
                 return plan.decoder.encoded(replies)
             return self._decoded(replies, undecoded)
-        described: list[dict[str, Any]] = [
+        debug_entries: list[dict[str, Any]] = [
             {
                 "type": mapping.object_type,
                 "address_range": mapping.addresses,
@@ -286,21 +304,21 @@ class _Work:
         ]
         if options.decode:
             decoded = self._decoded(replies, undecoded)
-            for description, value in zip(described, decoded, strict=True):
+            for description, value in zip(debug_entries, decoded, strict=True):
                 description["value"] = value
-        return described
+        return debug_entries
 
     def _decoded(
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
-        """Decode the replies, and take out what the device cannot have."""
+        """Decode the responses and filter out impossible values."""
         plan, judge = self.taken, self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
         if judge is None and self._schema._ignored:
             judge = Judge(self._schema.schema_name, self._schema._ignored)
         if not judge:
             return values
-        sifted = list(values)
+        filtered = list(values)
         for at, mapping in enumerate(plan.mappings):
             place = mapping.object_type, mapping.starting_address
             error = judge.refuse(mapping.name, *place, values[at])
@@ -308,11 +326,11 @@ class _Work:
                 if undecoded is None:
                     raise error
                 undecoded[mapping.name] = error
-                sifted[at] = None
-        return sifted
+                filtered[at] = None
+        return filtered
 
-    def _leave_out(self, undecoded: dict[str, Exception], values: dict[str, Any]) -> None:
-        """Take values without meaning out of a reading, with an event for each."""
+    def _omit_undecoded(self, undecoded: dict[str, Exception], values: dict[str, Any]) -> None:
+        """Remove the undecodable values from a reading and emit an event for each."""
         origin = self._options.origin
         about = EMPTY if origin is None else origin.operation
         for name, error in undecoded.items():
@@ -341,8 +359,8 @@ def _prepared(schema_name: str, plan: ReadPlan, origin: Origin | None) -> Prepar
     return prepared
 
 
-def _checked(batch: Batch, reply: Any) -> list[Any]:
-    """Return the values of a reply, of which there must be as many as were requested."""
+def _checked_response(batch: Batch, reply: Any) -> list[Any]:
+    """Normalize a response to a list, and check that it has the requested number of values."""
     if type(reply) is list:
         values = reply
     elif reply is None:
@@ -362,18 +380,18 @@ def _checked(batch: Batch, reply: Any) -> list[Any]:
     return values
 
 
-def _around(
-    memory: Refusals, planner: Planner, plan: ReadPlan, key: Any, gaps: Gaps
+def _plan_around_refusals(
+    refusals: Refusals, planner: Planner, plan: ReadPlan, key: Any, gaps: Gaps
 ) -> tuple[ReadPlan, dict[str, object]]:
-    """Plan a read without what the device is known to refuse; return also the reasons, by name."""
-    if not memory.heeds("read"):
+    """Replan a read to skip known refusals. Also return the skipped names with their reasons."""
+    if not refusals.heeds("read"):
         return plan, {}
-    cached = (memory.version, planner, key, gaps)
-    made = memory.plans.get(cached)
+    cached = (refusals.version, planner, key, gaps)
+    made = refusals.plans.get(cached)
     if made is None:
-        left_out = memory.left_out(plan.mappings)
+        left_out = refusals.left_out(plan.mappings)
         wanted = [each for each in plan.mappings if each.name not in left_out]
-        made = planner.read_plan(wanted, gaps, memory.fences("read")), left_out
-        memory.plans.put(cached, made)
+        made = planner.read_plan(wanted, gaps, refusals.fences("read")), left_out
+        refusals.plans.put(cached, made)
     around, left_out = made
     return around, dict(left_out)

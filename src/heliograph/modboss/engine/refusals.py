@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a device has refused: remembered, so that its neighbours are read without it."""
+"""Remembers the address ranges that a device rejects, so that later requests can avoid them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from bisect import insort
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
 
 from heliograph.modboss.engine.plan_cache import PlanCache
-from heliograph.modboss.errors import SILENT
+from heliograph.modboss.errors import NO_RESPONSE_REASONS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -20,31 +20,31 @@ Operation: TypeAlias = Literal["read", "write"]
 
 
 class Refusal(NamedTuple):
-    """A range of addresses that a device refuses to read, or to write."""
+    """An address range for which a device rejects reads or writes."""
 
     operation: Operation
     object_type: ObjectType
     starting_address: int
     address_count: int
     reason: object
-    """The `reason` of the `DeviceError` it was refused with."""
+    """The `reason` of the `DeviceError` that rejected it."""
 
 
 class Refusals:
-    """Remembers what one device refuses; hand it to every operation on that device.
+    """The address ranges that one device rejects. Pass it to every operation on that device.
 
-    With `on_refusal="split"` a block that the device refuses is divided until it is known which
-    mappings it refuses, or where it wants a request to begin. Both is remembered here: refused
-    mappings are not read again as long as something else is asked for too, nor read to bridge a
-    gap, and written in a request of their own; requests begin where the device wants them to.
+    With `on_refusal="split"`, a rejected batch is bisected to find either the rejected mappings or
+    a boundary (a *fence*) that requests must not cross. Both are remembered here. Rejected mappings
+    are skipped by reads that also request other mappings, are not read to bridge gaps, and are
+    written in separate requests. Later batches are split at the fences.
 
-    A mapping that is asked for alone is always tried, and forgotten here if the device takes it. It
-    is remembered only if the device took something else in the same operation: one that refuses
-    everything, as some do while they start, is not written off.
+    A mapping that is requested on its own is always tried, and its entry is removed if the device
+    accepts it. A rejection is only remembered if the device accepted something else in the same
+    operation, because some devices reject everything while they start up.
 
-    Registers about which a device is silent, while it answers other requests, count as refused.
+    Registers for which an otherwise responsive device times out count as rejected.
 
-    There is at most one refusal, and one place to begin, for each address of the device.
+    The size is bounded by one refusal and one fence per device address.
     """
 
     __slots__ = ("_fences", "_refused", "plans", "silences", "version", "weak", "witness")
@@ -53,15 +53,16 @@ class Refusals:
         self._refused: dict[tuple[Operation, ObjectType, int, int], Refusal] = {}
         self._fences: dict[Operation, dict[ObjectType, list[int]]] = {"read": {}, "write": {}}
         self.version: int = 0
-        """Grows whenever something is learned or forgotten."""
+        """Incremented whenever a refusal or fence is added or removed."""
         self.plans: PlanCache[Any] = PlanCache()
-        """Plans made around what is refused, by version and what else they depend on."""
+        """Cached plans that avoid the refusals, keyed by version and request."""
         self.witness: Mapping | None = None
-        """What the device has answered last; None if it does not answer that any more, either."""
+        """The mapping last read successfully, used to check that the device is still responsive.
+        None if that check has failed."""
         self.silences: int = 0
-        """How many reads have failed because the device was silent about everything."""
+        """The number of reads that failed because the device did not respond at all."""
         self.weak: int = 0
-        """For how many more answers the link counts as one that loses some."""
+        """The number of further responses for which the link is considered lossy."""
 
     def __iter__(self) -> Iterator[Refusal]:
         return iter(list(self._refused.values()))
@@ -77,66 +78,68 @@ class Refusals:
         return f"<Refusals: {refused or 'none'}>"
 
     def forget(self, *, silent: bool = True) -> None:
-        """Forget everything, after the device got another firmware, for example.
+        """Clear all refusals and fences, for example after a firmware update.
 
         Args:
-            silent: Whether to forget also the registers about which the device is silent. To find
-                them again costs many time-outs.
+            silent: Whether to also clear the registers for which the device does not respond.
+                Finding them again takes many timeouts.
         """
         kept = {} if silent else self._refused
-        self._refused = {key: each for key, each in kept.items() if each.reason in SILENT}
+        self._refused = {
+            key: each for key, each in kept.items() if each.reason in NO_RESPONSE_REASONS
+        }
         self._fences = {"read": {}, "write": {}}
         self._changed()
 
-    # -- For the operations -----------------------------------------------------------------------
+    # -- Used by the operations -------------------------------------------------------------------
 
     def note_silence(self) -> None:
-        """Learn that the device answers nothing; after some times it is no weak link any more."""
+        """Record that the device is unresponsive. If this repeats, it is down rather than lossy."""
         self.witness = None
         self.silences += 1
         self.weak //= 4
 
     def heeds(self, operation: Operation) -> bool:
-        """Say whether there is anything that a plan has to heed."""
+        """Return whether there are refusals or fences that a plan must take into account."""
         return bool(self._refused or self._fences[operation])
 
     def of(self, operation: Operation, mapping: Mapping) -> Refusal | None:
-        """Give the refusal of a mapping."""
+        """Return the mapping's refusal, or None if it has none."""
         return self._refused.get(_key(operation, mapping))
 
     def left_out(self, mappings: Sequence[Mapping]) -> dict[str, object]:
-        """Give the names that a read leaves out, and why."""
+        """Return the mappings that a read should skip, as a dict of reasons by name."""
         known = {each.name: self.of("read", each) for each in mappings}
         refused = {name: refusal.reason for name, refusal in known.items() if refusal is not None}
-        # If all are refused, the question is whether they still are.
+        # If every requested mapping is refused, skip none, to find out whether that still holds.
         return {} if len(refused) == len(known) else refused
 
     def fences(self, operation: Operation) -> Fences:
-        """Give the addresses at which requests have to begin."""
+        """Return the sorted addresses at which a new request must start, by object type."""
         fences: dict[ObjectType, list[int]] = {}
         for object_type, addresses in self._fences[operation].items():
             fences[object_type] = list(addresses)
         for refusal in self:
             if refusal.operation == operation:
-                # A mapping may be refused and yet lie in a gap, or be tried again.
+                # Fence off the refused range, since it may lie in a gap or be requested again.
                 first, count = refusal.starting_address, refusal.address_count
                 fences.setdefault(refusal.object_type, []).extend((first, first + count))
         return {each: sorted(found) for each, found in fences.items()}
 
     def refuse(self, operation: Operation, mapping: Mapping, reason: object) -> None:
-        """Learn that the device refuses a mapping."""
+        """Record that the device rejects a mapping."""
         key = _key(operation, mapping)
         if key not in self._refused:
             self._changed()
         self._refused[key] = Refusal(*key, reason)
 
     def accept(self, operation: Operation, mapping: Mapping) -> None:
-        """Learn that the device does not refuse a mapping."""
+        """Record that the device accepts a mapping."""
         if self._refused.pop(_key(operation, mapping), None) is not None:
             self._changed()
 
     def fence(self, operation: Operation, object_type: ObjectType, address: int) -> None:
-        """Learn that a request has to begin at an address."""
+        """Record that a new request must start at an address."""
         fences = self._fences[operation].setdefault(object_type, [])
         if address not in fences:
             insort(fences, address)

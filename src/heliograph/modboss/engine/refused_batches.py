@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Blocks that a device refuses, divided until it is known what it refuses."""
+"""Bisects batches that a device rejects or ignores, to isolate the unsupported registers."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.engine.batches import batch_of
-from heliograph.modboss.errors import SILENT, DeviceError
+from heliograph.modboss.errors import NO_RESPONSE_REASONS, DeviceError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
@@ -17,78 +17,78 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping
 
 
-_SURE: Final = 3
-"""How often the range that was found is read again: on a bad line, answers get lost."""
+_CONFIRMATION_READS: Final = 3
+"""How often a suspect range is reread to confirm it, since a bad line can lose responses."""
 
 
-def silent_among(
+def find_unanswered_range(
     mappings: Sequence[Mapping],
-    answers: Callable[[Sequence[Mapping]], Generator[Effect, Any, bool]],
+    responds: Callable[[Sequence[Mapping]], Generator[Effect, Any, bool]],
 ) -> Generator[Effect, Any, Sequence[Mapping]]:
-    """Find the first and the last silent mapping of a block that was not answered.
+    """Find the range of mappings that makes the device ignore a batch.
 
-    Halving every silent part would cost a time-out for each register of a silent range. This costs
-    at most two for each time that the block can be halved, and a few more.
+    Bisecting every unanswered part would cost a timeout per register in the range. Searching for
+    the range's two ends costs at most two timeouts per halving, plus a few to confirm the result.
 
-    The mappings come by address. `answers` reads some of them in one request, and returns whether
-    the device answered. None is silent if answers were only lost.
+    `mappings` must be sorted by address. `responds` reads a slice of them in one request and
+    returns whether the device responded. The result is empty if responses were merely lost.
     """
     first, end = 0, len(mappings)
     while end - first > 1:
         middle = (first + end) // 2
-        if (yield from answers(mappings[first:middle])):
+        if (yield from responds(mappings[first:middle])):
             first = middle
         else:
             end = middle
     last, end = first, len(mappings)
     while end - last > 1:
         middle = (last + end) // 2
-        if (yield from answers(mappings[middle:end])):
+        if (yield from responds(mappings[middle:end])):
             end = middle
         else:
             last = middle
-    for _ in range(_SURE):
-        if (yield from answers(mappings[first:end])):
+    for _ in range(_CONFIRMATION_READS):
+        if (yield from responds(mappings[first:end])):
             return ()
-    if end - first > 2 and (yield from answers(mappings[first + 1 : end - 1])):
+    if end - first > 2 and (yield from responds(mappings[first + 1 : end - 1])):
         return mappings[first], mappings[end - 1]
     return mappings[first:end]
 
 
-_FAILURES: Final = ("illegal_function", "device_failure")
-"""Reasons with which some devices refuse single registers, and others say that they fail."""
-_ALL: Final = 2
-"""If so many mappings fail one after the other, the device fails, and not they."""
-_WEAK: Final = 50
-"""After so many answers at the first attempt, a link counts as one that loses none."""
-_SURE_IF_WEAK: Final = 12
-"""How often a silent batch is read again where answers get lost. Our choice: most come at the first
-or second time, and registers that are not read for an hour are worse."""
-_GOLDEN: Final = 0.618034
-"""Multiples of it, without their whole part, spread evenly from 0 to 1, however many there are."""
+_AMBIGUOUS_REASONS: Final = ("illegal_function", "device_failure")
+"""Reasons that mean an unsupported register on some devices and a general failure on others."""
+_MAX_FAILED_MAPPINGS: Final = 2
+"""If this many mappings fail before any succeeds, the device as a whole is considered failed."""
+_LOSSY_RESPONSE_WINDOW: Final = 50
+"""The number of first-attempt responses after which a link is no longer considered lossy."""
+_LOSSY_REREADS: Final = 12
+"""How often an unanswered batch is reread on a lossy link. The first or second reread usually
+succeeds, and wrongly skipping registers for an hour would be worse than the extra requests."""
+_GOLDEN_RATIO_CONJUGATE: Final = 0.618034
+"""The fractional parts of its multiples cover [0, 1) evenly, however many of them are taken."""
 
 
 class Splitter:
-    """Makes the calls of an operation; a batch that the device refuses is made in two parts.
+    """Performs the requests of an operation, splitting each batch that the device rejects.
 
-    A part that is refused is divided again, down to single mappings; each part has the attempts of
-    a batch, but a refusal itself is never tried again. Batches are divided at the gap that is
-    nearest to the middle, or else in the middle: devices refuse addresses in gaps most often.
+    Splitting recurses down to single mappings. Each part gets the full number of attempts, but a
+    rejection is never retried. A batch is split at the gap nearest to its middle, because devices
+    most often reject addresses in gaps, or in the middle if it has no gaps.
 
-    A read that ends with a failure of the device is divided, too. That is not remembered: the next
-    time, the device may work again.
+    A read that fails with Illegal Function or Server Device Failure is split too, but the result is
+    not remembered, since the device may have recovered by the next read.
 
-    A device may also be silent about some registers. They are looked for if it answers another
-    request, its witness. A device that is down costs one failed request in each read: the block, or
-    if that was not answered before, a single mapping, each time another one.
+    Some devices don't respond at all to requests for certain registers. Those are searched for only
+    if the device still responds to a known-good mapping, the *witness*. A device that is down costs
+    one failed request per read: first the batch, then a different single mapping each time.
     """
 
     __slots__ = (
         "_calls",
+        "_confirmed_responsive",
         "_fences",
-        "_memory",
         "_operation",
-        "_proven",
+        "_refusals",
         "_take",
         "_value",
         "accepted",
@@ -102,61 +102,65 @@ class Splitter:
         operation: Operation,
         value: Callable[[Batch], Any],
         take: Callable[[Batch, Any], None],
-        memory: Refusals,
+        refusals: Refusals,
     ) -> None:
         self._calls = calls
         self._operation: Operation = operation
         self._value = value
         self._take = take
-        self._memory = memory
-        self._proven = False  # that the device answers, though it was silent
+        self._refusals = refusals
+        self._confirmed_responsive = (
+            False  # the device responded to the witness after ignoring a batch
+        )
         self._fences: list[Batch] = []
         self.accepted: list[Batch] = []
         self.refused: dict[Mapping, DeviceError] = {}
         self.divided: bool = False
 
     def run(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
-        """Make all calls, and remember what was learned."""
-        memory = self._memory
-        dead = memory.silences and memory.witness is None and not memory.weak
+        """Request all batches and record the findings in the device's `Refusals`."""
+        refusals = self._refusals
+        dead = refusals.silences and refusals.witness is None and not refusals.weak
         if self._operation == "read" and dead:
             yield from self._find_witness(batches)
         try:
             for batch in batches:
                 self._calls.batches += 1
-                yield from self._make(batch)
+                yield from self._request(batch)
         finally:
             self._remember()
         if self.refused and not self.accepted:
             raise next(iter(self.refused.values()))
 
-    def _make(self, batch: Batch) -> Generator[Effect, Any, bool]:
-        """Make a call, or its parts; return whether the device took the batch as a whole."""
+    def _request(self, batch: Batch) -> Generator[Effect, Any, bool]:
+        """Request a batch, splitting it if necessary, and return whether it was accepted whole."""
         attempts = self._calls.attempts
         try:
             reply = yield from self._calls.make(batch, self._value(batch))
         except DeviceError as error:
-            silent = self._operation == "read" and error.reason in SILENT
-            if not (silent or error.refusal or self._is_partial(error)):
+            unanswered = self._operation == "read" and error.reason in NO_RESPONSE_REASONS
+            if not (unanswered or error.refusal or self._is_partial(error)):
                 raise
-            refusal = error.with_traceback(None)  # which refers to this frame
+            refusal = error.with_traceback(None)  # avoid a reference cycle with this frame
         else:
             self._accept(batch, reply)
             lost = self._calls.attempts - attempts > 1
-            self._memory.weak = _WEAK if lost else max(0, self._memory.weak - 1)
+            self._refusals.weak = (
+                _LOSSY_RESPONSE_WINDOW if lost else max(0, self._refusals.weak - 1)
+            )
             return True
-        if silent:
-            yield from self._narrow(batch, refusal)
+        if unanswered:
+            yield from self._isolate_unanswered(batch, refusal)
             return False
         self.divided = True
         if len(batch.mappings) == 1:
             self.refused[batch.mappings[0]] = refusal
             return False
-        at = _middle(batch)
+        at = _split_index(batch)
         first, second = batch_of(batch.mappings[:at]), batch_of(batch.mappings[at:])
-        both = [(yield from self._make(first)), (yield from self._make(second))]
+        both = [(yield from self._request(first)), (yield from self._request(second))]
         if all(both) and refusal.refusal:
-            # Neither was refused: it is the whole that the device does not take.
+            # Both halves succeeded, so the device only rejects a request that spans them.
             self._fences.append(second)
         return False
 
@@ -164,86 +168,92 @@ class Splitter:
         self._take(batch, reply)
         self.accepted.append(batch)
         if self._operation == "read":
-            self._memory.witness = batch.mappings[0]
+            self._refusals.witness = batch.mappings[0]
 
-    # -- Silence ----------------------------------------------------------------------------------
+    # -- Unanswered batches -----------------------------------------------------------------------
 
     def _find_witness(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
-        """Read a mapping of a device that was silent; fail if it still is."""
-        memory = self._memory
+        """Probe an unresponsive device with a single mapping, and raise if it is still down."""
+        refusals = self._refusals
         mappings = [each for batch in batches for each in batch.mappings]
-        chosen = mappings[int(memory.silences * _GOLDEN % 1 * len(mappings))]
-        # Once: while a unit is down, each attempt holds up all others on its line.
-        yield from self._ask(chosen, once=True)
-        memory.witness = chosen
+        chosen = mappings[int(refusals.silences * _GOLDEN_RATIO_CONJUGATE % 1 * len(mappings))]
+        # Don't retry: while a unit is down, every attempt blocks the other units on its line.
+        yield from self._check_responsive(chosen, once=True)
+        refusals.witness = chosen
 
-    def _ask(self, witness: Mapping, *, once: bool = False) -> Generator[Effect, Any, None]:
-        """Find out whether the device answers at all, and fail if it does not."""
+    def _check_responsive(
+        self, witness: Mapping, *, once: bool = False
+    ) -> Generator[Effect, Any, None]:
+        """Read the witness, and raise unless the device returns its value or rejects it."""
         batch = batch_of((witness,))
         try:
             yield from self._calls.make(batch, self._value(batch), once=once)
         except DeviceError as error:
             if not error.refusal:
-                self._memory.note_silence()
+                self._refusals.note_silence()
                 raise
 
-    def _narrow(self, batch: Batch, silence: DeviceError) -> Generator[Effect, Any, None]:
-        """Find out about which mappings of a batch the device is silent, and read the others."""
-        memory = self._memory
-        witness = memory.witness
+    def _isolate_unanswered(
+        self, batch: Batch, no_response: DeviceError
+    ) -> Generator[Effect, Any, None]:
+        """Find the mappings in a batch that the device ignores, and read the others."""
+        refusals = self._refusals
+        witness = refusals.witness
         if witness is None:
-            memory.note_silence()
-            raise silence
-        if all(memory.of("read", each) for each in batch.mappings):
-            raise silence
-        yield from self._ask(witness, once=not memory.weak)
-        for _ in range(_SURE_IF_WEAK if memory.weak else 0):
-            if (yield from self._answers(batch.mappings)):
+            refusals.note_silence()
+            raise no_response
+        if all(refusals.of("read", each) for each in batch.mappings):
+            raise no_response
+        yield from self._check_responsive(witness, once=not refusals.weak)
+        for _ in range(_LOSSY_REREADS if refusals.weak else 0):
+            if (yield from self._responds(batch.mappings)):
                 return
-        silent = yield from silent_among(batch.mappings, self._answers)
-        if silent:
-            yield from self._ask(witness, once=not memory.weak)  # it may have gone down meanwhile
+        unanswered = yield from find_unanswered_range(batch.mappings, self._responds)
+        if unanswered:
+            yield from self._check_responsive(
+                witness, once=not refusals.weak
+            )  # it may have gone down meanwhile
         else:
-            memory.weak = _WEAK
-        self.divided = self._proven = True
-        self.refused.update(dict.fromkeys(silent, silence))
+            refusals.weak = _LOSSY_RESPONSE_WINDOW
+        self.divided = self._confirmed_responsive = True
+        self.refused.update(dict.fromkeys(unanswered, no_response))
 
-    def _answers(self, mappings: Sequence[Mapping]) -> Generator[Effect, Any, bool]:
-        """Read a part of a silent batch; return whether there was an answer."""
+    def _responds(self, mappings: Sequence[Mapping]) -> Generator[Effect, Any, bool]:
+        """Read part of an unanswered batch once, and return whether the device sent values."""
         batch = batch_of(mappings)
         try:
             reply = yield from self._calls.make(batch, self._value(batch), once=True)
         except DeviceError as error:
-            if error.refusal or error.reason in SILENT:
+            if error.refusal or error.reason in NO_RESPONSE_REASONS:
                 return False
             raise
         self._accept(batch, reply)
         return True
 
-    # -- What is learned --------------------------------------------------------------------------
+    # -- Recording the findings -------------------------------------------------------------------
 
     def _is_partial(self, error: DeviceError) -> bool:
-        """Say whether a failure may be one of some registers."""
-        if self._operation != "read" or error.reason not in _FAILURES:
+        """Return whether a failure may concern only some of the batch's registers."""
+        if self._operation != "read" or error.reason not in _AMBIGUOUS_REASONS:
             return False
-        return bool(self.accepted) or len(self.refused) < _ALL
+        return bool(self.accepted) or len(self.refused) < _MAX_FAILED_MAPPINGS
 
     def _remember(self) -> None:
-        memory = self._memory
-        if not (self.accepted or self._proven):
+        refusals = self._refusals
+        if not (self.accepted or self._confirmed_responsive):
             return
         for mapping, error in self.refused.items():
-            if error.refusal or error.reason in SILENT:
-                memory.refuse(self._operation, mapping, error.reason)
+            if error.refusal or error.reason in NO_RESPONSE_REASONS:
+                refusals.refuse(self._operation, mapping, error.reason)
         for batch in self._fences:
-            memory.fence(self._operation, batch.object_type, batch.starting_address)
-        for batch in self.accepted if memory else ():
+            refusals.fence(self._operation, batch.object_type, batch.starting_address)
+        for batch in self.accepted if refusals else ():
             for mapping in batch.mappings:
-                memory.accept(self._operation, mapping)
+                refusals.accept(self._operation, mapping)
 
 
-def _middle(batch: Batch) -> int:
-    """Say before which mapping a batch is divided."""
+def _split_index(batch: Batch) -> int:
+    """Return the index of the mapping before which to split a batch."""
     mappings = batch.mappings
     middle = len(mappings) / 2
     gaps = [

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is requested by name: names checked, their plan made, and kept."""
+"""The per-schema planner, which validates requested names and builds and caches their plans."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.schema import Schema
 
-# Our choice: hashing so many names begins to cost more than a second look-up.
-MANY: Final = 32
+# Above this many names, hashing them costs more than an extra cache lookup by identity.
+IDENTITY_LOOKUP_THRESHOLD: Final = 32
 
 Limits: TypeAlias = "MappingOf[ObjectType, int]"
 
@@ -39,10 +39,10 @@ _NAME: Final[Any] = attrgetter("name")
 
 
 class ReadPlan:
-    """What to read for some names.
+    """The batches and the decoder for reading a list of names.
 
-    `measured` is for the stop event if each batch takes one attempt, as most do. Reads that no
-    device adds anything to have the rest of their events `prepared`.
+    `measured` holds the stop event's measurements for the common case of one attempt per batch.
+    `prepared` caches the event metadata for reads that have no `Origin`.
     """
 
     __slots__ = ("_decoder", "batches", "mappings", "measured", "names", "prepared", "requests")
@@ -60,7 +60,7 @@ class ReadPlan:
 
     @property
     def decoder(self) -> Decoder:
-        """What makes values of the replies; compiled when there are some for the first time."""
+        """The decoder for the responses, compiled on first use."""
         decoder = self._decoder
         if decoder is None:
             decoder = self._decoder = Decoder(self.mappings, self.names, self.batches)
@@ -68,7 +68,7 @@ class ReadPlan:
 
 
 def measured(attempted: Sequence[Batch], attempts: int) -> dict[str, int]:
-    """Say how much was read, or attempted to be."""
+    """Return the measurements of a read that attempted these batches."""
     addresses = sum(batch.address_count for batch in attempted)
     gap_addresses = sum(batch.gap_addresses for batch in attempted)
     return {
@@ -82,7 +82,7 @@ def measured(attempted: Sequence[Batch], attempts: int) -> dict[str, int]:
 
 
 class WritePlan:
-    """What to write for some names."""
+    """The batches for writing a list of names."""
 
     __slots__ = ("batches", "mappings", "names")
 
@@ -93,7 +93,7 @@ class WritePlan:
 
 
 def planner_of(schema: type[Schema]) -> Planner:
-    """Find the planner of a schema, or make it; the schema keeps it, and knows nothing of it."""
+    """Return the schema's planner, creating it on first use. The schema only stores it."""
     planner: Planner | None = schema._plans
     if planner is None:
         planner = schema._plans = Planner(
@@ -103,10 +103,10 @@ def planner_of(schema: type[Schema]) -> Planner:
 
 
 class Planner:
-    """Makes the plans of one schema, and keeps them."""
+    """Builds and caches the plans of one schema."""
 
     __slots__ = (
-        "_known_objects",
+        "_by_identity",
         "_mappings",
         "_read_limits",
         "_safe",
@@ -128,57 +128,57 @@ class Planner:
         self._read_limits = read_limits
         self._write_limits = write_limits
         self._safe: SafeAddresses | None = None
-        self._known_objects: PlanCache[tuple[tuple[str, ...], ReadPlan]] = PlanCache()
+        self._by_identity: PlanCache[tuple[tuple[str, ...], ReadPlan]] = PlanCache()
         self.reads: PlanCache[ReadPlan] = PlanCache()
         self.writes: PlanCache[WritePlan] = PlanCache()
 
-    def kept(self, names: tuple[str, ...], gaps: Gaps) -> ReadPlan | None:
-        """Find the plan of many names, without a look at each of them if the tuple is the same.
+    def cached_by_identity(self, names: tuple[str, ...], gaps: Gaps) -> ReadPlan | None:
+        """Return the cached plan for a long tuple of names, without hashing it if seen before.
 
-        A tuple that was seen is held, so that no other one has its identity.
+        The cache keeps the tuple alive, so that its `id` cannot be reused by another object.
         """
-        known = self._known_objects.get((id(names), gaps))
+        known = self._by_identity.get((id(names), gaps))
         if known is not None:
             return known[1]
         plan = self.reads.get((names, gaps))
         if plan is not None:
-            self._known_objects.put((id(names), gaps), (names, plan))
+            self._by_identity.put((id(names), gaps), (names, plan))
         return plan
 
-    def asked(self, names: str | tuple[Any, ...]) -> Sequence[Mapping]:
-        """Return the mappings to read: of a name, of names, or for `"all"` all readable ones."""
+    def readable(self, names: str | tuple[Any, ...]) -> Sequence[Mapping]:
+        """Validate the names of a read and return their mappings, or all readable for `"all"`."""
         if names == "all":
             return [mapping for mapping in self._mappings.values() if mapping.readable]
-        mappings = self._known((names,) if isinstance(names, str) else names)
-        if refused := [mapping.name for mapping in mappings if not mapping.readable]:
-            raise NotReadableError(refused, self._schema_name)
-        return self._once(mappings)
+        mappings = self._look_up((names,) if isinstance(names, str) else names)
+        if rejected := [mapping.name for mapping in mappings if not mapping.readable]:
+            raise NotReadableError(rejected, self._schema_name)
+        return self._without_duplicates(mappings)
 
     def writable(self, names: Sequence[Any]) -> list[Mapping]:
-        mappings = self._known(names)
-        if refused := [mapping.name for mapping in mappings if not mapping.writable]:
-            raise NotWritableError(refused, self._schema_name)
-        return self._once(mappings)
+        mappings = self._look_up(names)
+        if rejected := [mapping.name for mapping in mappings if not mapping.writable]:
+            raise NotWritableError(rejected, self._schema_name)
+        return self._without_duplicates(mappings)
 
     def encodable(self, names: Sequence[Any]) -> list[Mapping]:
-        return self._once(self._known(names))
+        return self._without_duplicates(self._look_up(names))
 
-    def _known(self, names: Sequence[Any]) -> list[Mapping]:
+    def _look_up(self, names: Sequence[Any]) -> list[Mapping]:
         table = self._mappings
         try:
             return [table[name] for name in names]
-        except (KeyError, TypeError):  # not there, or not hashable, or a field
+        except (KeyError, TypeError):  # a name is unknown, unhashable, or a `Field`
             names = [name.name if isinstance(name, Field) else name for name in names]
             unknown = [name for name in names if not (isinstance(name, str) and name in table)]
             if unknown:
                 raise unknown_names(unknown, self._schema_name, table) from None
             return [table[name] for name in names]
 
-    def _once(self, mappings: list[Mapping]) -> list[Mapping]:
+    def _without_duplicates(self, mappings: list[Mapping]) -> list[Mapping]:
         if len(set(mappings)) < len(mappings):
             times = Counter([mapping.name for mapping in mappings])
-            twice = [name for name, count in times.items() if count > 1]
-            raise DuplicateNamesError(twice, self._schema_name)
+            duplicates = [name for name, count in times.items() if count > 1]
+            raise DuplicateNamesError(duplicates, self._schema_name)
         return mappings
 
     def read_plan(
@@ -197,10 +197,10 @@ class Planner:
 
     def write_plan(self, mappings: Sequence[Mapping], fences: Fences = NO_FENCES) -> WritePlan:
         """Plan a write; writes never bridge gaps."""
-        apart = {each: [*found] for each, found in fences.items()}
+        all_fences = {each: [*found] for each, found in fences.items()}
         for mapping in mappings:
-            if mapping.shares:  # whose other bits no write may touch
-                fenced = apart.setdefault(mapping.object_type, [])
+            if mapping.shares:  # isolate it, so that no block write overwrites the other bits
+                fenced = all_fences.setdefault(mapping.object_type, [])
                 fenced += (mapping.starting_address, mapping.end_address)
-        fences = {each: sorted(found) for each, found in apart.items()}
+        fences = {each: sorted(found) for each, found in all_fences.items()}
         return WritePlan(mappings, plan(mappings, self._write_limits, "write", fences=fences))

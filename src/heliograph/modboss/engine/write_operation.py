@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One write by name, as a generator without I/O (see `attempts`), and encoding alone."""
+"""The write operation as a sans-I/O generator (see `attempts`), and encoding without writing."""
 
 from __future__ import annotations
 
@@ -36,45 +36,45 @@ def writing(
     values: MappingOf[Any, Any] | Iterable[tuple[Any, Any]],
     options: Options,
 ) -> Steps:
-    """Write values by name; the arguments are those of `heliograph.modboss.write`."""
+    """Write values by name. See `heliograph.modboss.write` for the arguments."""
     names, given_values = _pairs(values)
     planner = planner_of(schema)
     plan: WritePlan | None
     try:
         plan = planner.writes.get(names)
-    except TypeError:  # there is something among the names that is not hashable
+    except TypeError:  # one of the names is unhashable
         plan = None
-    asked = planner.writable(names) if plan is None else plan.mappings
-    if options.origin is None and (bits := [each.name for each in asked if each.shares]):
+    mappings = planner.writable(names) if plan is None else plan.mappings
+    if options.origin is None and (bits := [each.name for each in mappings if each.shares]):
         text = f"{listed(bits)}: write single bits with a Device or an AsyncDevice"
         raise OptionError(f"{text}, which leave the others as they are", options=("values",))
     encoded = {
-        mapping.name: _changes(mapping, value, options.context)
+        mapping.name: _bit_changes(mapping, value, options.context)
         if mapping.shares
         else mapping.encode(value, options.context)
-        for mapping, value in zip(asked, given_values, strict=True)
+        for mapping, value in zip(mappings, given_values, strict=True)
     }
 
-    given = operation_of(schema.schema_name, names, options.context, options.origin)
+    metadata = operation_of(schema.schema_name, names, options.context, options.origin)
     failure: DeviceError | None = None
-    with WRITE(given) if has_handlers(WRITE) else NO_HANDLERS as span:
+    with WRITE(metadata) if has_handlers(WRITE) else NO_HANDLERS as span:
         if plan is None:
-            plan = planner.writes.put(names, planner.write_plan(asked))
-        calls = Calls(WRITE_CALLBACK, given, options)
-        written: dict[str, None] = {}  # names, by the order of writing
+            plan = planner.writes.put(names, planner.write_plan(mappings))
+        calls = Calls(WRITE_CALLBACK, metadata, options)
+        written: dict[str, None] = {}  # an ordered set of names
 
         def take(batch: Batch, _reply: Any) -> None:
             written.update(dict.fromkeys(batch.names))
 
         try:
             if options.splits:
-                memory = Refusals() if options.refusals is None else options.refusals
-                plan = _around(memory, planner, plan)
-                yield from _divided(memory, plan, calls, encoded, take)
+                refusals = Refusals() if options.refusals is None else options.refusals
+                plan = _plan_around_refusals(refusals, planner, plan)
+                yield from _write_in_parts(refusals, plan, calls, encoded, take)
             else:
                 for batch in plan.batches:
                     calls.batches += 1
-                    yield from calls.make(batch, _joined(batch, encoded))
+                    yield from calls.make(batch, _payload(batch, encoded))
                     take(batch, None)
         except DeviceError as error:
             failure = error
@@ -88,7 +88,7 @@ def writing(
                 )
             raise
         finally:
-            if span is not None:  # also for an operation that ends by an exception
+            if span is not None:  # even if the operation raised
                 attempted = plan.batches[: calls.batches]
                 measurements = span.measurements
                 measurements["batches"] = calls.batches
@@ -101,7 +101,7 @@ def writing(
     try:
         raise failure
     finally:
-        del failure  # it refers to this frame, which would refer to it
+        del failure  # break the reference cycle between the exception and this frame
 
 
 def encoding(
@@ -109,7 +109,7 @@ def encoding(
     values: MappingOf[Any, Any] | Iterable[tuple[Any, Any]],
     context: MappingOf[str, Any],
 ) -> dict[tuple[ObjectType, int], Any]:
-    """Encode values by name; the arguments are those of `encode`."""
+    """Encode values by name. See `heliograph.modboss.encode` for the arguments."""
     check_context(context)
     names, given_values = _pairs(values)
     mappings = planner_of(schema).encodable(names)
@@ -135,7 +135,7 @@ def _pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         ) from None
 
 
-def _changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> list[BitChange]:
+def _bit_changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> list[BitChange]:
     """Return which bits of its registers a value sets and clears."""
     count = mapping.address_count
     lowest = mapping.put(value, count * [0], context)
@@ -143,8 +143,8 @@ def _changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> list
     return [BitChange(low, 0xFFFF - high) for low, high in zip(lowest, highest, strict=True)]
 
 
-def _joined(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
-    """Return what is written in one request: one value as it is, several as a list."""
+def _payload(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
+    """Return a batch's payload: a bare value, a list of values, or a list of bit changes."""
     if any(mapping.shares for mapping in batch.mappings):
         changes = batch.address_count * [BitChange(0, 0)]
         for mapping in batch.mappings:
@@ -158,30 +158,30 @@ def _joined(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
     return values[0] if len(values) == 1 else values
 
 
-def _around(memory: Refusals, planner: Planner, plan: WritePlan) -> WritePlan:
-    """Plan a write with what the device is known to refuse in requests of its own."""
-    if not memory.heeds("write"):
+def _plan_around_refusals(refusals: Refusals, planner: Planner, plan: WritePlan) -> WritePlan:
+    """Replan a write so that mappings known to be rejected get separate requests."""
+    if not refusals.heeds("write"):
         return plan
-    cached = (memory.version, planner, plan.names)
-    around: WritePlan | None = memory.plans.get(cached)
+    cached = (refusals.version, planner, plan.names)
+    around: WritePlan | None = refusals.plans.get(cached)
     if around is None:
-        around = planner.write_plan(plan.mappings, memory.fences("write"))
-        memory.plans.put(cached, around)
+        around = planner.write_plan(plan.mappings, refusals.fences("write"))
+        refusals.plans.put(cached, around)
     return around
 
 
-def _divided(
-    memory: Refusals,
+def _write_in_parts(
+    refusals: Refusals,
     plan: WritePlan,
     calls: Calls,
     encoded: MappingOf[str, list[Any]],
     take: Any,
 ) -> Generator[Effect, Any, None]:
-    """Write batches, and in parts those that the device refuses.
+    """Write the batches, splitting those that the device rejects.
 
-    A refusal is raised after all else was written.
+    The first remaining rejection is raised after everything else has been written.
     """
-    splitter = Splitter(calls, "write", lambda batch: _joined(batch, encoded), take, memory)
+    splitter = Splitter(calls, "write", lambda batch: _payload(batch, encoded), take, refusals)
     yield from splitter.run(plan.batches)
     if splitter.refused:
         raise next(iter(splitter.refused.values()))

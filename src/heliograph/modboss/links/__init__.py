@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How requests travel: connections, frames, and the devices behind one connection."""
+"""The implementation of `heliograph.modboss.link.Link`: connections, framing and queuing."""

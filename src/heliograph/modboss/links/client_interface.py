@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a link needs of its Modbus client."""
+"""The `Client` protocol that a link sends requests through, and the Modbus function codes."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 End: TypeAlias = Literal["closed", "ended", "reset", "silence", "corrupt"]
-"""Why a connection has ended."""
+"""The reason why a connection was closed."""
 
 FUNCTIONS: Final[dict[int, str]] = {
     1: "read_coils",
@@ -24,7 +24,7 @@ FUNCTIONS: Final[dict[int, str]] = {
     22: "mask_write_register",
     43: "read_identification",
 }
-"""The requests that a client makes, by their function codes."""
+"""The name of the client method for each function code."""
 OBJECTS: Final = {
     1: "coil",
     2: "discrete_input",
@@ -36,17 +36,18 @@ OBJECTS: Final = {
     16: "holding_register",
     22: "holding_register",
 }
-"""What those of them read or write that name addresses."""
+"""The object type that each data access function code reads or writes."""
 
 
 class Client(Protocol):
-    """What speaks Modbus for a link: eight coroutines, each of them one request.
+    """A Modbus client that a link can use: eight coroutine methods, one per function code.
 
-    Addresses count from 0, as on the wire. Any object that has them will do; it has connected
-    before, or does so by itself. Each raises a `DeviceError`, best one of `heliograph.modboss`'s
-    own, if the device did not do what it was asked to do.
+    Addresses are zero-based protocol addresses. The client must already be connected, or connect
+    automatically. When a request fails, the method raises `DeviceError`, preferably one of the
+    subclasses in `heliograph.modboss`.
 
-    A ninth, `mask_write_register(address, (and_mask, or_mask), device_id)`, is used if it is there.
+    An optional ninth method, `mask_write_register(address, (and_mask, or_mask), device_id)`, is
+    used if present.
     """
 
     @abstractmethod

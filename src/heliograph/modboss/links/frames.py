@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Frames of Modbus without I/O: what is sent as octets, and the frames in octets that came.
+"""Sans-I/O Modbus framing: MBAP, RTU (CRC) and ASCII (LRC) encoders and decoders.
 
-Over TCP, TLS and UDP a frame begins with a header that has a number and a length. On serial lines,
-RTU frames end with a CRC and ASCII frames with an LRC; the length of an RTU frame follows from its
-function. (MODBUS Messaging on TCP/IP Implementation Guide V1.0b, section 3.1.3; MODBUS over Serial
-Line V1.02, section 2.5; MODBUS Application Protocol V1.1b3, section 6.)
+Over TCP, TLS and UDP, a frame starts with the MBAP header, which has a transaction ID and a length.
+On serial lines, RTU frames end with a CRC and ASCII frames with an LRC. The length of an RTU frame
+is derived from its function code. See the MODBUS Messaging on TCP/IP Implementation Guide V1.0b,
+section 3.1.3; MODBUS over Serial Line V1.02, section 2.5; and MODBUS Application Protocol V1.1b3,
+section 6.
 """
 
 from __future__ import annotations
@@ -17,113 +18,113 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.transports import Framing
 
-_HEADER: Final = struct.Struct(">HHHB")  # number, 0, octets that follow, unit
-_LONGEST: Final = 256  # octets of an RTU frame; what came before them is noise
-_REFUSED: Final = 0x80  # added to the function by a device that refuses
+_MBAP_HEADER: Final = struct.Struct(">HHHB")  # transaction ID, protocol ID (0), length, unit ID
+_MAX_RTU_FRAME_BYTES: Final = 256  # older bytes that have not formed a frame are noise
+EXCEPTION_BIT: Final = 0x80  # set in the function code of an exception response
 
 
 class Frame(NamedTuple):
-    """One frame; those of serial lines have no number."""
+    """A decoded frame. Serial frames have no transaction ID and use 0."""
 
     unit: int
-    number: int
+    transaction_id: int
     pdu: bytes
-    """The function, and its data."""
+    """The protocol data unit: the function code and its data."""
 
 
 class Frames(Protocol):
-    """What makes frames, and finds them."""
+    """The interface of a framer, which encodes and decodes frames."""
 
-    def encode(self, unit: int, number: int, pdu: bytes) -> bytes:
-        """Make a frame."""
+    def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:
+        """Wrap a PDU in a frame."""
 
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
-        """Find the first frame; return also how many octets are used up, 0 if more must come.
+        """Return the number of bytes consumed (0 if more are needed) and the first frame, if any.
 
-        After noise, only a frame with the unit and the function that are wanted is looked for, or
-        any if it is None.
+        When resynchronizing after noise, only frames that match the `wanted` unit ID and function
+        code are considered. None matches any frame.
         """
 
 
 class Mbap:
-    """Frames with a header, as in Modbus/TCP."""
+    """Modbus/TCP framing with the MBAP header."""
 
-    def encode(self, unit: int, number: int, pdu: bytes) -> bytes:
-        """Make a frame."""
-        return _HEADER.pack(number, 0, len(pdu) + 1, unit) + pdu
+    def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:
+        """Wrap a PDU in a frame."""
+        return _MBAP_HEADER.pack(transaction_id, 0, len(pdu) + 1, unit) + pdu
 
-    def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - a header needs no help
-        """Find the first frame."""
+    def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - the header has the length
+        """Decode the first frame."""
         if len(data) < 8:
             return 0, None
-        number, protocol, length, unit = _HEADER.unpack_from(data)
+        transaction_id, protocol, length, unit = _MBAP_HEADER.unpack_from(data)
         end = 6 + length
         if protocol or len(data) < end:
             return 0, None
-        if end == 8 and len(data) == 9:  # some devices count one octet less when they refuse
+        if end == 8 and len(data) == 9:  # some devices' exception responses declare a byte too few
             end = 9
-        return end, Frame(unit, number, data[7:end]) if end > 7 else None
+        return end, Frame(unit, transaction_id, data[7:end]) if end > 7 else None
 
 
 class Rtu:
-    """Frames of octets on a serial line.
+    """Modbus RTU framing.
 
-    `size` gives the octets that the data of a frame need, without its unit and CRC, by what has
-    come of them; 0 for a function that it does not know.
+    `size` returns the expected length of a PDU given the bytes received so far, or 0 if the
+    function code is unknown.
     """
 
     def __init__(self, size: Callable[[bytes], int]) -> None:
         self._size = size
 
-    def encode(self, unit: int, number: int, pdu: bytes) -> bytes:  # noqa: ARG002 - they have none
-        """Make a frame."""
+    def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:  # noqa: ARG002 - MBAP only
+        """Wrap a PDU in a frame."""
         frame = bytes([unit]) + pdu
         return frame + _crc(frame)
 
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
-        """Find the first frame, also behind noise."""
+        """Decode the first frame, skipping any leading noise."""
         for start in range(len(data) - 3):
             unit, function = data[start], data[start + 1]
-            if start and wanted is not None and (unit, function & ~_REFUSED) != wanted:
+            if start and wanted is not None and (unit, function & ~EXCEPTION_BIT) != wanted:
                 continue
             size = self._size(data[start + 1 :])
             end = start + size + 3
             if size and end <= len(data) and _crc(data[start : end - 2]) == data[end - 2 : end]:
                 return end, Frame(unit, 0, data[start + 1 : end - 2])
-        return max(0, len(data) - _LONGEST), None
+        return max(0, len(data) - _MAX_RTU_FRAME_BYTES), None
 
 
 class Ascii:
-    """Frames of hexadecimal digits on a serial line."""
+    """Modbus ASCII framing."""
 
-    def encode(self, unit: int, number: int, pdu: bytes) -> bytes:  # noqa: ARG002 - they have none
-        """Make a frame."""
+    def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:  # noqa: ARG002 - MBAP only
+        """Wrap a PDU in a frame."""
         frame = bytes([unit]) + pdu
         return b":%s%02X\r\n" % (frame.hex().upper().encode(), -sum(frame) & 0xFF)
 
-    def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - the colon is enough
-        """Find the first frame, and leave out what is none."""
-        used = 0
-        while (end := data.find(b"\r\n", used)) >= 0:
-            begin, used = data.rfind(b":", used, end), end + 2
+    def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:  # noqa: ARG002 - a colon starts each frame
+        """Decode the first valid frame, skipping invalid lines."""
+        consumed = 0
+        while (end := data.find(b"\r\n", consumed)) >= 0:
+            begin, consumed = data.rfind(b":", consumed, end), end + 2
             try:
                 frame = bytes.fromhex(data[begin + 1 : end].decode()) if begin >= 0 else b""
             except ValueError:
                 continue
             if len(frame) > 2 and not sum(frame) & 0xFF:
-                return used, Frame(frame[0], 0, frame[1:-1])
-        return used, None
+                return consumed, Frame(frame[0], 0, frame[1:-1])
+        return consumed, None
 
 
 def frames(framing: Framing, size: Callable[[bytes], int]) -> Frames:
-    """Make what a connection needs; `size` as of `Rtu`."""
+    """Create the framer for a connection. See `Rtu` for `size`."""
     return Mbap() if framing == "mbap" else Ascii() if framing == "ascii" else Rtu(size)
 
 
-def answer_size(pdu: bytes) -> int:
-    """Give the octets that an answer has, by those that have come; 0 if its function is unknown."""
+def response_size(pdu: bytes) -> int:
+    """Return the expected length of a partly received response PDU, or 0 for an unknown code."""
     function = pdu[0]
-    if function > _REFUSED:
+    if function > EXCEPTION_BIT:
         return 2
     if function <= 4 or function == 23:
         return 2 + pdu[1]
@@ -135,27 +136,27 @@ def answer_size(pdu: bytes) -> int:
     return {5: 5, 6: 5, 15: 5, 16: 5, 22: 7}.get(function, 0)
 
 
-def check_answer(pdu: bytes) -> str:
-    """Say what is wrong with the data of an answer; empty if all is well."""
-    size = answer_size(pdu)
+def check_response(pdu: bytes) -> str:
+    """Return what is wrong with a response PDU, or an empty string if it is well-formed."""
+    size = response_size(pdu)
     if not size:
-        return f"the answer is for function {pdu[0]}, which is unknown"
+        return f"the response has unknown function code {pdu[0]}"
     if len(pdu) < size:
-        return "the answer is too short"
-    return "the answer has half a register" if pdu[0] in {3, 4} and pdu[1] & 1 else ""
+        return "the response is too short"
+    return "the response has half a register" if pdu[0] in {3, 4} and pdu[1] & 1 else ""
 
 
 def _crc(data: bytes) -> bytes:
     crc = 0xFFFF
-    for octet in data:
-        crc = crc >> 8 ^ _CRC[(crc ^ octet) & 0xFF]
+    for byte in data:
+        crc = crc >> 8 ^ _CRC_TABLE[(crc ^ byte) & 0xFF]
     return crc.to_bytes(2, "little")
 
 
-def _row(crc: int) -> int:
+def _crc_table_entry(crc: int) -> int:
     for _ in range(8):
         crc = crc >> 1 ^ (0xA001 if crc & 1 else 0)
     return crc
 
 
-_CRC: Final = tuple(_row(octet) for octet in range(256))
+_CRC_TABLE: Final = tuple(_crc_table_entry(byte) for byte in range(256))

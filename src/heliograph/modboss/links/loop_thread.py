@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One thread with a loop of asyncio, in which devices without a loop of their own are reached.
+"""The background event loop thread that performs I/O for synchronous `Device`s.
 
-A thread of our own, rather than pymodbus' synchronous client, because links are then the same:
-shared by units, one request at a time, with the same events, and a request whose caller is
-interrupted leaves them in order.
+Using this instead of pymodbus's synchronous client means that links behave the same in both APIs.
+They are shared by units, serialize requests, emit the same events, and stay consistent when a
+caller is interrupted.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _T = TypeVar("_T")
 
 
 class _LoopThread:
-    """The thread, started when it is first needed."""
+    """A lazily started daemon thread that runs an event loop."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Give its loop, which runs."""
+        """Return the event loop, starting the thread if necessary."""
         with self._lock:
             if self._loop is None:
                 self._loop = asyncio.new_event_loop()
@@ -38,29 +38,27 @@ class _LoopThread:
                 ).start()
             return self._loop
 
-    def forget(
-        self,
-    ) -> None:  # pragma: no cover - in the child of a fork
-        """Begin anew in the child of a fork: the thread has stayed with the parent."""
+    def reset_after_fork(self) -> None:  # pragma: no cover - runs in a forked child
+        """Discard the loop in a forked child, which does not inherit the thread."""
         self._lock = threading.Lock()
         self._loop = None
 
 
 _thread: Final = _LoopThread()
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(after_in_child=_thread.forget)
+    os.register_at_fork(after_in_child=_thread.reset_after_fork)
 
 
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine in the thread, and wait for what it returns.
+    """Run a coroutine on the background loop and block until it returns.
 
-    Whatever ends the waiting, such as a `KeyboardInterrupt`, cancels it.
+    If the wait is interrupted, for example by `KeyboardInterrupt`, the coroutine is cancelled.
     """
     if asyncio._get_running_loop() is not None:
         coroutine.close()
         raise RuntimeError(
-            "a Device would hold up the loop that runs here; use an AsyncDevice, or call it in "
-            "another thread, with asyncio.to_thread"
+            "a Device would block the running event loop; use an AsyncDevice, or call it in "
+            "another thread with asyncio.to_thread"
         )
     future = asyncio.run_coroutine_threadsafe(coroutine, _thread.loop())
     try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How a port or a socket is opened for each transport, and why it could not be."""
+"""Opens the socket or serial port for a transport, and explains connection failures."""
 
 from __future__ import annotations
 
@@ -32,26 +32,28 @@ async def open_serial(
     parity: str = "N",
     stopbits: float = 1,
 ) -> asyncio.BaseTransport:
-    """Open a serial port, by what pymodbus has for that."""
+    """Open a serial port using pymodbus's asyncio serial transport."""
     try:
         from pymodbus.transport.serialtransport import create_serial_connection
     except ImportError as missing:
         text = 'serial lines need pymodbus: pip install "heliograph[modbus]"'
         raise ModuleNotFoundError(text, name="pymodbus") from missing
     loop = asyncio.get_running_loop()
-    made = await create_serial_connection(
+    connection = await create_serial_connection(
         loop, protocol, port, baudrate, bytesize, parity, stopbits, timeout=0
     )
-    return made[0]
+    return connection[0]
 
 
-async def opened(protocol: Any, where: Transport, patience: float) -> asyncio.BaseTransport:
-    """Connect, within so many seconds."""
+async def open_connection(
+    protocol: Any, where: Transport, timeout_s: float
+) -> asyncio.BaseTransport:
+    """Connect within `timeout_s` seconds, or raise `UnreachableError`."""
     try:
-        async with asyncio.timeout(patience):
-            return await _connected(protocol, where)
+        async with asyncio.timeout(timeout_s):
+            return await _connect(protocol, where)
     except TimeoutError:
-        raise UnreachableError(f"{where}: no connection within {patience:g} s") from None
+        raise UnreachableError(f"{where}: no connection within {timeout_s:g} s") from None
     except ImportError:
         raise
     except ssl.SSLCertVerificationError as exc:
@@ -59,29 +61,29 @@ async def opened(protocol: Any, where: Transport, patience: float) -> asyncio.Ba
         advice = f"; {why}: renew it, or give Tls a context= without that check" if why else ""
         raise UnreachableError(f"{where}: no connection: {exc}{advice}") from exc
     except Exception as exc:
-        # What a serial port does not support is a termios.error or ValueError.
+        # Unsupported serial port settings raise termios.error or ValueError.
         if not isinstance(exc, OSError) and not isinstance(where, Serial):
             raise
-        raise UnreachableError(f"{where}: no connection: {_why(exc, where)}") from exc
+        raise UnreachableError(f"{where}: no connection: {_describe_error(exc, where)}") from exc
 
 
-def _why(error: Exception, where: Transport) -> str:
-    """Give the reason in words. What asyncio and pyserial say repeats the number and the place."""
+def _describe_error(error: Exception, where: Transport) -> str:
+    """Describe a connect error without the errno and address that asyncio and pyserial add."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         refused = isinstance(error, ConnectionError) or isinstance(where, Serial)
-        if error.errno == errno.EAGAIN and isinstance(where, Serial):  # it is locked
+        if error.errno == errno.EAGAIN and isinstance(where, Serial):  # the port is locked
             return "another program uses the port, such as a gateway"
-        if error.errno and refused and sys.platform != "win32":  # whose numbers have other texts
+        if error.errno and refused and sys.platform != "win32":  # Windows has its own error codes
             return os.strerror(error.errno)
         return error.strerror or str(error) or type(error).__name__
     return str(error) or type(error).__name__
 
 
-async def _connected(protocol: Any, where: Transport) -> asyncio.BaseTransport:
+async def _connect(protocol: Any, where: Transport) -> asyncio.BaseTransport:
     loop = asyncio.get_running_loop()
-    made: asyncio.BaseTransport
+    connection: asyncio.BaseTransport
     if isinstance(where, Serial):
-        made = await open_serial(
+        connection = await open_serial(
             lambda: protocol,
             where.port,
             where.baudrate,
@@ -90,38 +92,42 @@ async def _connected(protocol: Any, where: Transport) -> asyncio.BaseTransport:
             stopbits=where.stopbits,
         )
     elif isinstance(where, Udp):
-        [(*_, found), *_] = await addresses(*where.address, socket.SOCK_DGRAM)
-        made, _ = await loop.create_datagram_endpoint(lambda: protocol, remote_addr=found[:2])
+        [(*_, address), *_] = await addresses(*where.address, socket.SOCK_DGRAM)
+        connection, _ = await loop.create_datagram_endpoint(
+            lambda: protocol, remote_addr=address[:2]
+        )
     else:
-        secured: dict[str, Any] = {}
+        tls_options: dict[str, Any] = {}
         if isinstance(where, Tls):
-            secured["ssl"] = await asyncio.to_thread(where.ssl_context)
-            secured["server_hostname"] = where.server_hostname or where.host
-        made = await _first(protocol, where, secured)
-    keep_from_children(protocol, _file_numbers)  # uvloop's own objects take no weak references
-    return made
+            tls_options["ssl"] = await asyncio.to_thread(where.ssl_context)
+            tls_options["server_hostname"] = where.server_hostname or where.host
+        connection = await _connect_tcp(protocol, where, tls_options)
+    keep_from_children(
+        protocol, _file_descriptors
+    )  # uvloop's transports don't support weak references
+    return connection
 
 
-async def _first(
-    protocol: Any, where: Tcp | Tls | RtuOverTcp, secured: dict[str, Any]
+async def _connect_tcp(
+    protocol: Any, where: Tcp | Tls | RtuOverTcp, tls_options: dict[str, Any]
 ) -> asyncio.Transport:
-    """Connect to the first address of a host that answers."""
+    """Try each of the host's addresses in turn, and return the first connection."""
     loop, failure = asyncio.get_running_loop(), OSError(f"{where.host} has no address")
-    for *_, found in await addresses(where.host, where.port):
+    for *_, address in await addresses(where.host, where.port):
         try:
-            made, _ = await loop.create_connection(
-                lambda: protocol, *found[:2], local_addr=where.source, **secured
+            connection, _ = await loop.create_connection(
+                lambda: protocol, *address[:2], local_addr=where.source, **tls_options
             )
         except ssl.SSLError:
             raise
         except OSError as error:
             failure = error
         else:
-            return made
+            return connection
     raise failure
 
 
-def _file_numbers(protocol: Any) -> list[int]:
+def _file_descriptors(protocol: Any) -> list[int]:
     transport = protocol.transport
     if transport is None:
         return []

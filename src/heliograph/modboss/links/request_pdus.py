@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests as a device gets them, and its answers: octets without a frame.
+"""Server-side Modbus PDUs: parses requests, and builds responses and exception responses.
 
-MODBUS Application Protocol V1.1b3, section 6.
+See MODBUS Application Protocol V1.1b3, section 6.
 """
 
 from __future__ import annotations
@@ -13,33 +13,33 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 ON: Final = 0xFF00
-"""What stands for 1 where a request writes a single coil."""
-_MOST: Final = {1: 2000, 2: 2000, 3: 125, 4: 125, 15: 1968, 16: 123}
-"""How many values a request may have."""
+"""The value that means ON in a Write Single Coil request."""
+_MAX_QUANTITY: Final = {1: 2000, 2: 2000, 3: 125, 4: 125, 15: 1968, 16: 123}
+"""The maximum quantity of values per request, by function code."""
 
 
 class Asked(NamedTuple):
-    """What a request means."""
+    """A parsed request."""
 
     address: int = 0
     size: int = 0
-    """How many addresses."""
+    """The number of addresses."""
     values: Sequence[int] | None = None
-    """What is to be written; both masks of a mask write."""
+    """The values to write, or the AND and OR masks of a mask write."""
     read: range | None = None
-    """The addresses that a write reads, too."""
+    """The addresses to read in a Read/Write Multiple Registers request."""
 
 
 def parse(pdu: bytes) -> Asked:
-    """Take a request that reads or writes objects apart.
+    """Parse a request PDU that reads or writes registers or bits.
 
     Raises:
-        ValueError: It contradicts itself, or is cut.
+        ValueError: The PDU is truncated or inconsistent.
     """
     try:
         return _parse(pdu)
     except (struct.error, IndexError):
-        raise ValueError("it is cut") from None
+        raise ValueError("the request is truncated") from None
 
 
 def _parse(pdu: bytes) -> Asked:
@@ -49,7 +49,7 @@ def _parse(pdu: bytes) -> Asked:
         at, count = struct.unpack_from(">HH", pdu, 5)
         if not (0 < word <= 125 and 0 < count <= 121):
             raise ValueError
-        return Asked(at, count, _words(pdu, 9, count), range(address, address + word))
+        return Asked(at, count, _registers(pdu, 9, count), range(address, address + word))
     if function == 22:
         return Asked(address, 1, struct.unpack_from(">HH", pdu, 3))
     if function == 5:
@@ -58,10 +58,10 @@ def _parse(pdu: bytes) -> Asked:
         return Asked(address, 1, [int(word == ON)])
     if function == 6:
         return Asked(address, 1, [word])
-    if not 0 < word <= _MOST[function]:
+    if not 0 < word <= _MAX_QUANTITY[function]:
         raise ValueError
     if function == 16:
-        return Asked(address, word, _words(pdu, 5, word))
+        return Asked(address, word, _registers(pdu, 5, word))
     if function == 15:
         size = (word + 7) // 8
         if pdu[5] != size or len(pdu) != 6 + size:
@@ -71,21 +71,21 @@ def _parse(pdu: bytes) -> Asked:
     return Asked(address, word)
 
 
-def _words(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
+def _registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
     if pdu[at] != 2 * count or len(pdu) != at + 1 + 2 * count:
         raise ValueError
     return struct.unpack_from(f">{count}H", pdu, at + 1)
 
 
-def answer_read(function: int, found: Sequence[int]) -> bytes:
-    """Make the answer with the registers or bits that were read."""
+def answer_read(function: int, values: Sequence[int]) -> bytes:
+    """Build the response PDU for a read that returned these registers or bits."""
     if function > 2:
-        return struct.pack(f">BB{len(found)}H", function, 2 * len(found), *found)
-    size = (len(found) + 7) // 8
-    bits = sum(bit << at for at, bit in enumerate(found))
+        return struct.pack(f">BB{len(values)}H", function, 2 * len(values), *values)
+    size = (len(values) + 7) // 8
+    bits = sum(bit << at for at, bit in enumerate(values))
     return bytes([function, size]) + bits.to_bytes(size, "little")
 
 
 def refuse(pdu: bytes, code: int) -> bytes:
-    """Make the answer that refuses a request."""
+    """Build the exception response to a request."""
     return bytes([pdu[0] | 0x80, code])

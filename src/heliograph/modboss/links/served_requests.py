@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The span `modboss.serve` for heliograph's own servers, as pymodbus' servers get it."""
+"""Emits the `modboss.serve` span for heliograph's own servers, matching instrumented pymodbus."""
 
 from __future__ import annotations
 
@@ -21,38 +21,38 @@ _SPAN: Final[Any] = SERVE
 
 @contextmanager
 def reported(place: Mapping[str, Any] | None, unit: int, pdu: bytes) -> Iterator[list[bytes]]:
-    """Report a request that reads or writes objects; the server puts its answer into the list.
+    """Wrap a data access request in a span. The server appends its response to the yielded list.
 
     Args:
-        place: What events say about the server and the client; None for no events.
-        unit: The id that the request is for.
-        pdu: The request.
+        place: Event metadata about the server and the client, or None to emit no events.
+        unit: The request's unit ID.
+        pdu: The request PDU.
     """
-    answers: list[bytes] = []
-    asked, function = None, pdu[0]
-    wanted = _SPAN.start.handlers or _SPAN.stop.handlers or _SPAN.exception.handlers
-    if wanted and place is not None and function in OBJECTS:
-        with suppress(ValueError):  # pymodbus, too, refuses it before it counts as a request
-            asked = parse(pdu)
-    if place is None or asked is None:
-        yield answers
+    responses: list[bytes] = []
+    request, function = None, pdu[0]
+    has_handlers = _SPAN.start.handlers or _SPAN.stop.handlers or _SPAN.exception.handlers
+    if has_handlers and place is not None and function in OBJECTS:
+        with suppress(ValueError):  # pymodbus doesn't report malformed requests either
+            request = parse(pdu)
+    if place is None or request is None:
+        yield responses
         return
-    given = {
+    metadata = {
         **place,
         "network_protocol": "modbus",
         "unit_id": unit,
         "object_type": OBJECTS[function],
-        "starting_address": asked.address,
-        "address_count": asked.size,
+        "starting_address": request.address,
+        "address_count": request.size,
         "function_code": function,
         "function_name": FUNCTIONS[function],
     }
-    with _SPAN.opened(given) as call:
-        yield answers
-        if not answers and unit:  # a broadcast to unit 0 gets no answer
+    with _SPAN.opened(metadata) as call:
+        yield responses
+        if not responses and unit:  # a broadcast (unit 0) expects no response
             call.fill(EMPTY, {"result": Error("unanswered")})
-        elif answers and answers[0][0] & 0x80:
-            fault = exception_reply(answers[0][1], "")
+        elif responses and responses[0][0] & 0x80:
+            fault = exception_reply(responses[0][1], "")
             call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
         else:
             call.fill(EMPTY, {"result": Ok(None)})

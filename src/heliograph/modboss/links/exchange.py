@@ -1,0 +1,410 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The asyncio protocol of a Modbus connection, which matches responses to the in-flight request.
+
+Each received frame is compared with the request by unit ID, transaction ID, function code, byte
+count and write address. A frame that doesn't match is skipped, since the right one may follow.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph.modboss.faults import (
+    CorruptReplyError,
+    DesyncError,
+    LinkLostError,
+    ReplyTimeoutError,
+    UnreachableError,
+)
+from heliograph.modboss.links.frames import check_response, frames, response_size
+from heliograph.modboss.links.late_responses import (
+    LateResponses,
+    response_byte_count,
+    response_may_equal_request,
+    signature_of,
+)
+from heliograph.modboss.links.ports_and_sockets import open_connection
+from heliograph.modboss.timing import TURNAROUND_DELAY_S
+from heliograph.modboss.transports import Serial, Udp, character_time
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from heliograph.modboss.links.client_interface import End
+    from heliograph.modboss.links.frames import Frame, Frames
+    from heliograph.modboss.transports import Transport
+
+_log: Final = logging.getLogger("heliograph.modboss")
+_MAX_BYTES_SHOWN: Final = 16
+# A frame has up to 516 bytes, and late responses can arrive together with the expected one.
+_MAX_BUFFERED_BYTES: Final = 4096
+
+
+class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
+    """One connection to one or more units, usable from `open` until it is closed or lost.
+
+    Args:
+        lost: Called if the connection closes other than through `end` or `abort`, with the reason
+            `ended` (closed by the peer) or `reset`.
+        late: The outstanding responses to earlier requests, shared across connections.
+
+    Attributes:
+        timeout: Seconds to wait for the connection, and for the response to the next request.
+        requests: The number of requests sent.
+        probing_for: During a probe, the request that is waiting for it, which errors refer to.
+        echoes: Whether the line echoes transmitted bytes, as two-wire RS-485 adapters may, or None
+            while unknown. This matters because some write responses are identical to the request.
+    """
+
+    def __init__(
+        self,
+        transport: Transport,
+        lost: Callable[[Any, End], None],
+        late: LateResponses | None = None,
+    ) -> None:
+        self.transport: Any = None
+        """The asyncio transport, or None when disconnected."""
+        self.timeout: float = transport.timeout
+        self.requests: int = 0
+        self.probing_for: tuple[int, int, int, int] | None = None
+        self.echoes: bool | None = getattr(transport, "local_echo", False) or None
+        self._endpoint = transport
+        self._on_lost = lost
+        self._late = LateResponses() if late is None else late
+        self._loop = asyncio.get_running_loop()
+        self._frames: Frames = frames(transport.framing, response_size)
+        # Serial frames have no transaction ID.
+        self._has_transaction_ids = transport.framing == "mbap"
+        self._transaction_id = 0
+        self._failed_requests = 0
+        # Sent frames that may still be echoed, each with whether its response can be identical.
+        self._sent: list[tuple[bytes, bool]] = []
+        self._bytes_received = 0  # since the latest request
+        self._buffer = b""  # received bytes that don't form a complete frame yet
+        self._last_request = (
+            0,
+            0,
+            0,
+            0,
+        )  # unit ID, function code, address, count
+        self._garbage = b""  # the latest bytes since the request that were not its response
+        self._deadline = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = 0.0
+        self._disconnected = asyncio.Event()
+        self._abandoned: asyncio.Future[Any] | None = None
+        self._response: asyncio.Future[Any] = self._loop.create_future()
+        self._response.set_result(None)  # no request is in flight yet
+
+    # -- The connection ---------------------------------------------------------------------------
+
+    async def open(self) -> None:
+        """Connect."""
+        self.transport = await open_connection(self, self._endpoint, self.timeout)
+
+    async def wait_connected(self, seconds: float) -> None:
+        """Wait for `seconds`, and raise `UnreachableError` if the device disconnects meanwhile."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._disconnected.wait(), seconds)
+            raise UnreachableError(
+                f"{self._endpoint}: the device closed the connection within {seconds:g} s, "
+                "before any request was sent; does it accept only one connection?"
+            )
+
+    @property
+    def responses(self) -> int:
+        """The number of requests that got a response."""
+        return self.requests - self._failed_requests - (not self._response.done())
+
+    @property
+    def idle(self) -> float:
+        """Seconds since the latest request was sent."""
+        return self._loop.time() - self._deadline + self.timeout
+
+    async def end(self) -> None:
+        """Close the connection and wait for it to finish closing. Abort it after one second."""
+        transport = self.transport
+        self.close()
+        self._fail_closed()
+        if transport is None or isinstance(self._endpoint, Serial):
+            return
+        try:
+            async with asyncio.timeout(1.0):
+                await self._disconnected.wait()
+        except TimeoutError:
+            transport.abort()
+
+    def abort(self) -> None:
+        """Close the connection immediately, discarding buffered data."""
+        transport = self.transport
+        self.close()
+        self._fail_closed()
+        if transport is not None:
+            transport.abort()
+
+    def close(self) -> None:
+        """Close the connection after flushing buffered data."""
+        if self.transport is not None:
+            self.transport.close()
+            self.transport = None
+
+    def _fail_closed(self) -> None:
+        self._stop_timer()
+        self._fail(LinkLostError(f"{self._endpoint}: the connection was closed on this side"))
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Store the transport of the new connection."""
+        self.transport = transport
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Fail the in-flight request and notify the link."""
+        self._disconnected.set()
+        self._stop_timer()
+        if self.transport is None:
+            return  # it was closed on this side
+        self.transport = None
+        self._fail(
+            LinkLostError(
+                f"{self._endpoint}: the connection was lost before the response arrived"
+                + (f": {_reason(exc)}" if exc is not None else "")
+            )
+        )
+        self._on_lost(self, "ended" if exc is None else "reset")
+
+    def error_received(self, exc: Exception) -> None:
+        """Fail the in-flight request, because a UDP error means that the port is closed."""
+        self._fail(UnreachableError(f"{self._endpoint}: {_reason(exc)}"))
+
+    # -- The in-flight request --------------------------------------------------------------------
+
+    @property
+    def abandoned(self) -> asyncio.Future[Any] | None:
+        """A future for the in-flight request of a cancelled caller, or None if there is none."""
+        abandoned = self._abandoned
+        return abandoned if abandoned is not None and not abandoned.done() else None
+
+    async def _exchange(self, frame: bytes) -> bytes:
+        """Send a request frame and return the response PDU."""
+        self._send(frame)
+        self._garbage = b""
+        self._response = response = self._loop.create_future()
+        # All requests share one timer, which is only rescheduled when it fires before the deadline.
+        self._deadline = deadline = self._loop.time() + self.timeout
+        if self._timer is None or deadline < self._timer_at:
+            self._set_timer(deadline)
+        try:
+            found: bytes = await response
+        except asyncio.CancelledError:
+            self._abandon()
+            raise
+        return found
+
+    async def _broadcast(self, frame: bytes) -> None:
+        """Send a broadcast, then wait for the turnaround delay so that the units can process it."""
+        self._send(frame)
+        await asyncio.sleep(character_time(self._endpoint) * len(frame) + TURNAROUND_DELAY_S)
+
+    def _abandon(self) -> None:
+        """Keep waiting for the response, so that it isn't matched to the next request."""
+        if (
+            self._response.cancelled()
+        ):  # otherwise the response arrived just before the cancellation
+            self._response = self._abandoned = self._loop.create_future()
+
+    def _next_transaction_id(self) -> int:
+        if self._has_transaction_ids:
+            self._transaction_id = self._transaction_id % 65000 + 1
+        return self._transaction_id
+
+    def _send(self, frame: bytes) -> None:
+        if self.transport is None:
+            fault = LinkLostError(f"{self._endpoint}: the connection was lost before the request")
+            fault.doubt = ""  # nothing was sent
+            raise fault
+        self.requests += 1
+        self._sent = [
+            *self._sent[-3:],
+            (frame, response_may_equal_request(*self._last_request[1:])),
+        ]
+        self._bytes_received = 0
+        self._buffer = b""
+        if _log.isEnabledFor(logging.DEBUG):
+            _log.debug("sent to %s: %s", self._endpoint, frame.hex(" "))
+        if isinstance(self._endpoint, Udp):
+            self.transport.sendto(frame)
+        else:
+            self.transport.write(frame)
+
+    def datagram_received(self, data: bytes, _: object) -> None:
+        """Process a received datagram."""
+        self.data_received(data)
+
+    def data_received(self, data: bytes) -> None:
+        """Process received bytes: skip echoes, then decode and dispatch frames."""
+        if _log.isEnabledFor(logging.DEBUG):
+            _log.debug("received from %s: %s", self._endpoint, data.hex(" "))
+        self._bytes_received += len(data)
+        buffer = self._buffer + data if self._buffer else data
+        while buffer:
+            if echo := self._find_echo_end(buffer):
+                buffer = buffer[echo:]
+                continue
+            consumed, frame = self._frames.decode(buffer, self._last_request[:2])
+            if frame is not None and len(frame.pdu) > 1:
+                self._handle_frame(frame, buffer[:consumed])
+            else:
+                self._garbage = buffer
+                if not consumed:
+                    break
+            buffer = buffer[consumed:]
+        self._buffer = buffer if len(buffer) <= _MAX_BUFFERED_BYTES else b""
+
+    def _find_echo_end(self, data: bytes) -> int:
+        """Return the offset just past the echo of a request in `data`, or 0 if there is none.
+
+        Echoes arrive in order and before responses. The echo of an earlier request therefore shows
+        whether a copy of the current request is an echo or the response.
+        """
+        for at, (frame, ambiguous) in enumerate(self._sent):
+            if (self.echoes or not ambiguous) and (begin := data.find(frame)) >= 0:
+                self.echoes, self._garbage = True, b""
+                del self._sent[: at + 1]
+                return begin + len(frame)
+        return 0
+
+    def _handle_frame(self, frame: Frame, raw: bytes) -> None:
+        """Complete the in-flight request if the frame is its response."""
+        pdu = frame.pdu
+        if self._response.done() or not self._matches_request(frame):
+            known = self._late.record_unsolicited(frame.unit, signature_of(pdu))
+            self._garbage = b"" if known else raw
+            return
+        if problem := check_response(pdu):
+            self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_hex(raw)}"))
+            return
+        if self.echoes is None and self._bytes_received == len(self._frames.encode(*frame)):
+            self._note_no_echo()
+        self._sent = []
+        unit, function, address, count = self._last_request
+        refused = pdu[0] != function
+        # Exception code 11 comes from a gateway, so the unit itself may still respond.
+        if unit in self._late and not (refused and pdu[1:] == b"\x0b"):
+            self._late.responded(unit, function, count, address, refused=refused)
+        self._response.set_result(pdu)
+
+    def _note_no_echo(self) -> None:
+        """Record that the line does not echo, unless the response could have been an echo."""
+        if self._sent and not self._sent[-1][1]:
+            self.echoes = False
+
+    def _matches_request(self, frame: Frame) -> bool:
+        """Return whether a frame is the response to the in-flight request."""
+        unit, function, address, count = self._last_request
+        if unit not in {0, frame.unit}:
+            return False
+        if (
+            self._has_transaction_ids and frame.transaction_id
+        ):  # some devices always respond with transaction ID 0
+            if frame.transaction_id != self._transaction_id:
+                return False
+            if unit not in self._late:
+                return True  # the caller validates the PDU
+        response = signature_of(frame.pdu)
+        if response.function != function:
+            return False
+        if response.size is None:
+            return True
+        if function <= 4:
+            return response.size == response_byte_count(function, count)
+        return int.from_bytes(frame.pdu[1:3], "big") == address
+
+    def _on_timer(self) -> None:
+        """Time out the in-flight request, or reschedule the timer if its deadline is later."""
+        self._timer = None
+        if self._response.done():
+            return
+        if self._loop.time() < self._deadline:
+            self._set_timer(self._deadline)
+        else:
+            self._expire()
+
+    def _set_timer(self, at: float) -> None:
+        self._stop_timer()
+        self._timer, self._timer_at = self._loop.call_at(at, self._on_timer), at
+
+    def _stop_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _expire(self) -> None:
+        """Fail the request with an error that describes what arrived instead of the response."""
+        what = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
+        garbage = self._garbage
+        if not garbage:
+            if (
+                self.echoes is None
+                and not isinstance(self._endpoint, Udp)
+                and not self._bytes_received
+            ):
+                self._note_no_echo()
+            text = f"{what}: no response within {self.timeout:g} s"
+            if self.echoes and self._has_transaction_ids:
+                text += (
+                    ", only an echo; for a serial device server, use rtu+tcp:// instead of tcp://"
+                )
+            self._fail(ReplyTimeoutError(text))
+            return
+        _, frame = self._frames.decode(garbage, (0, 0))
+        if frame is None:
+            self._fail(
+                CorruptReplyError(f"{what}: the response is not a Modbus frame: {_hex(garbage)}")
+            )
+            return
+        other = f"unit ID {frame.unit}" + (
+            f", transaction ID {frame.transaction_id}" if self._has_transaction_ids else ""
+        )
+        self._fail(
+            DesyncError(
+                f"{what}: the response belongs to another request ({other}): {_hex(garbage)}"
+            )
+        )
+
+    def _fail(self, exc: Exception) -> None:
+        response = self._response
+        if response.done():
+            return
+        self._failed_requests += 1
+        timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
+        # A gateway may deliver a write's response on the next connection. Reads are not recorded,
+        # because some devices disconnect instead of rejecting one, and would fail the probe too.
+        if timed_out or not self._has_transaction_ids or self._last_request[1] > 4:
+            self._record_missed_response()
+        if response is self._abandoned:
+            response.set_result(None)  # its caller was cancelled
+        else:
+            response.set_exception(exc)
+
+    def _record_missed_response(self) -> None:
+        """Record that the latest request's response may still arrive, even after reconnecting."""
+        device_id, function, address, count = self._last_request
+        self._late.missed(device_id, function, count, self._loop.time(), address)
+
+
+def describe_request(request: tuple[int, int, int, int]) -> str:
+    """Describe a request, for use as the prefix of an error message."""
+    device_id, function, address, count = request
+    several = f" ({count})" if count > 1 else ""
+    return f"device {device_id}, function {function} at address {address}{several}"
+
+
+def _reason(exc: BaseException) -> str:
+    return str(exc) or type(exc).__name__
+
+
+def _hex(data: bytes) -> str:
+    shown = data[:_MAX_BYTES_SHOWN].hex(" ")
+    return f"{shown} ... ({len(data)} bytes)" if len(data) > _MAX_BYTES_SHOWN else shown

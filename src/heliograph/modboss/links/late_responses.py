@@ -1,0 +1,163 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Tracks late responses, so that none is mistaken for the response to a later request.
+
+Serial frames have no transaction ID. Even over TCP the ID doesn't always help, because some devices
+always respond with 0, and some gateways label a late serial response with the latest request's ID.
+After a timeout, a unit is therefore out of sync on every transport. Reconnecting doesn't fix this,
+since a serial device server forwards the late response to the new connection.
+
+A unit responds in request order. It is back in sync once the late response arrives, or once it
+returns a response that can be told apart from all outstanding ones. If the next request's response
+would be ambiguous, the link first sends a *probe*: a read whose response is distinguishable.
+Repeating the same read needs no probe, because the late response is equally valid for it.
+"""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+# An offline unit is probed indefinitely, but no more responses than this ever arrive late.
+_MAX_OUTSTANDING: Final = 4
+
+WAIT_BEFORE_REQUEST_S: Final = 0.2
+"""How long to wait for late responses on a serial line before sending the next request, which a
+unit that is about to respond would miss."""
+WAIT_BEFORE_CLOSE_S: Final = 1.0
+"""How long to wait for late responses before closing a serial line. The next process to open it
+would mistake them for responses to its own requests."""
+
+
+class ResponseSignature(NamedTuple):
+    """The properties that distinguish responses in the absence of a transaction ID."""
+
+    function: int
+    size: int | None
+    """The byte count of a read response, 0 for a write, or None for an exception response."""
+    request: tuple[int, int] = (0, 0)
+    """The request's address and count, which a read response does not include."""
+
+
+def signature_of(pdu: bytes) -> ResponseSignature:
+    """Return the signature of a received response."""
+    function = pdu[0] & 0x7F
+    return ResponseSignature(function, None if pdu[0] > 0x7F else pdu[1] if function <= 4 else 0)
+
+
+def response_byte_count(function: int, count: int) -> int:
+    """Return the byte count in the response to a read, or 0 for a write."""
+    if function <= 2:
+        return (count + 7) // 8
+    return 2 * count if function <= 4 else 0
+
+
+def response_may_equal_request(function: int, address: int, count: int) -> bool:
+    """Return whether the response can be identical to the request, as it is for some writes."""
+    if function <= 2:  # the address's high byte is in the position of the response's byte count
+        return response_byte_count(function, count) == 3 == address >> 8
+    return function in {5, 6, 22}
+
+
+class LateResponses:
+    """The outstanding responses of each unit, in request order.
+
+    `since` is the event loop time at which a response was last recorded as missed.
+    """
+
+    __slots__ = ("_failed_probes", "outstanding", "since")
+
+    def __init__(self) -> None:
+        self.since: float = 0.0
+        self.outstanding: dict[int, list[ResponseSignature]] = {}
+        self._failed_probes: dict[
+            int, int
+        ] = {}  # by unit; used to alternate between two probe kinds
+
+    def __contains__(self, device_id: int) -> bool:
+        return device_id in self.outstanding
+
+    def __len__(self) -> int:
+        return len(self.outstanding)
+
+    def missed(
+        self, device_id: int, function: int, count: int, now: float = 0.0, address: int = 0
+    ) -> None:
+        """Record that a request got no response."""
+        self.since = now
+        outstanding = self.outstanding.setdefault(device_id, [])
+        del outstanding[_MAX_OUTSTANDING - 1 :]
+        outstanding.append(
+            ResponseSignature(function, response_byte_count(function, count), (address, count))
+        )
+
+    def is_ambiguous(self, device_id: int, function: int, count: int, address: int) -> bool:
+        """Return whether an outstanding response could be wrongly matched to this request.
+
+        An exception response matches any request with its function code. Even an identical read
+        is ambiguous if a write is outstanding, since the write may have changed the value.
+        """
+        outstanding = self.outstanding.get(device_id, ())
+        same = ResponseSignature(function, response_byte_count(function, count), (address, count))
+        written = any(each.function > 4 for each in outstanding)
+        return any(each.function == function and (written or each != same) for each in outstanding)
+
+    def record_unsolicited(self, device_id: int, response: ResponseSignature) -> bool:
+        """Record an unsolicited response, and return whether it was an outstanding one."""
+        outstanding = self.outstanding.get(device_id, [])
+        at = _first_match(outstanding, response)
+        if at is None:
+            return False
+        self._set_outstanding(device_id, outstanding[at + 1 :])
+        return True
+
+    def responded(
+        self, device_id: int, function: int, count: int, address: int = 0, *, refused: bool
+    ) -> None:
+        """Record the response to the current request, after which no earlier one will arrive.
+
+        If it matches an outstanding response, it may be that one, so the current request's own
+        response becomes outstanding instead.
+        """
+        own = ResponseSignature(function, response_byte_count(function, count), (address, count))
+        outstanding = self.outstanding.get(device_id, [])
+        at = _first_match(outstanding, ResponseSignature(function, None) if refused else own)
+        self._set_outstanding(device_id, [] if at is None else [*outstanding[at + 1 :], own])
+
+    def choose_probe(self, device_id: int, function: int) -> tuple[int, int]:
+        """Return the function code and count of a read with a distinguishable response.
+
+        A different function code is preferred, because that also distinguishes exception
+        responses. Some devices ignore function codes that they don't support, so after a failed
+        probe the next one uses the pending request's function code with a different count.
+        """
+        outstanding = self.outstanding[device_id]
+        if function in {5, 15}:
+            function = 1  # a relay board may only support coils
+        if self._failed_probes.get(device_id, 0) % 2 == 0 or function > 4:
+            return (4 if outstanding[0].function == 3 else 3), 1
+        sizes = {each.size for each in outstanding if each.function == function}
+        step = 8 if function <= 2 else 1
+        return function, next(
+            count
+            for count in range(1, 99, step)
+            if response_byte_count(function, count) not in sizes
+        )
+
+    def probe_failed(self, device_id: int) -> None:
+        """Record that a probe got no response. This is in addition to `missed`."""
+        self._failed_probes[device_id] = self._failed_probes.get(device_id, 0) + 1
+
+    def _set_outstanding(self, device_id: int, outstanding: list[ResponseSignature]) -> None:
+        if outstanding:
+            self.outstanding[device_id] = outstanding[:_MAX_OUTSTANDING]
+        else:
+            self.outstanding.pop(device_id, None)
+
+
+def _first_match(outstanding: list[ResponseSignature], response: ResponseSignature) -> int | None:
+    """Return the index of the first matching request. Exception responses match any size."""
+    for at, each in enumerate(outstanding):
+        if each.function == response.function and (
+            response.size is None or each.size is None or each.size == response.size
+        ):
+            return at
+    return None
