@@ -35,104 +35,105 @@ class Nothing(TypedDict):
 
 class ValueUndecodedMetadata(TypedDict):
     schema: str
-    """Schema that names the device's objects."""
+    """Name of the device's schema."""
     mapping: str
     """Name of the mapping."""
     object_type: Literal["holding_register", "input_register", "coil", "discrete_input"]
     """Modbus object type."""
     starting_address: int
-    """First address of the request."""
+    """Starting address of the request."""
     failure: BaseException
     """The codec's exception, which names the mapping, its address and the registers."""
     server_address: NotRequired[str]
-    """Host of the device or its gateway; of a serial line its port."""
+    """Host of the device or its gateway, or the name of the serial port."""
     server_port: NotRequired[int]
     """Port of the device or its gateway; absent on a serial line."""
     network_transport: NotRequired[Literal["tcp", "udp", "serial"]]
-    """What carries the frames."""
+    """Transport that carries the frames."""
     network_protocol: NotRequired[Literal["modbus"]]
     """The protocol, always modbus."""
     unit_id: NotRequired[int]
-    """Device id of the unit behind the address, from 0 to 255."""
+    """Modbus unit ID, from 0 to 255."""
 
 
 class ValueIgnoredMetadata(TypedDict):
     schema: str
-    """Schema that names the device's objects."""
+    """Name of the device's schema."""
     mapping: str
     """Name of the mapping."""
     failure: BaseException
-    """What is wrong with the value, and of which mapping it is."""
+    """The error, which names the mapping and explains why its value is impossible."""
     server_address: NotRequired[str]
-    """Host of the device or its gateway; of a serial line its port."""
+    """Host of the device or its gateway, or the name of the serial port."""
     server_port: NotRequired[int]
     """Port of the device or its gateway; absent on a serial line."""
     network_transport: NotRequired[Literal["tcp", "udp", "serial"]]
-    """What carries the frames."""
+    """Transport that carries the frames."""
     network_protocol: NotRequired[Literal["modbus"]]
     """The protocol, always modbus."""
     unit_id: NotRequired[int]
-    """Device id of the unit behind the address, from 0 to 255."""
+    """Modbus unit ID, from 0 to 255."""
 
 
 class LinkConnectedMeasurements(TypedDict):
     connect_time: int
-    """Time the connection took to be made (`ns`)."""
+    """Duration of the connection attempt (`ns`)."""
     tries: int
-    """Attempts in a row at this connection, from 1 (`{attempt}`)."""
+    """Consecutive connection attempts, starting at 1 (`{attempt}`)."""
 
 
 class LinkConnectedMetadata(TypedDict):
     link: str
-    """The link as a URL."""
+    """URL of the link."""
     server_address: str
-    """Host of the device or its gateway; of a serial line its port."""
+    """Host of the device or its gateway, or the name of the serial port."""
     server_port: NotRequired[int]
     """Port of the device or its gateway; absent on a serial line."""
     network_transport: Literal["tcp", "udp", "serial"]
-    """What carries the frames."""
+    """Transport that carries the frames."""
 
 
 class LinkDisconnectedMeasurements(TypedDict):
     connected_time: int
-    """Time the connection was there (`ns`)."""
+    """How long the connection was open (`ns`)."""
 
 
 class LinkDisconnectedMetadata(LinkConnectedMetadata):
     end: Literal["closed", "ended", "reset", "silence", "corrupt"]
-    """Why a connection ended: closed here; ended by the other side; reset; recycled here after a
-    time without answers, or after octets that were no frame."""
+    """Why the connection was closed: by this side (closed), by the peer (ended), by a reset
+    (reset), after repeated timeouts (silence), or after an invalid or mismatched response
+    (corrupt)."""
 
 
 class LinkReconnectingMeasurements(TypedDict):
     tries: int
-    """Attempts in a row at this connection, from 1 (`{attempt}`)."""
+    """Consecutive connection attempts, starting at 1 (`{attempt}`)."""
 
 
 class LinkUnreachableMetadata(LinkConnectedMetadata):
     failure: BaseException
-    """Why no connection could be made."""
+    """Why the connection attempt failed."""
 
 
 class LinkWaitedMeasurements(TypedDict):
     queue_wait: int
-    """Time a request waited for those before it (`ns`)."""
+    """Time spent queued behind other requests (`ns`)."""
     pacing_wait: int
-    """Time a request waited for the link's spacing (`ns`)."""
+    """Time spent waiting for message spacing (`ns`)."""
 
 
 class LinkWaitedMetadata(LinkConnectedMetadata):
     unit_id: int
-    """Device id of the unit behind the address, from 0 to 255."""
+    """Modbus unit ID, from 0 to 255."""
 
 
 class PollCycleMeasurements(TypedDict):
     lag: int
-    """Time the cycle began after it was due (`ns`)."""
+    """Delay between the cycle's scheduled and actual start (`ns`)."""
     cycle_time: int
-    """Time the cycle took (`ns`)."""
+    """Duration of the cycle (`ns`)."""
     changes: int
-    """Values that changed by more than their dead band (`{value}`)."""
+    """Values that changed by more than their deadband (`{value}`)."""
 
 
 class PollCycleMetadata(TypedDict):
@@ -141,12 +142,12 @@ class PollCycleMetadata(TypedDict):
     group: str
     """Name of the poll group."""
     outcome: Ok[Any] | Error[Any]
-    """`Ok(None)`, or `Error(reason)` with the word of the failure."""
+    """`Ok(None)`, or `Error(reason)` if the cycle failed."""
 
 
 class PollMissedMeasurements(TypedDict):
     misses: int
-    """Due times that passed while a cycle was under way (`{cycle}`)."""
+    """Cycles skipped while the previous one was running (`{cycle}`)."""
 
 
 class PollMissedMetadata(TypedDict):
@@ -160,7 +161,7 @@ class PollValueMissingMetadata(PollMissedMetadata):
     mapping: str
     """Name of the mapping."""
     failure: BaseException
-    """Why there is no value: the device refused it, or the registers have no meaning."""
+    """Why the value is missing: the device rejected the read, or decoding failed."""
 
 
 class PollValueReturnedMetadata(PollMissedMetadata):
@@ -177,35 +178,34 @@ class ReadStartMeasurements(TypedDict):
 
 class ReadStartMetadata(TypedDict):
     schema: str
-    """Schema that names the device's objects."""
+    """Name of the device's schema."""
     names: list[str] | tuple[str, ...]
-    """Mapping names: of an operation in the caller's order, of a callback those of its batch by
-    address."""
+    """Mapping names, in request order for an operation and in address order for a callback."""
     context: Mapping[str, Any]
-    """The caller's own `context` option; empty when not given."""
+    """The caller's `context` option; empty by default."""
     server_address: NotRequired[str]
-    """Host of the device or its gateway; of a serial line its port."""
+    """Host of the device or its gateway, or the name of the serial port."""
     server_port: NotRequired[int]
     """Port of the device or its gateway; absent on a serial line."""
     network_transport: NotRequired[Literal["tcp", "udp", "serial"]]
-    """What carries the frames."""
+    """Transport that carries the frames."""
     network_protocol: NotRequired[Literal["modbus"]]
     """The protocol, always modbus."""
     unit_id: NotRequired[int]
-    """Device id of the unit behind the address, from 0 to 255."""
+    """Modbus unit ID, from 0 to 255."""
     telemetry_span_context: Any
     """What a span's start, stop and exception have in common; unique in the process."""
 
 
 class ReadStopMeasurements(TypedDict):
     batches: int
-    """Batches attempted, the failed one included, retries not (`{batch}`)."""
+    """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: int
-    """Callback invocations, retries included; beyond `batches` they are retries (`{attempt}`)."""
+    """Callback invocations, including retries (`{attempt}`)."""
     objects_requested: int
-    """Registers, coils or inputs covered by the attempted batches, gaps left out (`{object}`)."""
+    """Registers, coils or inputs in the attempted batches, excluding gaps (`{object}`)."""
     addresses_read: int
-    """Addresses of the attempted batches, gaps included, retries not (`{address}`)."""
+    """Addresses in the attempted batches, including gaps but not retries (`{address}`)."""
     gap_addresses_read: int
     """Gap addresses read and discarded (`{address}`)."""
     largest_gap: int
@@ -218,8 +218,8 @@ class ReadStopMeasurements(TypedDict):
 
 class ReadStopMetadata(ReadStartMetadata):
     result: Ok[Any] | Error[Any]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
 
 
 class ReadExceptionMeasurements(TypedDict):
@@ -228,13 +228,13 @@ class ReadExceptionMeasurements(TypedDict):
     monotonic_time: int
     """Monotonic clock at the event (`ns`)."""
     batches: NotRequired[int]
-    """Batches attempted, the failed one included, retries not (`{batch}`)."""
+    """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: NotRequired[int]
-    """Callback invocations, retries included; beyond `batches` they are retries (`{attempt}`)."""
+    """Callback invocations, including retries (`{attempt}`)."""
     objects_requested: NotRequired[int]
-    """Registers, coils or inputs covered by the attempted batches, gaps left out (`{object}`)."""
+    """Registers, coils or inputs in the attempted batches, excluding gaps (`{object}`)."""
     addresses_read: NotRequired[int]
-    """Addresses of the attempted batches, gaps included, retries not (`{address}`)."""
+    """Addresses in the attempted batches, including gaps but not retries (`{address}`)."""
     gap_addresses_read: NotRequired[int]
     """Gap addresses read and discarded (`{address}`)."""
     largest_gap: NotRequired[int]
@@ -249,8 +249,8 @@ class ReadExceptionMetadata(ReadStartMetadata):
     stacktrace: "StackSummary"
     """The frames between the place that caught the exception and its origin."""
     result: NotRequired[Ok[Any] | Error[Any]]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
 
 
 class ReadHandle(Protocol):
@@ -284,11 +284,11 @@ class ReadHandle(Protocol):
 
 class WriteStopMeasurements(TypedDict):
     batches: int
-    """Batches attempted, the failed one included, retries not (`{batch}`)."""
+    """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: int
-    """Callback invocations, retries included; beyond `batches` they are retries (`{attempt}`)."""
+    """Callback invocations, including retries (`{attempt}`)."""
     objects_requested: int
-    """Registers, coils or inputs covered by the attempted batches, gaps left out (`{object}`)."""
+    """Registers, coils or inputs in the attempted batches, excluding gaps (`{object}`)."""
     duration: int
     """Time the operation took (`ns`)."""
     monotonic_time: int
@@ -301,11 +301,11 @@ class WriteExceptionMeasurements(TypedDict):
     monotonic_time: int
     """Monotonic clock at the event (`ns`)."""
     batches: NotRequired[int]
-    """Batches attempted, the failed one included, retries not (`{batch}`)."""
+    """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: NotRequired[int]
-    """Callback invocations, retries included; beyond `batches` they are retries (`{attempt}`)."""
+    """Callback invocations, including retries (`{attempt}`)."""
     objects_requested: NotRequired[int]
-    """Registers, coils or inputs covered by the attempted batches, gaps left out (`{object}`)."""
+    """Registers, coils or inputs in the attempted batches, excluding gaps (`{object}`)."""
 
 
 class WriteHandle(Protocol):
@@ -341,13 +341,13 @@ class ReadCallbackStartMetadata(ReadStartMetadata):
     object_type: Literal["holding_register", "input_register", "coil", "discrete_input"]
     """Modbus object type."""
     starting_address: int
-    """First address of the request."""
+    """Starting address of the request."""
     address_count: int
-    """Addresses in the request, from 1 (`{address}`)."""
+    """Number of addresses in the request (`{address}`)."""
     attempt: int
-    """Which attempt at this batch it is, from 1 to `max_attempts`."""
+    """Attempt number for this batch, from 1 to `max_attempts`."""
     max_attempts: int
-    """Attempts that this batch may take."""
+    """Maximum number of attempts for this batch."""
     function_code: NotRequired[int]
     """Modbus function code of the request."""
     function_name: NotRequired[
@@ -363,7 +363,7 @@ class ReadCallbackStartMetadata(ReadStartMetadata):
             "mask_write_register",
         ]
     ]
-    """Its name."""
+    """Name of the Modbus function."""
 
 
 class ReadCallbackStopMeasurements(TypedDict):
@@ -379,10 +379,10 @@ class ReadCallbackStopMeasurements(TypedDict):
 
 class ReadCallbackStopMetadata(ReadCallbackStartMetadata):
     result: Ok[Any] | Error[Any]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
     exception_code: NotRequired[int]
-    """Exception code that the device answered with, from 1 to 255."""
+    """Code of the exception response, from 1 to 255."""
 
 
 class ReadCallbackExceptionMeasurements(TypedDict):
@@ -404,10 +404,10 @@ class ReadCallbackExceptionMetadata(ReadCallbackStartMetadata):
     stacktrace: "StackSummary"
     """The frames between the place that caught the exception and its origin."""
     result: NotRequired[Ok[Any] | Error[Any]]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
     exception_code: NotRequired[int]
-    """Exception code that the device answered with, from 1 to 255."""
+    """Code of the exception response, from 1 to 255."""
 
 
 class ReadCallbackHandle(Protocol):
@@ -513,21 +513,21 @@ class ServeStartMetadata(TypedDict):
     object_type: Literal["holding_register", "input_register", "coil", "discrete_input"]
     """Modbus object type."""
     starting_address: int
-    """First address of the request."""
+    """Starting address of the request."""
     address_count: int
-    """Addresses in the request, from 1 (`{address}`)."""
+    """Number of addresses in the request (`{address}`)."""
     server_address: str
-    """Host of the device or its gateway; of a serial line its port."""
+    """Host of the device or its gateway, or the name of the serial port."""
     server_port: NotRequired[int]
     """Port of the device or its gateway; absent on a serial line."""
     client_address: NotRequired[str]
     """Host of the client that sent the request; absent on a serial line."""
     network_transport: Literal["tcp", "udp", "serial"]
-    """What carries the frames."""
+    """Transport that carries the frames."""
     network_protocol: Literal["modbus"]
     """The protocol, always modbus."""
     unit_id: int
-    """Device id of the unit behind the address, from 0 to 255."""
+    """Modbus unit ID, from 0 to 255."""
     function_code: int
     """Modbus function code of the request."""
     function_name: Literal[
@@ -541,17 +541,17 @@ class ServeStartMetadata(TypedDict):
         "write_registers",
         "mask_write_register",
     ]
-    """Its name."""
+    """Name of the Modbus function."""
     telemetry_span_context: Any
     """What a span's start, stop and exception have in common; unique in the process."""
 
 
 class ServeStopMetadata(ServeStartMetadata):
     result: Ok[Any] | Error[Any]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
     exception_code: NotRequired[int]
-    """Exception code that the device answered with, from 1 to 255."""
+    """Code of the exception response, from 1 to 255."""
 
 
 class ServeExceptionMetadata(ServeStartMetadata):
@@ -562,10 +562,10 @@ class ServeExceptionMetadata(ServeStartMetadata):
     stacktrace: "StackSummary"
     """The frames between the place that caught the exception and its origin."""
     result: NotRequired[Ok[Any] | Error[Any]]
-    """`Ok(value)` or `Error(reason)`: of an operation what its caller gets, of a callback the
-    raw values."""
+    """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
+    values."""
     exception_code: NotRequired[int]
-    """Exception code that the device answered with, from 1 to 255."""
+    """Code of the exception response, from 1 to 255."""
 
 
 class ServeHandle(Protocol):
@@ -630,53 +630,54 @@ ServeStartMeasurements = ReadStartMeasurements
 ServeStopMeasurements = WriteCallbackStopMeasurements
 ServeExceptionMeasurements = WriteCallbackStopMeasurements
 VALUE_UNDECODED: Final = Event[Nothing, ValueUndecodedMetadata]("modboss.value.undecoded")
-"""A read left out a value, since its registers or bits have no meaning in their encoding.
-Executed for reads with `on_decode_error="omit"`, as polls make them; others raise."""
+"""A read omitted a value because its registers or bits could not be decoded. Emitted for reads
+with `on_decode_error="omit"`, which is the default for polling; other reads raise."""
 VALUE_IGNORED: Final = Event[Nothing, ValueIgnoredMetadata]("modboss.value.ignored")
-"""A read found a value that the device cannot have, by what its schema or its gateway's file
-says."""
+"""A read returned an impossible value, according to the schema or the gateway configuration."""
 LINK_CONNECTED: Final = Event[LinkConnectedMeasurements, LinkConnectedMetadata](
     "modboss.link.connected"
 )
-"""A link has a connection."""
+"""A link established a connection."""
 LINK_DISCONNECTED: Final = Event[LinkDisconnectedMeasurements, LinkDisconnectedMetadata](
     "modboss.link.disconnected"
 )
-"""A link's connection has ended."""
+"""A link's connection was closed."""
 LINK_RECONNECTING: Final = Event[LinkReconnectingMeasurements, LinkConnectedMetadata](
     "modboss.link.reconnecting"
 )
-"""A link that had a connection, or failed to get one, tries again."""
+"""A link is reconnecting after a disconnect or a failed connection attempt."""
 LINK_UNREACHABLE: Final = Event[LinkConnectedMeasurements, LinkUnreachableMetadata](
     "modboss.link.unreachable"
 )
-"""A link could get no connection."""
+"""A link failed to connect."""
 LINK_WAITED: Final = Event[LinkWaitedMeasurements, LinkWaitedMetadata]("modboss.link.waited")
-"""A request had to wait for those before it, or for the link's spacing, and is sent now."""
+"""A request was delayed by earlier requests or by the link's message spacing."""
 POLL_CYCLE: Final = Event[PollCycleMeasurements, PollCycleMetadata]("modboss.poll.cycle")
-"""A poll group has been read once."""
+"""A poll group completed a cycle."""
 POLL_MISSED: Final = Event[PollMissedMeasurements, PollMissedMetadata]("modboss.poll.missed")
-"""A poll group was due again before its last cycle had ended, so that it was left out."""
+"""A poll group skipped cycles because its previous cycle was still running."""
 POLL_VALUE_MISSING: Final = Event[Nothing, PollValueMissingMetadata]("modboss.poll.value_missing")
-"""A value of a poll group is missing, while others arrive. Executed when it begins, not at each
-reading."""
+"""A value went missing from an otherwise successful poll. Emitted once when the value goes
+missing, not on every cycle."""
 POLL_VALUE_RETURNED: Final = Event[Nothing, PollValueReturnedMetadata](
     "modboss.poll.value_returned"
 )
-"""A value of a poll group that was missing is there again."""
+"""A missing value of a poll group is available again."""
 READ: Final = cast("ReadHandle", Span("modboss.read"))
-"""One call of read; it may need several Modbus requests. Executed for valid calls only; an empty
-request executes it too, all counts 0 (total_attempts is documented as positive)."""
+"""A read by mapping name, which may take several Modbus requests. Emitted only for valid calls,
+including empty ones, whose counts are all 0 (although ModBoss documents total_attempts as
+positive)."""
 WRITE: Final = cast("WriteHandle", Span("modboss.write"))
-"""One call of write; it may need several Modbus requests. It starts after encoding, so that a
-value that cannot be encoded leaves no event; all counts are 0 for an empty request."""
+"""A write by mapping name, which may take several Modbus requests. The span starts after
+encoding, so a value that cannot be encoded emits no event; all counts are 0 for an empty
+request."""
 READ_CALLBACK: Final = cast("ReadCallbackHandle", Span("modboss.read_callback"))
-"""One invocation of the read function, that is one request for one batch. A wrong number of
-values still gives stop, with the raw result; the operation then ends with exception."""
+"""One call of the read function, which sends one request for one batch. A response with the
+wrong number of values still emits stop, with the raw result; the operation then emits exception."""
 WRITE_CALLBACK: Final = cast("WriteCallbackHandle", Span("modboss.write_callback"))
-"""One invocation of the write function, that is one request for one batch. object_type is
+"""One call of the write function, which sends one request for one batch. object_type is
 documented with four values; only holding_register and coil can be written."""
 SERVE: Final = cast("ServeHandle", Span("modboss.serve"))
-"""One request that a server answers: one of pymodbus, a simulator, or a gateway. The result is
-`Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server
-ignores."""
+"""One request handled by a pymodbus server, a simulator or a gateway. The result is `Ok(None)`,
+or an error with the name of the exception response, or `unanswered` if the server sent no
+response."""

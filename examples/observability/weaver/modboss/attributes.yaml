@@ -13,7 +13,7 @@ attributes:
   stability: development
 - key: modboss.address.count
   type: int
-  brief: Addresses of the attempted batches, gaps included, retries not
+  brief: Addresses in the attempted batches, including gaps but not retries
   stability: development
   examples: [30]
   annotations:
@@ -22,9 +22,9 @@ attributes:
       unit: '{address}'
 - key: modboss.attempt.count
   type: int
-  brief: Callback invocations, retries included; beyond `batches` they are retries
+  brief: Callback invocations, including retries
   stability: development
-  note: Documented as positive, yet 0 for an empty request
+  note: ModBoss documents it as positive, but it is 0 for an empty request
   examples: [3]
   annotations:
     heliograph:
@@ -32,7 +32,7 @@ attributes:
       unit: '{attempt}'
 - key: modboss.attempt.limit
   type: int
-  brief: Attempts that this batch may take
+  brief: Maximum number of attempts for this batch
   stability: development
   examples: [3]
   annotations:
@@ -40,7 +40,7 @@ attributes:
       fields: [max_attempts]
 - key: modboss.attempt.number
   type: int
-  brief: Which attempt at this batch it is, from 1 to `max_attempts`
+  brief: Attempt number for this batch, from 1 to `max_attempts`
   stability: development
   examples: [1]
   annotations:
@@ -48,7 +48,7 @@ attributes:
       fields: [attempt]
 - key: modboss.batch.count
   type: int
-  brief: Batches attempted, the failed one included, retries not
+  brief: Batches attempted, including a failed one but not retries
   stability: development
   examples: [2]
   annotations:
@@ -75,7 +75,7 @@ attributes:
       unit: '{address}'
 - key: modboss.link.attempt
   type: int
-  brief: Attempts in a row at this connection, from 1
+  brief: Consecutive connection attempts, starting at 1
   stability: development
   examples: [2]
   annotations:
@@ -84,7 +84,7 @@ attributes:
       unit: '{attempt}'
 - key: modboss.link.connect_time
   type: int
-  brief: Time the connection took to be made
+  brief: Duration of the connection attempt
   stability: development
   examples: [1500000]
   annotations:
@@ -93,7 +93,7 @@ attributes:
       unit: ns
 - key: modboss.link.connected_time
   type: int
-  brief: Time the connection was there
+  brief: How long the connection was open
   stability: development
   examples: [3600000000000]
   annotations:
@@ -118,14 +118,14 @@ attributes:
     - id: corrupt
       value: corrupt
       stability: development
-  brief: 'Why a connection ended: closed here; ended by the other side; reset; recycled here after a time without answers, or after octets that were no frame'
+  brief: 'Why the connection was closed: by this side (closed), by the peer (ended), by a reset (reset), after repeated timeouts (silence), or after an invalid or mismatched response (corrupt)'
   stability: development
   annotations:
     heliograph:
       fields: [end]
 - key: modboss.link.name
   type: string
-  brief: The link as a URL
+  brief: URL of the link
   stability: development
   examples: ['tcp://192.168.1.20:502']
   annotations:
@@ -142,7 +142,7 @@ attributes:
       fields: [mapping]
 - key: modboss.names
   type: string[]
-  brief: 'Mapping names: of an operation in the caller''s order, of a callback those of its batch by address'
+  brief: Mapping names, in request order for an operation and in address order for a callback
   stability: development
   examples:
   - [outdoor_temp, setpoint]
@@ -152,7 +152,7 @@ attributes:
       cardinality: high
 - key: modboss.object.count
   type: int
-  brief: Registers, coils or inputs covered by the attempted batches, gaps left out
+  brief: Registers, coils or inputs in the attempted batches, excluding gaps
   stability: development
   examples: [24]
   annotations:
@@ -178,7 +178,7 @@ attributes:
       fields: [group]
 - key: modboss.poll.misses
   type: int
-  brief: Due times that passed while a cycle was under way
+  brief: Cycles skipped while the previous one was running
   stability: development
   examples: [1]
   annotations:
@@ -187,7 +187,7 @@ attributes:
       unit: '{cycle}'
 - key: modboss.schema
   type: string
-  brief: Schema that names the device's objects
+  brief: Name of the device's schema
   stability: development
   examples: [Thermostat]
   annotations:
@@ -195,7 +195,7 @@ attributes:
       fields: [schema]
 - key: modbus.address.count
   type: int
-  brief: Addresses in the request, from 1
+  brief: Number of addresses in the request
   stability: development
   examples: [12]
   annotations:
@@ -205,7 +205,7 @@ attributes:
       cardinality: high
 - key: modbus.address.start
   type: int
-  brief: First address of the request
+  brief: Starting address of the request
   stability: development
   examples: [40, 1000]
   annotations:
@@ -214,7 +214,7 @@ attributes:
       cardinality: high
 - key: modbus.exception.code
   type: int
-  brief: Exception code that the device answered with, from 1 to 255
+  brief: Code of the exception response, from 1 to 255
   stability: development
   examples: [2]
   annotations:
@@ -258,7 +258,7 @@ attributes:
     - id: mask_write_register
       value: mask_write_register
       stability: development
-  brief: Its name
+  brief: Name of the Modbus function
   stability: development
   annotations:
     heliograph:
@@ -285,7 +285,7 @@ attributes:
       fields: [object_type]
 - key: modbus.unit.id
   type: int
-  brief: Device id of the unit behind the address, from 0 to 255
+  brief: Modbus unit ID, from 0 to 255
   stability: development
   examples: [1]
   annotations:

@@ -2,9 +2,9 @@
 file_format: definition/2
 events:
 - name: modboss.read.exception
-  brief: 'One call of read; it may need several Modbus requests: exception'
+  brief: 'A read by mapping name, which may take several Modbus requests: exception'
   stability: development
-  note: Executed for valid calls only; an empty request executes it too, all counts 0 (total_attempts is documented as positive)
+  note: Emitted only for valid calls, including empty ones, whose counts are all 0 (although ModBoss documents total_attempts as positive)
   attributes:
   - ref: modboss.batch.count
     requirement_level: recommended
@@ -23,13 +23,13 @@ events:
   - ref: modboss.names
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
   - ref: network.protocol.name
     brief: The protocol, always modbus
@@ -52,9 +52,9 @@ events:
     heliograph:
       severity: error
 - name: modboss.write.exception
-  brief: 'One call of write; it may need several Modbus requests: exception'
+  brief: 'A write by mapping name, which may take several Modbus requests: exception'
   stability: development
-  note: It starts after encoding, so that a value that cannot be encoded leaves no event; all counts are 0 for an empty request
+  note: The span starts after encoding, so a value that cannot be encoded emits no event; all counts are 0 for an empty request
   attributes:
   - ref: modboss.batch.count
     requirement_level: recommended
@@ -67,13 +67,13 @@ events:
   - ref: modboss.names
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
   - ref: network.protocol.name
     brief: The protocol, always modbus
@@ -96,9 +96,9 @@ events:
     heliograph:
       severity: error
 - name: modboss.read_callback.exception
-  brief: 'One invocation of the read function, that is one request for one batch: exception'
+  brief: 'One call of the read function, which sends one request for one batch: exception'
   stability: development
-  note: A wrong number of values still gives stop, with the raw result; the operation then ends with exception
+  note: A response with the wrong number of values still emits stop, with the raw result; the operation then emits exception
   attributes:
   - ref: modboss.gap.address.count
     requirement_level: recommended
@@ -119,13 +119,13 @@ events:
   - ref: modboss.attempt.limit
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
   - ref: network.protocol.name
     brief: The protocol, always modbus
@@ -154,7 +154,7 @@ events:
     heliograph:
       severity: error
 - name: modboss.write_callback.exception
-  brief: 'One invocation of the write function, that is one request for one batch: exception'
+  brief: 'One call of the write function, which sends one request for one batch: exception'
   stability: development
   note: object_type is documented with four values; only holding_register and coil can be written
   attributes:
@@ -173,13 +173,13 @@ events:
   - ref: modboss.attempt.limit
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
   - ref: network.protocol.name
     brief: The protocol, always modbus
@@ -208,9 +208,9 @@ events:
     heliograph:
       severity: error
 - name: modboss.serve.exception
-  brief: 'One request that a server answers: one of pymodbus, a simulator, or a gateway: exception'
+  brief: 'One request handled by a pymodbus server, a simulator or a gateway: exception'
   stability: development
-  note: 'The result is `Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server ignores'
+  note: The result is `Ok(None)`, or an error with the name of the exception response, or `unanswered` if the server sent no response
   attributes:
   - ref: modbus.object.type
     requirement_level: required
@@ -219,7 +219,7 @@ events:
   - ref: modbus.address.count
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -228,7 +228,7 @@ events:
     brief: Host of the client that sent the request; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: required
   - ref: network.protocol.name
     brief: The protocol, always modbus
@@ -257,7 +257,7 @@ events:
     heliograph:
       severity: error
 - name: modboss.link.connected
-  brief: A link has a connection
+  brief: A link established a connection
   stability: development
   attributes:
   - ref: modboss.link.connect_time
@@ -267,13 +267,13 @@ events:
   - ref: modboss.link.name
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: required
   - ref: heliograph.truncated
     requirement_level:
@@ -282,7 +282,7 @@ events:
     heliograph:
       severity: info
 - name: modboss.link.disconnected
-  brief: A link's connection has ended
+  brief: A link's connection was closed
   stability: development
   attributes:
   - ref: modboss.link.connected_time
@@ -290,13 +290,13 @@ events:
   - ref: modboss.link.name
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: required
   - ref: modboss.link.end
     requirement_level: required
@@ -307,7 +307,7 @@ events:
     heliograph:
       severity: info
 - name: modboss.link.unreachable
-  brief: A link could get no connection
+  brief: A link failed to connect
   stability: development
   attributes:
   - ref: modboss.link.connect_time
@@ -317,13 +317,13 @@ events:
   - ref: modboss.link.name
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: required
   - ref: exception.type
     requirement_level: required
@@ -336,7 +336,7 @@ events:
     heliograph:
       severity: warn
 - name: modboss.poll.missed
-  brief: A poll group was due again before its last cycle had ended, so that it was left out
+  brief: A poll group skipped cycles because its previous cycle was still running
   stability: development
   attributes:
   - ref: modboss.poll.misses
@@ -352,9 +352,9 @@ events:
     heliograph:
       severity: warn
 - name: modboss.poll.value_missing
-  brief: A value of a poll group is missing, while others arrive
+  brief: A value went missing from an otherwise successful poll
   stability: development
-  note: Executed when it begins, not at each reading
+  note: Emitted once when the value goes missing, not on every cycle
   attributes:
   - ref: modboss.poll.device
     requirement_level: required
@@ -373,7 +373,7 @@ events:
     heliograph:
       severity: warn
 - name: modboss.poll.value_returned
-  brief: A value of a poll group that was missing is there again
+  brief: A missing value of a poll group is available again
   stability: development
   attributes:
   - ref: modboss.poll.device

@@ -4,7 +4,7 @@ metrics:
 - name: modboss.read.duration
   instrument: histogram
   unit: s
-  brief: Time one read by name took, all requests and retries included
+  brief: Duration of a read by name, including all requests and retries
   stability: development
   attributes:
   - ref: modboss.schema
@@ -23,7 +23,7 @@ metrics:
 - name: modboss.write.duration
   instrument: histogram
   unit: s
-  brief: Time one write by name took, all requests and retries included
+  brief: Duration of a write by name, including all requests and retries
   stability: development
   attributes:
   - ref: modboss.schema
@@ -42,7 +42,7 @@ metrics:
 - name: modboss.operation.exceptions
   instrument: counter
   unit: '{exception}'
-  brief: 'Reads and writes that raised: a wrong count, a mapping larger than its limit, a fault in a codec or a callback'
+  brief: Reads and writes that raised because of a wrong value count, an oversized mapping, or a bug in a codec or callback
   stability: development
   attributes:
   - ref: modboss.schema
@@ -59,7 +59,7 @@ metrics:
 - name: modboss.values.undecoded
   instrument: counter
   unit: '{value}'
-  brief: Values left out of readings, since their registers or bits have no meaning in their encoding
+  brief: Values omitted from reads because they could not be decoded
   stability: development
   attributes:
   - ref: modboss.schema
@@ -75,7 +75,7 @@ metrics:
 - name: modboss.values.ignored
   instrument: counter
   unit: '{value}'
-  brief: Values left out of readings, since the device cannot have them
+  brief: Values omitted from reads because they are impossible
   stability: development
   attributes:
   - ref: modboss.schema
@@ -83,7 +83,7 @@ metrics:
   - ref: modboss.mapping
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
   annotations:
     heliograph:
@@ -109,7 +109,7 @@ metrics:
 - name: modboss.read.attempts
   instrument: counter
   unit: '{attempt}'
-  brief: Requests made by reads, retries included
+  brief: Read requests sent, including retries
   stability: development
   attributes:
   - ref: modboss.schema
@@ -169,7 +169,7 @@ metrics:
 - name: modboss.write.attempts
   instrument: counter
   unit: '{attempt}'
-  brief: Requests made by writes, retries included
+  brief: Write requests sent, including retries
   stability: development
   attributes:
   - ref: modboss.schema
@@ -199,7 +199,7 @@ metrics:
 - name: modbus.client.operation.duration
   instrument: histogram
   unit: s
-  brief: Time one Modbus request took
+  brief: Duration of a Modbus client request
   stability: development
   attributes:
   - ref: modboss.schema
@@ -220,7 +220,7 @@ metrics:
 - name: modbus.client.requests
   instrument: counter
   unit: '{request}'
-  brief: Modbus requests begun
+  brief: Modbus requests started
   stability: development
   attributes:
   - ref: modboss.schema
@@ -236,7 +236,7 @@ metrics:
 - name: modbus.server.operation.duration
   instrument: histogram
   unit: s
-  brief: Time a server took for one request
+  brief: Time a Modbus server took to handle a request
   stability: development
   attributes:
   - ref: modbus.object.type
@@ -255,7 +255,7 @@ metrics:
 - name: modbus.server.requests
   instrument: counter
   unit: '{request}'
-  brief: Requests that a server got
+  brief: Requests received by a Modbus server
   stability: development
   attributes:
   - ref: modbus.object.type
@@ -269,7 +269,7 @@ metrics:
 - name: modbus.client.retries
   instrument: counter
   unit: '{retry}'
-  brief: Modbus requests that were not the first attempt at their batch
+  brief: Modbus requests that were retries
   stability: development
   attributes:
   - ref: modboss.schema
@@ -287,7 +287,7 @@ metrics:
 - name: modbus.client.addresses
   instrument: counter
   unit: '{address}'
-  brief: Addresses read, gaps included
+  brief: Addresses read, including gaps
   stability: development
   attributes:
   - ref: modboss.schema
@@ -317,11 +317,11 @@ metrics:
 - name: modbus.client.queue.duration
   instrument: histogram
   unit: s
-  brief: Time requests waited for those before them on the same link, of those that had to wait
+  brief: Time that delayed requests spent queued behind other requests on their link
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -337,11 +337,11 @@ metrics:
 - name: modbus.client.pacing.duration
   instrument: histogram
   unit: s
-  brief: Time requests waited for their link's spacing, of those that had to wait
+  brief: Time that delayed requests spent waiting for their link's message spacing
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -357,11 +357,11 @@ metrics:
 - name: modbus.client.connections.made
   instrument: counter
   unit: '{connection}'
-  brief: Connections made
+  brief: Connections established
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -375,11 +375,11 @@ metrics:
 - name: modbus.client.connections.ended
   instrument: counter
   unit: '{connection}'
-  brief: Connections ended, by why
+  brief: Connections lost or dropped, by reason
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -397,11 +397,11 @@ metrics:
 - name: modbus.client.connections.retried
   instrument: counter
   unit: '{attempt}'
-  brief: Attempts to get a connection again
+  brief: Reconnection attempts
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -415,11 +415,11 @@ metrics:
 - name: modbus.client.connections.failed
   instrument: counter
   unit: '{connection}'
-  brief: Connections that could not be made
+  brief: Failed connection attempts
   stability: development
   attributes:
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
   - ref: server.port
     brief: Port of the device or its gateway; absent on a serial line
@@ -433,7 +433,7 @@ metrics:
 - name: modboss.poll.lag
   instrument: histogram
   unit: s
-  brief: Time poll groups begin after they are due
+  brief: Delay between the scheduled and actual start of poll cycles
   stability: development
   attributes:
   - ref: modboss.poll.group
@@ -449,7 +449,7 @@ metrics:
 - name: modboss.poll.cycles
   instrument: counter
   unit: '{cycle}'
-  brief: Poll cycles that have ended
+  brief: Completed poll cycles
   stability: development
   attributes:
   - ref: modboss.poll.group
@@ -466,7 +466,7 @@ metrics:
 - name: modboss.poll.misses
   instrument: counter
   unit: '{cycle}'
-  brief: Poll cycles left out because the one before was under way
+  brief: Poll cycles skipped because the previous one was still running
   stability: development
   attributes:
   - ref: modboss.poll.group

@@ -5,9 +5,9 @@ spans:
   kind: client
   name:
     note: modboss.read
-  brief: One call of read; it may need several Modbus requests
+  brief: A read by mapping name, which may take several Modbus requests
   stability: development
-  note: Executed for valid calls only; an empty request executes it too, all counts 0 (total_attempts is documented as positive)
+  note: Emitted only for valid calls, including empty ones, whose counts are all 0 (although ModBoss documents total_attempts as positive)
   attributes:
   - ref: modboss.schema
     requirement_level: required
@@ -15,7 +15,7 @@ spans:
   - ref: modboss.names
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
     sampling_relevant: true
   - ref: server.port
@@ -23,7 +23,7 @@ spans:
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.protocol.name
@@ -63,9 +63,9 @@ spans:
   kind: client
   name:
     note: modboss.write
-  brief: One call of write; it may need several Modbus requests
+  brief: A write by mapping name, which may take several Modbus requests
   stability: development
-  note: It starts after encoding, so that a value that cannot be encoded leaves no event; all counts are 0 for an empty request
+  note: The span starts after encoding, so a value that cannot be encoded emits no event; all counts are 0 for an empty request
   attributes:
   - ref: modboss.schema
     requirement_level: required
@@ -73,7 +73,7 @@ spans:
   - ref: modboss.names
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
     sampling_relevant: true
   - ref: server.port
@@ -81,7 +81,7 @@ spans:
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.protocol.name
@@ -112,9 +112,9 @@ spans:
   kind: client
   name:
     note: modboss.read_callback
-  brief: One invocation of the read function, that is one request for one batch
+  brief: One call of the read function, which sends one request for one batch
   stability: development
-  note: A wrong number of values still gives stop, with the raw result; the operation then ends with exception
+  note: A response with the wrong number of values still emits stop, with the raw result; the operation then emits exception
   attributes:
   - ref: modboss.schema
     requirement_level: required
@@ -135,7 +135,7 @@ spans:
     requirement_level: required
     sampling_relevant: true
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
     sampling_relevant: true
   - ref: server.port
@@ -143,7 +143,7 @@ spans:
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.protocol.name
@@ -179,7 +179,7 @@ spans:
   kind: client
   name:
     note: modboss.write_callback
-  brief: One invocation of the write function, that is one request for one batch
+  brief: One call of the write function, which sends one request for one batch
   stability: development
   note: object_type is documented with four values; only holding_register and coil can be written
   attributes:
@@ -202,7 +202,7 @@ spans:
     requirement_level: required
     sampling_relevant: true
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: recommended
     sampling_relevant: true
   - ref: server.port
@@ -210,7 +210,7 @@ spans:
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: recommended
     sampling_relevant: true
   - ref: network.protocol.name
@@ -240,9 +240,9 @@ spans:
   kind: server
   name:
     note: modboss.serve
-  brief: 'One request that a server answers: one of pymodbus, a simulator, or a gateway'
+  brief: One request handled by a pymodbus server, a simulator or a gateway
   stability: development
-  note: 'The result is `Ok(None)`, or an error: the word of the refusal, or `unanswered` for a unit that the server ignores'
+  note: The result is `Ok(None)`, or an error with the name of the exception response, or `unanswered` if the server sent no response
   attributes:
   - ref: modbus.object.type
     requirement_level: required
@@ -252,7 +252,7 @@ spans:
   - ref: modbus.address.count
     requirement_level: required
   - ref: server.address
-    brief: Host of the device or its gateway; of a serial line its port
+    brief: Host of the device or its gateway, or the name of the serial port
     requirement_level: required
     sampling_relevant: true
   - ref: server.port
@@ -263,7 +263,7 @@ spans:
     brief: Host of the client that sent the request; absent on a serial line
     requirement_level: recommended
   - ref: network.transport
-    brief: What carries the frames
+    brief: Transport that carries the frames
     requirement_level: required
     sampling_relevant: true
   - ref: network.protocol.name
