@@ -25,7 +25,7 @@ def test_names_say_event_and_measurement() -> None:
     assert (definition.events, definition.measurement) == (("shop.order.placed",), "total")
 
 
-def test_both_can_be_said() -> None:
+def test_event_and_measurement_can_be_explicit() -> None:
     definition = metrics.sum("shop.total", event=["a.b", "c.d"], measurement="amount")
     assert (definition.events, definition.measurement) == (("a.b", "c.d"), "amount")
 
@@ -84,32 +84,32 @@ def test_functions_of_any_shape_are_taken(function: Any) -> None:
 
 
 FAULTS: list[tuple[str, dict[str, Any], str]] = [
-    ("counter", {"name": ""}, "counter '': malformed name; write dotted segments"),
+    ("counter", {"name": ""}, "counter '': malformed name; use dotted segments"),
     ("counter", {"name": "a..b"}, "malformed name"),
     ("counter", {"name": ".a"}, "malformed name"),
     ("counter", {"name": "a b"}, "malformed name"),
     ("counter", {"name": "a.\n"}, "malformed name"),
     ("counter", {"name": "\u00e4.b"}, "malformed name"),
-    ("counter", {"name": 3}, "counter 3: name is 3; write a string"),
+    ("counter", {"name": 3}, "counter 3: name is 3; expected a string"),
     ("counter", {"name": Unshowable()}, "name is a Unshowable"),
-    ("counter", {"name": "a." + "b" * 254}, "name of 256 characters; write at most 255"),
+    ("counter", {"name": "a." + "b" * 254}, "name has 256 characters; the maximum is 255"),
     ("counter", {"name": "orders"}, "no event; add event=..."),
     ("counter", {"event": ()}, "no event; name at least one"),
-    ("counter", {"event": 3}, "name an event, or several"),
-    ("counter", {"event": [3]}, "name an event, or several"),
-    ("counter", {"event": "a..b"}, "name an event, or several"),
-    ("counter", {"event": "Shop"}, "name an event, or several"),
-    ("counter", {"event": ["a.b", "a.b"]}, "an event is listed twice; name each once"),
+    ("counter", {"event": 3}, "pass an event name"),
+    ("counter", {"event": [3]}, "pass an event name"),
+    ("counter", {"event": "a..b"}, "pass an event name"),
+    ("counter", {"event": "Shop"}, "pass an event name"),
+    ("counter", {"event": ["a.b", "a.b"]}, "an event is listed twice; remove the duplicate"),
     ("counter", {"unit": "s"}, "unit 's' on a counter; a counter counts events"),
-    ("counter", {"unit": 3}, "unit is 3; write a string"),
-    ("counter", {"description": None}, "description is None; write a string"),
-    ("counter", {"cardinality_limit": 0}, "cardinality_limit is 0; write a whole number from 1"),
+    ("counter", {"unit": 3}, "unit is 3; expected a string"),
+    ("counter", {"description": None}, "description is None; expected a string"),
+    ("counter", {"cardinality_limit": 0}, "cardinality_limit is 0; expected a positive integer"),
     ("counter", {"cardinality_limit": True}, "cardinality_limit is True"),
     ("counter", {"cardinality_limit": 1.5}, "cardinality_limit is 1.5"),
-    ("last_value", {"readings": 1}, "readings is 1; write True or False"),
-    ("last_value", {"ended_by": "b.c"}, "ended_by without tags; name tags that say which"),
-    ("last_value", {"ended_by": "", "tags": ["a"]}, "name an event, or several"),
-    ("last_value", {"ended_by": EVENT, "tags": ["a"]}, "both gives the value and ends it"),
+    ("last_value", {"readings": 1}, "readings is 1; expected True or False"),
+    ("last_value", {"ended_by": "b.c"}, "ended_by without tags; add the tags that identify"),
+    ("last_value", {"ended_by": "", "tags": ["a"]}, "pass an event name"),
+    ("last_value", {"ended_by": EVENT, "tags": ["a"]}, "both sets the value and ends it"),
     (
         "last_value",
         {"ended_by": "b", "tags": dict},
@@ -121,34 +121,34 @@ FAULTS: list[tuple[str, dict[str, Any], str]] = [
         "ended_by needs tags that are keys, not a function",
     ),
     ("sum", {"measurement": ""}, "measurement is empty"),
-    ("sum", {"measurement": 3}, "measurement is 3; write a string"),
+    ("sum", {"measurement": 3}, "measurement is 3; expected a string"),
     ("sum", {"measurement": lambda: 1}, "cannot be called with (measurements) or (measurements, m"),
     ("sum", {"measurement": lambda a, b, c: 1}, "measurement is a function that cannot be called"),
     ("sum", {"measurement": lambda a, *, b: 1}, "measurement is a function that cannot be called"),
-    ("sum", {"monotonic": 1}, "monotonic is 1; write True or False"),
-    ("sum", {"unit": ""}, "empty unit; write a UCUM code"),
+    ("sum", {"monotonic": 1}, "monotonic is 1; expected True or False"),
+    ("sum", {"unit": ""}, "empty unit; expected a UCUM code"),
     ("sum", {"unit": 3}, "unit is 3"),
     (
         "sum",
         {"unit": "s", "measurement_unit": "By"},
-        "unit 's' cannot be made from 'By'; write one",
+        "cannot convert 'By' to unit 's'; expected one",
     ),
     ("sum", {"unit": "seconds", "measurement_unit": "ns"}, "did you mean 's'?"),
     (
         "last_value",
         {"unit": "Cel", "measurement_unit": "ns"},
-        "unit 'Cel' cannot be made from 'ns'",
+        "cannot convert 'ns' to unit 'Cel'",
     ),
-    ("histogram", {"buckets": "many"}, "buckets is 'many'; write bounds, or \"exponential\""),
-    ("histogram", {"buckets": 3}, "buckets is 3; write a list"),
-    ("histogram", {"buckets": [1, "2"]}, "bucket '2'; write numbers"),
-    ("histogram", {"buckets": [True]}, "bucket True; write numbers"),
-    ("histogram", {"buckets": [1, float("inf")]}, "bucket inf; leave it out"),
-    ("histogram", {"buckets": [float("nan")]}, "bucket nan; leave it out"),
-    ("histogram", {"buckets": [1, 1]}, "bucket 1 is not above 1; let the bounds grow"),
+    ("histogram", {"buckets": "many"}, "buckets is 'many'; expected bounds or \"exponential\""),
+    ("histogram", {"buckets": 3}, "buckets is 3; expected a list"),
+    ("histogram", {"buckets": [1, "2"]}, "bucket '2'; expected a number"),
+    ("histogram", {"buckets": [True]}, "bucket True; expected a number"),
+    ("histogram", {"buckets": [1, float("inf")]}, "bucket inf; omit it"),
+    ("histogram", {"buckets": [float("nan")]}, "bucket nan; omit it"),
+    ("histogram", {"buckets": [1, 1]}, "bucket 1 is not above 1; bounds must be increasing"),
     ("summary", {"tags": "ab"}, "tags is the string 'ab'; write ['ab']"),
-    ("summary", {"tags": 3}, "tags is 3; write a list"),
-    ("summary", {"tags": [3]}, "tag is 3; write a string"),
+    ("summary", {"tags": 3}, "tags is 3; expected a list"),
+    ("summary", {"tags": [3]}, "tag is 3; expected a string"),
     ("summary", {"tags": [""]}, "empty tag"),
     ("summary", {"tags": ["a", "a"]}, "a tag is listed twice"),
     ("summary", {"tags": {"a": "c", "b": "c"}}, "a tag is listed twice"),
@@ -167,14 +167,14 @@ FAULTS: list[tuple[str, dict[str, Any], str]] = [
     (
         "counter",
         {"keep": {"a": 1}, "drop": {"a": 2}},
-        "both keep and drop; say it with one of them",
+        "both keep and drop; use only one of them",
     ),
-    ("counter", {"keep": {}}, "keep is {}; write {key: value or [values]}"),
+    ("counter", {"keep": {}}, "keep is {}; use {key: value or [values]}"),
     ("counter", {"drop": 3}, "drop is 3"),
     (
         "counter",
         {"keep": {"error.type": "x"}},
-        "compares 'error.type', which is no key of an event",
+        "compares 'error.type', which is not a metadata key",
     ),
     ("counter", {"drop": {"a": []}}, "drop compares 'a' with no value; name a value"),
     ("counter", {"keep": {3: 1}}, "key of keep is 3"),
@@ -199,12 +199,12 @@ def test_a_fault_is_named_where_it_is_made(kind: str, given: dict[str, Any], mes
 
 
 def test_two_metrics_of_one_name_are_refused() -> None:
-    with pytest.raises(DefinitionError, match=r"two metrics are called Shop\.orders; rename one"):
+    with pytest.raises(DefinitionError, match=r"duplicate metric name Shop\.orders; rename one"):
         metrics.Aggregate([metrics.counter("shop.orders"), metrics.sum("Shop.orders", event="a.b")])
 
 
-def test_what_is_no_definition_is_refused() -> None:
-    with pytest.raises(TypeError, match=r"'shop\.orders' is no definition"):
+def test_aggregate_rejects_non_definitions() -> None:
+    with pytest.raises(TypeError, match=r"expected a metric definition, got 'shop\.orders'"):
         metrics.Aggregate(["shop.orders"])  # type: ignore[list-item]  # the fault under test
 
 

@@ -57,7 +57,7 @@ def of_the_sdk(values: list[float]) -> ExponentialHistogramDataPoint:
 @example([0.0, 0.0])
 @example([5e-324, 1.7976931348623157e308])
 @example([0.5, 1, 2, 4])
-def test_they_are_those_of_the_sdk(values: list[float]) -> None:
+def test_buckets_match_those_of_the_sdk(values: list[float]) -> None:
     buckets = ExponentialBuckets()
     for value in values:
         buckets.add(value)
@@ -103,7 +103,7 @@ def test_the_greatest_float_is_in_the_last_bucket() -> None:
 
 
 @given(st.lists(VALUES, max_size=200))
-def test_there_are_never_more_than_160(values: list[float]) -> None:
+def test_bucket_count_never_exceeds_160(values: list[float]) -> None:
     buckets = ExponentialBuckets()
     for value in values:
         buckets.add(value)

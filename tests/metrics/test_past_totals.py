@@ -27,7 +27,7 @@ ALL = (
 
 @pytest.fixture(autouse=True)
 def shown(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(past_totals, "_shown", [False])
+    monkeypatch.setattr(past_totals, "_totals_required", False)
     past_totals.show_totals()  # as mounting `heliograph.web` does
 
 

@@ -167,10 +167,11 @@ def test_a_metric_that_looks_like_another_is_left_out_and_named_once(
 
     assert [samples(text) for text in texts] == [{("shop_sale_total",): 1}]
     (said,) = caplog.messages
-    assert "shop.sale.total of heliograph.metrics for shop.sale of heliograph.metrics" in said
+    assert "shop.sale.total of heliograph.metrics is omitted from /metrics" in said
+    assert "collides with shop.sale of heliograph.metrics" in said
 
 
-def test_what_two_aggregates_count_is_there_once(caplog: pytest.LogCaptureFixture) -> None:
+def test_metric_of_two_aggregates_appears_once(caplog: pytest.LogCaptureFixture) -> None:
     telemetry = Telemetry()
     definition = metrics.counter("shop.orders", event=EVENT)
     with (
@@ -218,7 +219,7 @@ def test_a_counter_and_a_gauge_may_have_one_name_in_openmetrics() -> None:
     }
 
 
-def test_what_describes_the_target_has_a_type_of_its_own_in_openmetrics() -> None:
+def test_target_info_has_the_info_type_in_openmetrics() -> None:
     definition = metrics.Definition("target.info", "last_value", (), unit="")
     points = (NumberPoint({"service.name": "shop"}, None, 0, 1),)
     found = MetricPoints(definition, "cumulative", points)

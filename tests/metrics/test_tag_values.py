@@ -9,7 +9,7 @@ from uuid import UUID
 
 import pytest
 
-from heliograph.metrics.tag_values import LONGEST, UnfitError, as_text, fit
+from heliograph.metrics.tag_values import MAX_TAG_LENGTH, InvalidTagError, as_text, convert_tag
 
 
 class Colour(StrEnum):
@@ -47,8 +47,8 @@ class Level(IntEnum):
         (2.5, None, 2.5),
     ],
 )
-def test_what_loses_nothing_is_converted(value: Any, kind: Any, expected: Any) -> None:
-    found = fit(value, kind)
+def test_lossless_conversion_is_applied(value: Any, kind: Any, expected: Any) -> None:
+    found = convert_tag(value, kind)
     assert (found, type(found)) == (expected, type(expected))
 
 
@@ -75,14 +75,14 @@ def test_what_loses_nothing_is_converted(value: Any, kind: Any, expected: Any) -
     ],
     ids=lambda value: repr(value)[:20],
 )
-def test_what_would_lose_something_is_no_tag(value: Any, kind: Any) -> None:
-    with pytest.raises(UnfitError):
-        fit(value, kind)
+def test_lossy_conversion_is_rejected(value: Any, kind: Any) -> None:
+    with pytest.raises(InvalidTagError):
+        convert_tag(value, kind)
 
 
 @pytest.mark.parametrize("text", ["x" * 5000, "\u00fc" * 5000, "\udc80" * 5000, "\U0001f600" * 600])
 def test_texts_are_cut_and_can_be_encoded(text: str) -> None:
     found = as_text(text)
-    assert len(found) <= LONGEST
+    assert len(found) <= MAX_TAG_LENGTH
     assert found.encode()
     assert as_text(found) == found

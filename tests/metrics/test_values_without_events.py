@@ -66,7 +66,7 @@ def test_lists_are_text(workers: Workers | None) -> None:
     assert numbers(aggregate) == {(("a", '["x", 1]'),): 2}
 
 
-def test_what_can_not_be_used_is_counted(workers: Workers | None) -> None:
+def test_invalid_values_are_counted_as_skipped(workers: Workers | None) -> None:
     aggregate = Aggregate([], workers=workers)
     add = aggregate.recorder(defined())
     for value in ("a", -1, float("nan")):
@@ -132,7 +132,7 @@ def test_a_series_that_ended_is_gone_until_the_next_value(workers: Workers | Non
 
 def test_one_name_is_one_metric() -> None:
     aggregate = Aggregate([ORDERS])
-    with pytest.raises(DefinitionError, match="two metrics are called"):
+    with pytest.raises(DefinitionError, match="duplicate metric name"):
         aggregate.recorder(defined())
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics of events: definitions, and the numbers kept for them.
+"""Metric definitions, and in-process aggregation of the events that they describe.
 
     from heliograph import metrics
 
@@ -9,9 +9,9 @@
                           measurement_unit="ns", tags=["error.type"]),
     ]
 
-Definitions come from code, as here, or from a catalog (`from_catalog`). `Aggregate` keeps their
-numbers. This package does not depend on OpenTelemetry. `heliograph.otel` exports the points that
-`Aggregate` collects.
+Definitions are written in code, as here, or loaded from a catalog with `from_catalog`. `Aggregate`
+aggregates their values. This package does not depend on OpenTelemetry; `heliograph.otel` exports
+the data points that `Aggregate` collects.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from heliograph.metrics.kinds import (
     counter,
     histogram,
     last_value,
-    sum,  # noqa: A004 - the field's name for it; it is used as metrics.sum
+    sum,  # noqa: A004 - the established name; callers write metrics.sum
     summary,
 )
 from heliograph.metrics.points import (

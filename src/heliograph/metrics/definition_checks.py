@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Check the arguments of a definition, where it is defined."""
+"""Validation of the arguments of metric definitions."""
 
 from __future__ import annotations
 
@@ -21,70 +21,70 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import Instrument
     from heliograph.metrics.definitions import Measure, Tagging
 
-# The fields that give `error.type` for events without a catalog.
-_ERRORS: Final = (("result", False), ("reason", False))
+# The metadata keys from which `error.type` is derived for events without a catalog.
+_DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))
 
 
-class Making:
-    """Checks the arguments of one definition."""
+class DefinitionBuilder:
+    """Validates the arguments of one definition, and builds it."""
 
     def __init__(
         self, name: Any, instrument: Instrument, event: str | Iterable[str] | None
     ) -> None:
-        self.shown: str = _shown(name)
+        self.label: str = _short_repr(name)
         self.name: str = name
         self.instrument: Instrument = instrument
         self.text(name, "name")
         segments = name.split(".")
         if not all(segments) or not name.isascii() or not name.isprintable() or " " in name:
-            self.fail("malformed name", 'write dotted segments, as in "shop.order.placed.count"')
-        # The specification's limit for the name of an instrument.
+            self.fail("malformed name", 'use dotted segments, as in "shop.order.placed.count"')
+        # OpenTelemetry's limit for instrument names.
         if len(name) > 255:
-            self.fail(f"name of {len(name)} characters", "write at most 255")
+            self.fail(f"name has {len(name)} characters", "the maximum is 255")
         self.last: str = segments[-1]
         self.events: tuple[str, ...] = self._events(event, ".".join(segments[:-1]))
 
     def definition(self, **given: Any) -> Definition:
-        """Return the definition, from arguments that the other methods have checked."""
+        """Build the definition from arguments that the other methods have validated."""
         return Definition(self.name, self.instrument, self.events, **given)
 
     def fail(self, problem: str, fix: str, cause: Exception | None = None) -> NoReturn:
         """Raise a `DefinitionError` that names the metric, the problem and the fix."""
-        raise DefinitionError(f"{self.instrument} {self.shown}: {problem}; {fix}") from cause
+        raise DefinitionError(f"{self.instrument} {self.label}: {problem}; {fix}") from cause
 
-    def text(self, value: Any, what: str) -> str:
+    def text(self, value: Any, argument: str) -> str:
         if not isinstance(value, str):
-            self.fail(f"{what} is {_shown(value)}", "write a string")
+            self.fail(f"{argument} is {_short_repr(value)}", "expected a string")
         return value
 
-    def flag(self, value: Any, what: str) -> bool:
+    def flag(self, value: Any, argument: str) -> bool:
         if not isinstance(value, bool):
-            self.fail(f"{what} is {_shown(value)}", "write True or False")
+            self.fail(f"{argument} is {_short_repr(value)}", "expected True or False")
         return value
 
     def limit(self, value: Any) -> int:
         if isinstance(value, bool) or not isinstance(value, int) or value < 1:
-            self.fail(f"cardinality_limit is {_shown(value)}", "write a whole number from 1")
+            self.fail(f"cardinality_limit is {_short_repr(value)}", "expected a positive integer")
         return value
 
     def _events(self, given: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
         if given is None:
             if not default:
-                self.fail("no event", "add event=..., or let the name begin with the event's")
+                self.fail("no event", "add event=..., or start the name with the event's name")
             given = default
-        return self._names_of(given)
+        return self._event_names(given)
 
-    def _names_of(self, given: str | Iterable[str]) -> tuple[str, ...]:
+    def _event_names(self, given: str | Iterable[str]) -> tuple[str, ...]:
         try:
             events = (given,) if isinstance(given, str) else tuple(given)
             for event in events:
                 check_name(event)
         except (TypeError, EventNameError) as failure:
-            self.fail(str(failure), "name an event, or several", failure)
+            self.fail(str(failure), "pass an event name or a list of them", failure)
         if not events:
             self.fail("no event", "name at least one")
         if len(set(events)) < len(events):
-            self.fail("an event is listed twice", "name each once")
+            self.fail("an event is listed twice", "remove the duplicate")
         return events
 
     def ended_by(
@@ -93,38 +93,38 @@ class Making:
         if given is None:
             return ()
         if callable(tags) or tag_values is not None:
-            self.fail("ended_by needs tags that are keys, not a function", "name the tags")
+            self.fail("ended_by needs tags that are keys, not a function", "list the tag keys")
         if not tags:
-            self.fail("ended_by without tags", "name tags that say which series ends")
-        events = self._names_of(given)
+            self.fail("ended_by without tags", "add the tags that identify the series to end")
+        events = self._event_names(given)
         for event in events:
             if event in self.events:
-                self.fail(f"{event} both gives the value and ends it", "name another event")
+                self.fail(f"{event} both sets the value and ends it", "name another event")
         return events
 
     def measurement(self, given: Any) -> str | Measure | None:
         if given is None:
             return None if self.instrument == "counter" else self.last
         if callable(given):
-            return self._called_with(given, "measurement", "measurements", "metadata")
+            return self._adapt_function(given, "measurement", "measurements", "metadata")
         key = self.text(given, "measurement")
         if not key:
-            self.fail("measurement is empty", "write its key, or a function")
+            self.fail("measurement is empty", "expected a key or a function")
         return key
 
     def units(self, unit: str | None, measured: str | None) -> dict[str, Any]:
-        """Check the unit, and find how measurements are converted to it."""
+        """Validate the units, and determine the conversion factor between them."""
         for given in (unit, measured):
             if given is not None and not self.text(given, "unit"):
-                self.fail("empty unit", 'write a UCUM code, or "1"')
+                self.fail("empty unit", 'expected a UCUM code or "1"')
         source = measured or unit or "1"
         target = unit or source
         factor = conversion(source, target)
         if factor is None:
-            meant = [repr(mistaken_for(one)) for one in (source, target) if mistaken_for(one)]
-            fix = f"did you mean {' and '.join(meant)}?" if meant else ""
-            fix = fix or f"write one of {', '.join(same_family(source))}"
-            self.fail(f"unit {target!r} cannot be made from {source!r}", fix)
+            suggestions = [repr(mistaken_for(one)) for one in (source, target) if mistaken_for(one)]
+            fix = f"did you mean {' and '.join(suggestions)}?" if suggestions else ""
+            fix = fix or f"expected one of {', '.join(same_family(source))}"
+            self.fail(f"cannot convert {source!r} to unit {target!r}", fix)
         double = factor != 1 or self.instrument in {"histogram", "summary"}
         return {"unit": target, "factor": factor, "double": double}
 
@@ -133,33 +133,33 @@ class Making:
             return {"buckets": default_buckets(unit if isinstance(unit, str) else "1")}
         if isinstance(given, str):
             if given != "exponential":
-                self.fail(f"buckets is {_shown(given)}", 'write bounds, or "exponential"')
+                self.fail(f"buckets is {_short_repr(given)}", 'expected bounds or "exponential"')
             return {"exponential": True}
         bounds = self._items(given, "buckets")
         for bound in bounds:
             if isinstance(bound, bool) or not isinstance(bound, int | float):
-                self.fail(f"bucket {_shown(bound)}", "write numbers")
+                self.fail(f"bucket {_short_repr(bound)}", "expected a number")
             if not isfinite(bound):
-                self.fail(f"bucket {bound}", "leave it out; the last one has no bound anyway")
+                self.fail(f"bucket {bound}", "omit it, because the last bucket is always unbounded")
         for lower, upper in pairwise(bounds):
             if upper <= lower:
-                self.fail(f"bucket {upper} is not above {lower}", "let the bounds grow")
+                self.fail(f"bucket {upper} is not above {lower}", "bounds must be increasing")
         return {"buckets": bounds}
 
     def tags(
         self, given: Iterable[str] | Mapping[str, str] | Tagging, values: Tagging | None
     ) -> dict[str, Any]:
-        """Check the tags, and find where `error.type` comes from."""
+        """Validate the tags, and determine the sources of `error.type`."""
         found: dict[str, Any] = {}
         if values is not None:
-            found["tag_values"] = self._called_with(values, "tag_values", "metadata")
+            found["tag_values"] = self._adapt_function(values, "tag_values", "metadata")
         if callable(given):
             if values is not None:
                 self.fail(
                     "tags is a function, so tag_values is never used",
-                    "let the one function do both",
+                    "do both in the tags function",
                 )
-            found["tagging"] = self._called_with(given, "tags", "metadata")
+            found["tagging"] = self._adapt_function(given, "tags", "metadata")
             return found
         if isinstance(given, str):
             self.fail(f"tags is the string {given!r}", f"write [{given!r}]")
@@ -167,61 +167,65 @@ class Making:
         names = tuple(given.values()) if isinstance(given, Mapping) else keys
         for name in (*keys, *names):
             if not self.text(name, "tag"):
-                self.fail("empty tag", "write a key of the metadata")
+                self.fail("empty tag", "expected a metadata key")
         for each in (keys, names):
             if len(set(each)) < len(each):
-                self.fail("a tag is listed twice", "name each once")
+                self.fail("a tag is listed twice", "remove the duplicate")
         if ERROR_TYPE in keys:
-            found["errors"] = dict.fromkeys(self.events, _ERRORS)
+            found["errors"] = dict.fromkeys(self.events, _DEFAULT_ERROR_SOURCES)
         pairs = zip(keys, names, strict=True)
         found["tags"] = tuple(Tag(key, name) for key, name in pairs if key != ERROR_TYPE)
         return found
 
     def conditions(self, keep: Any, drop: Any) -> dict[str, Any]:
         if keep is not None and drop is not None:
-            self.fail("both keep and drop", "say it with one of them")
+            self.fail("both keep and drop", "use only one of them")
         given = drop if keep is None else keep
-        what = "drop" if keep is None else "keep"
+        argument = "drop" if keep is None else "keep"
         if given is None:
             return {}
         if callable(given):
-            predicate = self._called_with(given, what, "metadata", "measurements")
+            predicate = self._adapt_function(given, argument, "metadata", "measurements")
             return {"predicate": predicate, "inverted": keep is None}
         if not isinstance(given, Mapping) or not given:
-            self.fail(f"{what} is {_shown(given)}", "write {key: value or [values]}, or a function")
+            self.fail(
+                f"{argument} is {_short_repr(given)}", "use {key: value or [values]} or a function"
+            )
         tests = []
         for key, wanted in given.items():
             values = tuple(wanted) if isinstance(wanted, list | tuple | set) else (wanted,)
-            if self.text(key, f"key of {what}") == ERROR_TYPE:
+            if self.text(key, f"key of {argument}") == ERROR_TYPE:
                 self.fail(
-                    f"{what} compares {ERROR_TYPE!r}, which is no key of an event",
-                    "write a function of the metadata",
+                    f"{argument} compares {ERROR_TYPE!r}, which is not a metadata key",
+                    "use a function of the metadata",
                 )
             if not values:
-                self.fail(f"{what} compares {key!r} with no value", "name a value")
+                self.fail(f"{argument} compares {key!r} with no value", "name a value")
             for value in values:
                 if not isinstance(value, str | int | float):
-                    self.fail(f"{what} compares {key!r} with {_shown(value)}", "compare scalars")
+                    self.fail(
+                        f"{argument} compares {key!r} with {_short_repr(value)}", "compare scalars"
+                    )
             tests.append(Test(key, values))
         return {"keep": tuple(tests), "inverted": keep is None}
 
-    def _items(self, given: Iterable[Any], what: str) -> tuple[Any, ...]:
+    def _items(self, given: Iterable[Any], argument: str) -> tuple[Any, ...]:
         try:
             return tuple(given)
         except TypeError as failure:
-            self.fail(f"{what} is {_shown(given)}", "write a list", failure)
+            self.fail(f"{argument} is {_short_repr(given)}", "expected a list", failure)
 
-    def _called_with(
-        self, function: Callable[..., Any], what: str, *names: str
+    def _adapt_function(
+        self, function: Callable[..., Any], argument: str, *names: str
     ) -> Callable[..., Any]:
-        """Return the function, wrapped so that it accepts all arguments."""
+        """Validate a function's signature, and adapt it to accept all the named arguments."""
         try:
             parameters = signature(function).parameters.values()
         except (TypeError, ValueError):
             return _first_only(function, len(names))  # a builtin, such as len
         positional = [p for p in parameters if p.kind <= Parameter.POSITIONAL_OR_KEYWORD]
         needed = len([p for p in positional if p.default is Parameter.empty])
-        demanded = [
+        required_keywords = [
             p.name
             for p in parameters
             if p.kind is Parameter.KEYWORD_ONLY and p.default is Parameter.empty
@@ -229,9 +233,10 @@ class Making:
         takes = len(positional)
         if any(p.kind is Parameter.VAR_POSITIONAL for p in parameters):
             takes = max(takes, len(names))
-        if demanded or not needed <= len(names) or not takes:
+        if required_keywords or not needed <= len(names) or not takes:
             wanted = " or ".join(f"({', '.join(names[: i + 1])})" for i in range(len(names)))
-            self.fail(f"{what} is a function that cannot be called with {wanted}", "let it")
+            problem = f"{argument} is a function that cannot be called with {wanted}"
+            self.fail(problem, "change its signature")
         takes = min(takes, len(names))
         return function if takes == len(names) else _first_only(function, len(names))
 
@@ -240,7 +245,7 @@ def _first_only(function: Callable[..., Any], takes: int) -> Callable[..., Any]:
     return function if takes == 1 else lambda first, _: function(first)
 
 
-def _shown(value: object) -> str:
+def _short_repr(value: object) -> str:
     try:
         return shorten(repr(value))
     except Exception:  # noqa: BLE001 - a `repr` that fails must not hide the problem

@@ -1,18 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Base-2 exponential histograms, which find their own bounds.
+"""Base-2 exponential histograms, which adapt their bounds to the data.
 
-The algorithm is OpenTelemetry's: begin with the finest scale and halve it whenever the values no
-longer fit into the buckets there may be
+The algorithm is OpenTelemetry's: start with the finest scale, and downscale whenever the values no
+longer fit into the maximum number of buckets
 (https://opentelemetry.io/docs/specs/otel/metrics/data-model/#exponentialhistogram and
 https://opentelemetry.io/docs/specs/otel/metrics/sdk/#base2-exponential-bucket-histogram-aggregation).
-Only the range of positive values and zero is kept: negative ones do not reach a histogram.
+Only zero and the positive range are stored, because histograms reject negative values.
 
-Workers that share their metrics write the buckets into cells, which other processes read. All
-buckets move when a histogram changes its scale, so there are two banks of them. A new scale is
-written into the bank that is not in use, which then takes the other's place: a worker that is
-killed in between leaves the old one whole. Both ends of a bank have the number of the change that
-made it, so a reader notices a bank that was written anew while it was copied: the writer changes
-the last cell first, and the reader gets there last.
+With multiprocess metrics, a worker also writes the buckets to shared memory cells that other
+processes read. A change of scale moves every bucket, so the cells are double-buffered in two banks.
+The writer fills the inactive bank and then switches to it, so a worker that is killed halfway
+leaves the old bank intact. Each bank starts and ends with a generation number. The writer updates
+the last cell first and the reader copies it last, so the reader detects a torn copy.
 """
 
 from __future__ import annotations
@@ -26,39 +25,40 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 MAX_SIZE: Final = 160
-"""Most buckets; the specification's default."""
+"""Maximum number of buckets; the specification's default."""
 MAX_SCALE: Final = 9
-"""Finest scale. The specification's default is 20, but VictoriaMetrics writes bounds
-with four digits: it shows no quantile of finer buckets, whose two bounds look alike."""
+"""The finest scale. The specification's default is 20, but VictoriaMetrics rounds bounds to four
+digits, and shows no quantile for a bucket whose two bounds then look equal."""
 
-_LOWEST: Final = float_info.min  # values below it, the subnormal ones, count as this one
-_FACTORS: Final = [ldexp(1 / log(2), scale) for scale in range(21)]  # files may have finer ones
+_MIN_NORMAL_FLOAT: Final = float_info.min  # subnormal values are counted as this value
+# Covers scales up to 20, because stored files may use a finer scale than `MAX_SCALE`.
+_SCALE_FACTORS: Final = [ldexp(1 / log(2), scale) for scale in range(21)]
 
-# The cells, from the first on: the number of changes, how many values were 0, then the banks.
-_CHANGES, _ZEROS, _BANKS = 0, 1, 2
-# The cells of a bank: the number of its change, scale, lowest index, buckets, the number again.
-_SCALE, _LOW, _COUNTS = 1, 2, 3
-_BANK: Final = _COUNTS + MAX_SIZE + 1
-CELL_COUNT: Final = _BANKS + 2 * _BANK
-"""How many cells the buckets of a series have."""
+# Cell layout of a series: the generation, the zero count, then two banks.
+_GENERATION_CELL, _ZERO_COUNT_CELL, _FIRST_BANK_CELL = 0, 1, 2
+# Cell layout of a bank: the generation, scale, lowest index, bucket counts, the generation again.
+_SCALE_OFFSET, _LOW_INDEX_OFFSET, _COUNTS_OFFSET = 1, 2, 3
+_BANK_SIZE: Final = _COUNTS_OFFSET + MAX_SIZE + 1
+CELL_COUNT: Final = _FIRST_BANK_CELL + 2 * _BANK_SIZE
+"""The number of cells that the buckets of one series occupy."""
 
 
 def bucket_index(value: float, scale: int) -> int:
-    """Return the index of the bucket for a finite value above zero.
+    """Return the bucket index of a finite, positive value.
 
-    Bucket `i` has the values above `base ** i` and up to `base ** (i + 1)`. Powers of two, which
-    are bounds at every scale, are placed exactly; other bounds within the precision of `log`, as
-    the specification allows.
+    Bucket `i` covers the range `(base ** i, base ** (i + 1)]`. Powers of two, which are bounds at
+    every scale, are mapped exactly. Other bounds are subject to the precision of `log`, as the
+    specification allows.
     """
-    value = max(value, _LOWEST)
+    value = max(value, _MIN_NORMAL_FLOAT)
     fraction, exponent = frexp(value)
     if fraction == 0.5:
         exponent -= 1
         return (exponent << scale) - 1 if scale > 0 else (exponent - 1) >> -scale
     if scale <= 0:
         return (exponent - 1) >> -scale
-    # A value just below 2 ** 1024 may come out one too high.
-    return min(floor(log(value) * _FACTORS[scale]), (1024 << scale) - 1)
+    # For a value just below 2 ** 1024, rounding may yield an index that is too high by one.
+    return min(floor(log(value) * _SCALE_FACTORS[scale]), (1024 << scale) - 1)
 
 
 class ExponentialBuckets:
@@ -75,7 +75,7 @@ class ExponentialBuckets:
         self.high: int = 0
 
     def add(self, value: float) -> None:
-        """Count a finite value that is not negative."""
+        """Record a finite, non-negative value."""
         if value == 0:
             self.zeros += 1
             return
@@ -89,22 +89,22 @@ class ExponentialBuckets:
             while (high >> change) - (low >> change) >= self.max_size:
                 change += 1
             if change:
-                counts = self.counts = self._halved(change)
+                counts = self.counts = self._downscaled(change)
                 self.scale -= change
-                # Not of the value: at the coarser scale it may fall on the other side of a bound
-                # than the index it had, whereas every value must be where its neighbours are.
+                # Shift the index instead of recomputing it. Because of rounding, a recomputed index
+                # could disagree with those of neighboring values that were recorded earlier.
                 index >>= change
             self.low, self.high = low >> change, high >> change
         counts[index] = counts.get(index, 0) + 1
 
-    def absorb(self, other: ExponentialBuckets) -> None:
-        """Add the counts of another one, at the finest scale that has room for both."""
+    def merge(self, other: ExponentialBuckets) -> None:
+        """Merge another histogram's counts, at the finest scale that fits both."""
         self.zeros += other.zeros
         if not other.counts:
             return
         scale = min(self.scale, other.scale)
-        counts = self._halved(self.scale - scale)
-        for index, count in other._halved(other.scale - scale).items():
+        counts = self._downscaled(self.scale - scale)
+        for index, count in other._downscaled(other.scale - scale).items():
             counts[index] = counts.get(index, 0) + count
         low, high = min(counts), max(counts)
         change = 0
@@ -112,15 +112,15 @@ class ExponentialBuckets:
             change += 1
         self.counts, self.scale = counts, scale
         if change:
-            self.counts = self._halved(change)
+            self.counts = self._downscaled(change)
             self.scale -= change
         self.low, self.high = low >> change, high >> change
 
-    def _halved(self, change: int) -> dict[int, int]:
-        halved: dict[int, int] = {}
+    def _downscaled(self, change: int) -> dict[int, int]:
+        merged: dict[int, int] = {}
         for index, count in self.counts.items():
-            halved[index >> change] = halved.get(index >> change, 0) + count
-        return halved
+            merged[index >> change] = merged.get(index >> change, 0) + count
+        return merged
 
     def dense(self) -> tuple[int, tuple[int, ...]]:
         """Return the lowest index, and the counts from there to the highest."""
@@ -137,41 +137,46 @@ class ExponentialBuckets:
 
 
 def write_cells(cells: memoryview[float], buckets: ExponentialBuckets) -> None:
-    """Write all buckets, into the bank that is not in use."""
-    changes = cells[_CHANGES] + 1
-    at = _BANKS + int(changes) % 2 * _BANK
-    cells[at + _BANK - 1] = changes
+    """Write all buckets to the inactive bank, and switch to it."""
+    generation = cells[_GENERATION_CELL] + 1
+    bank = _FIRST_BANK_CELL + int(generation) % 2 * _BANK_SIZE
+    cells[bank + _BANK_SIZE - 1] = generation
     low, counts = buckets.dense()
     filled = [*counts, *[0] * (MAX_SIZE - len(counts))]
-    cells[at + _SCALE : at + _BANK - 1] = memoryview(array("d", [buckets.scale, low, *filled]))
-    cells[at] = changes
-    cells[_ZEROS] = buckets.zeros
-    cells[_CHANGES] = changes
+    cells[bank + _SCALE_OFFSET : bank + _BANK_SIZE - 1] = memoryview(
+        array("d", [buckets.scale, low, *filled])
+    )
+    cells[bank] = generation
+    cells[_ZERO_COUNT_CELL] = buckets.zeros
+    cells[_GENERATION_CELL] = generation
 
 
 def count_value(cells: memoryview[float], buckets: ExponentialBuckets, value: float) -> None:
-    """Write what has changed with the value that was counted last."""
+    """Update the cells for the value that was just added to `buckets`."""
     if value == 0:
-        cells[_ZEROS] = buckets.zeros
+        cells[_ZERO_COUNT_CELL] = buckets.zeros
         return
-    at = _BANKS + int(cells[_CHANGES]) % 2 * _BANK
-    if cells[at + _SCALE] == buckets.scale and cells[at + _LOW] == buckets.low:
+    bank = _FIRST_BANK_CELL + int(cells[_GENERATION_CELL]) % 2 * _BANK_SIZE
+    if (
+        cells[bank + _SCALE_OFFSET] == buckets.scale
+        and cells[bank + _LOW_INDEX_OFFSET] == buckets.low
+    ):
         index = bucket_index(value, buckets.scale)
-        cells[at + _COUNTS + index - buckets.low] = buckets.counts[index]
+        cells[bank + _COUNTS_OFFSET + index - buckets.low] = buckets.counts[index]
     else:
         write_cells(cells, buckets)
 
 
 def read_cells(cells: Sequence[float]) -> ExponentialBuckets | None:
-    """Return the buckets; None if they were written anew while the cells were copied."""
-    changes = cells[_CHANGES]
-    at = _BANKS + int(changes) % 2 * _BANK
-    if not cells[at] == cells[at + _BANK - 1] == changes:
+    """Return the buckets, or None if the bank was rewritten while the cells were being copied."""
+    generation = cells[_GENERATION_CELL]
+    bank = _FIRST_BANK_CELL + int(generation) % 2 * _BANK_SIZE
+    if not cells[bank] == cells[bank + _BANK_SIZE - 1] == generation:
         return None
-    buckets = ExponentialBuckets(MAX_SIZE, int(cells[at + _SCALE]))
-    buckets.zeros = int(cells[_ZEROS])
-    low = int(cells[at + _LOW])
-    counts = cells[at + _COUNTS : at + _BANK - 1]
+    buckets = ExponentialBuckets(MAX_SIZE, int(cells[bank + _SCALE_OFFSET]))
+    buckets.zeros = int(cells[_ZERO_COUNT_CELL])
+    low = int(cells[bank + _LOW_INDEX_OFFSET])
+    counts = cells[bank + _COUNTS_OFFSET : bank + _BANK_SIZE - 1]
     buckets.counts = {index: int(count) for index, count in enumerate(counts, low) if count}
     if buckets.counts:
         buckets.low, buckets.high = min(buckets.counts), max(buckets.counts)
@@ -185,4 +190,4 @@ def _blank_cells() -> Sequence[float]:
 
 
 BLANK_CELLS: Final = _blank_cells()
-"""What the cells of a histogram without values have."""
+"""The cell contents of an empty histogram."""

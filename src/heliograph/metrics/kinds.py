@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The five kinds of metric, for definitions in code.
+"""Constructors for the five kinds of metric, for definitions in code.
 
-The kinds, the names and what a definition may say follow Erlang's `telemetry_metrics` 1.1
-(beam-telemetry/telemetry_metrics); the units, limits and buckets are OpenTelemetry's.
+The kinds, names and options follow Erlang's `telemetry_metrics` 1.1
+(beam-telemetry/telemetry_metrics). The units, limits and buckets follow OpenTelemetry.
 
-There is one difference: a counter counts all events, unless it names a measurement. In the
-original, the last segment of its name must be a measurement of the event, or the counter stays at
-0.
+There is one difference: a counter counts every event unless it names a measurement. In
+`telemetry_metrics`, the last segment of its name must be a measurement of the event, or the counter
+stays at 0.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Literal
 
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.units import is_count
-from heliograph.metrics.definition_checks import Making
+from heliograph.metrics.definition_checks import DefinitionBuilder
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from heliograph.metrics.definitions import Chosen, Definition, Measure, Tagging
+    from heliograph.metrics.definitions import Definition, EventFilter, Measure, Tagging
 
 
 def counter(
@@ -31,50 +31,50 @@ def counter(
     unit: str = "{event}",
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
-    keep: Chosen | None = None,
-    drop: Chosen | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
     description: str = "",
 ) -> Definition:
     """Define a counter: the number of events.
 
     Args:
-        name: The metric's name, dotted.
-        event: The event's name, or several; the metric's name without its last segment if None.
-        measurement: If given, only events that carry this number are counted.
-        unit: What is counted, as a UCUM annotation such as `{request}`, or `1`.
-        tags: Keys of the metadata by which to split; as a mapping, with the names under which they
-            are exported; or a function of the metadata that returns the tags. `error.type` is
-            derived, from `Error(reason)` in `result` or from the exception in `reason`. Text,
-            numbers, true and false are tags; what is absent or None is left out.
-        tag_values: A function that turns the metadata into what the keys are looked up in.
-        keep: Which events count: `{key: value or [values]}`, all of which must hold of the
-            metadata, or a function of the metadata, or of the metadata and the measurements.
-        drop: Which events do not count, in the same forms; only one of the two may be given.
-        cardinality_limit: Most series. All further ones share one more series, with the single
-            attribute `otel.metric.overflow=true`.
-        description: What it means, in a line.
+        name: The metric's dotted name.
+        event: One or more event names. Defaults to the metric's name without its last segment.
+        measurement: If given, only events that carry this measurement are counted.
+        unit: A UCUM annotation such as `{request}`, or `1`.
+        tags: The metadata keys that split the metric into series, a mapping from those keys to
+            exported attribute names, or a function that takes the metadata and returns the tags.
+            `error.type` is derived from `Error(reason)` in `result`, or from the exception in
+            `reason`. Values may be strings, numbers or booleans; None is omitted.
+        tag_values: A function that transforms the metadata before the keys are looked up.
+        keep: Selects the events to record. Either `{key: value or [values]}`, all of which must
+            match the metadata, or a function of `(metadata)` or `(metadata, measurements)`.
+        drop: Selects the events to ignore, in the same forms. Mutually exclusive with `keep`.
+        cardinality_limit: Maximum number of series. Further ones are merged into one overflow
+            series, whose only attribute is `otel.metric.overflow=true`.
+        description: A one-line description.
 
     Raises:
-        DefinitionError: It is wrong in any way.
+        DefinitionError: An argument is invalid.
     """
-    making = Making(name, "counter", event)
-    if not is_count(making.text(unit, "unit")):
-        making.fail(
+    builder = DefinitionBuilder(name, "counter", event)
+    if not is_count(builder.text(unit, "unit")):
+        builder.fail(
             f"unit {unit!r} on a counter",
-            'a counter counts events: write 1, or what it counts, such as "{request}"',
+            'a counter counts events, so use 1 or an annotation such as "{request}"',
         )
-    return making.definition(
-        measurement=making.measurement(measurement),
+    return builder.definition(
+        measurement=builder.measurement(measurement),
         unit=unit,
-        description=making.text(description, "description"),
-        cardinality_limit=making.limit(cardinality_limit),
-        **making.tags(tags, tag_values),
-        **making.conditions(keep, drop),
+        description=builder.text(description, "description"),
+        cardinality_limit=builder.limit(cardinality_limit),
+        **builder.tags(tags, tag_values),
+        **builder.conditions(keep, drop),
     )
 
 
-def sum(  # noqa: A001 - the field's name for it; it is used as metrics.sum
+def sum(  # noqa: A001 - the established name; callers write metrics.sum
     name: str,
     *,
     event: str | Iterable[str] | None = None,
@@ -83,8 +83,8 @@ def sum(  # noqa: A001 - the field's name for it; it is used as metrics.sum
     measurement_unit: str | None = None,
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
-    keep: Chosen | None = None,
-    drop: Chosen | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
     monotonic: bool = True,
     description: str = "",
@@ -92,33 +92,33 @@ def sum(  # noqa: A001 - the field's name for it; it is used as metrics.sum
     """Define the sum of a measurement.
 
     Args:
-        name: The metric's name, dotted.
+        name: The metric's dotted name.
         event: As for `counter`.
-        measurement: Key of the measurement, or a function of the measurements, or of the
-            measurements and the metadata; the last segment of the metric's name if None.
-        unit: UCUM code of the exported values; `measurement_unit` if None.
-        measurement_unit: UCUM code of the measurement; `unit` if None, and `1` if both are. Time
-            and amounts of data are converted from one to the other.
+        measurement: The measurement's key, or a function of `(measurements)` or
+            `(measurements, metadata)`. Defaults to the last segment of the metric's name.
+        unit: UCUM code of the exported values. Defaults to `measurement_unit`.
+        measurement_unit: UCUM code of the measurement. Defaults to `unit`, or to `1` if both are
+            None. Units of time and of data size are converted.
         tags: As for `counter`.
         tag_values: As for `counter`.
         keep: As for `counter`.
         drop: As for `counter`.
         cardinality_limit: As for `counter`.
-        monotonic: Whether it can only grow; negative measurements are then skipped and counted.
-        description: What it means, in a line.
+        monotonic: Whether the sum can only increase. Negative measurements are then skipped.
+        description: A one-line description.
 
     Raises:
-        DefinitionError: It is wrong in any way.
+        DefinitionError: An argument is invalid.
     """
-    making = Making(name, "sum", event)
-    return making.definition(
-        measurement=making.measurement(measurement),
-        monotonic=making.flag(monotonic, "monotonic"),
-        description=making.text(description, "description"),
-        cardinality_limit=making.limit(cardinality_limit),
-        **making.units(unit, measurement_unit),
-        **making.tags(tags, tag_values),
-        **making.conditions(keep, drop),
+    builder = DefinitionBuilder(name, "sum", event)
+    return builder.definition(
+        measurement=builder.measurement(measurement),
+        monotonic=builder.flag(monotonic, "monotonic"),
+        description=builder.text(description, "description"),
+        cardinality_limit=builder.limit(cardinality_limit),
+        **builder.units(unit, measurement_unit),
+        **builder.tags(tags, tag_values),
+        **builder.conditions(keep, drop),
     )
 
 
@@ -131,38 +131,39 @@ def last_value(
     measurement_unit: str | None = None,
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
-    keep: Chosen | None = None,
-    drop: Chosen | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
     ended_by: str | Iterable[str] | None = None,
     readings: bool = False,
     description: str = "",
 ) -> Definition:
-    """Define the latest value of a measurement; the arguments are those of `sum`, and two more.
+    """Define a gauge that reports the latest value of a measurement.
 
-    `ended_by` names events that end series, so that a value is not reported for ever after its
-    subject is gone. An event ends the series whose tags have the values that it carries under the
-    same keys. An event that carries none of the tags ends nothing. A series that has ended begins
-    anew with the next value.
+    It takes the arguments of `sum`, except `monotonic`, and two more.
 
-    With `readings`, every value is exported as a point with the time of its event, `system_time` if
-    the event has that measurement. `otel.configure` does so; a `MeterProvider` of your own exports
-    the latest value as before.
+    `ended_by` names events that remove series, so that a stale value is not reported forever. Such
+    an event removes the series whose tags match its metadata. An event that carries none of the
+    tags removes nothing. The next value recreates a removed series.
+
+    With `readings`, `otel.configure` exports every value as a data point. Its timestamp is the
+    event's `system_time` measurement if there is one, or else the time of the event. Your own
+    `MeterProvider` still exports only the latest value.
 
     Raises:
-        DefinitionError: It is wrong in any way.
+        DefinitionError: An argument is invalid.
     """
-    making = Making(name, "last_value", event)
-    return making.definition(
-        ended_by=making.ended_by(ended_by, tags, tag_values),
-        readings=making.flag(readings, "readings"),
-        measurement=making.measurement(measurement),
-        description=making.text(description, "description"),
+    builder = DefinitionBuilder(name, "last_value", event)
+    return builder.definition(
+        ended_by=builder.ended_by(ended_by, tags, tag_values),
+        readings=builder.flag(readings, "readings"),
+        measurement=builder.measurement(measurement),
+        description=builder.text(description, "description"),
         monotonic=False,
-        cardinality_limit=making.limit(cardinality_limit),
-        **making.units(unit, measurement_unit),
-        **making.tags(tags, tag_values),
-        **making.conditions(keep, drop),
+        cardinality_limit=builder.limit(cardinality_limit),
+        **builder.units(unit, measurement_unit),
+        **builder.tags(tags, tag_values),
+        **builder.conditions(keep, drop),
     )
 
 
@@ -176,32 +177,31 @@ def histogram(
     buckets: Sequence[float] | Literal["exponential"] | None = None,
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
-    keep: Chosen | None = None,
-    drop: Chosen | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
     description: str = "",
 ) -> Definition:
-    """Define a histogram: a measurement's count, sum, least, greatest, and buckets.
+    """Define a histogram: the count, sum, minimum, maximum and buckets of a measurement.
 
-    The other arguments are those of `sum`. A measurement must not be negative: such a point is
-    skipped and counted.
+    `buckets` lists inclusive upper bounds in `unit`, in increasing order. `"exponential"` selects
+    base-2 exponential buckets, which adapt to the data. The default depends on the unit: 5 ms to
+    10 s for durations, and 64 B to 64 MiB for sizes in bytes.
 
-    `buckets` are upper bounds, inclusive, in `unit`, growing; or `"exponential"` for base-2
-    exponential buckets, which find their bounds themselves. If None, bounds that suit the unit: 5
-    ms to 10 s for durations, 64 B to 64 MiB for sizes in bytes.
+    The other arguments are those of `sum`. Negative measurements are skipped.
 
     Raises:
-        DefinitionError: It is wrong in any way.
+        DefinitionError: An argument is invalid.
     """
-    making = Making(name, "histogram", event)
-    return making.definition(
-        measurement=making.measurement(measurement),
-        description=making.text(description, "description"),
-        cardinality_limit=making.limit(cardinality_limit),
-        **making.buckets(buckets, measurement_unit if unit is None else unit),
-        **making.units(unit, measurement_unit),
-        **making.tags(tags, tag_values),
-        **making.conditions(keep, drop),
+    builder = DefinitionBuilder(name, "histogram", event)
+    return builder.definition(
+        measurement=builder.measurement(measurement),
+        description=builder.text(description, "description"),
+        cardinality_limit=builder.limit(cardinality_limit),
+        **builder.buckets(buckets, measurement_unit if unit is None else unit),
+        **builder.units(unit, measurement_unit),
+        **builder.tags(tags, tag_values),
+        **builder.conditions(keep, drop),
     )
 
 
@@ -214,25 +214,26 @@ def summary(
     measurement_unit: str | None = None,
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
-    keep: Chosen | None = None,
-    drop: Chosen | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
     cardinality_limit: int = CARDINALITY_LIMIT,
     description: str = "",
 ) -> Definition:
-    """Define a measurement's count, sum, least and greatest; the arguments are those of `sum`.
+    """Define a summary: the count, sum, minimum and maximum of a measurement.
 
-    It is exported as a histogram without bounds. A measurement must not be negative.
+    It is exported as a histogram without bounds. The arguments are those of `sum`. Negative
+    measurements are skipped.
 
     Raises:
-        DefinitionError: It is wrong in any way.
+        DefinitionError: An argument is invalid.
     """
-    making = Making(name, "summary", event)
-    return making.definition(
-        measurement=making.measurement(measurement),
-        description=making.text(description, "description"),
-        cardinality_limit=making.limit(cardinality_limit),
+    builder = DefinitionBuilder(name, "summary", event)
+    return builder.definition(
+        measurement=builder.measurement(measurement),
+        description=builder.text(description, "description"),
+        cardinality_limit=builder.limit(cardinality_limit),
         buckets=(),
-        **making.units(unit, measurement_unit),
-        **making.tags(tags, tag_values),
-        **making.conditions(keep, drop),
+        **builder.units(unit, measurement_unit),
+        **builder.tags(tags, tag_values),
+        **builder.conditions(keep, drop),
     )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Quantiles estimated from buckets: as good as the buckets are narrow."""
+"""Quantile estimation from histogram buckets. Its accuracy depends on the bucket width."""
 
 from __future__ import annotations
 
@@ -8,35 +8,36 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
 Bucket: TypeAlias = tuple[float, float, int]
-"""Its lower bound, its upper bound, and how many observations lie between."""
+"""The lower bound, the upper bound, and the number of observations between them."""
 
 
 def quantile(
     buckets: Iterable[Bucket], q: float, least: float | None = None, greatest: float | None = None
 ) -> float | None:
-    """Estimate a quantile: within its bucket, observations are taken as spread evenly.
+    """Estimate a quantile by linear interpolation within its bucket.
 
-    The lowest bucket comes first. It is None without observations, and if the quantile is in a
-    bucket without a bound where the least or greatest value is not known either.
+    `buckets` must be in ascending order. `least` and `greatest` are the observed minimum and
+    maximum, if known. The result is None if there are no observations, or if the bucket has no
+    finite edge.
     """
     found = list(buckets)
     total = sum(count for _, _, count in found)
-    rank, seen = q * total, 0
+    rank, has_observations = q * total, 0
     for lower, upper, count in found:
-        if count and seen + count >= rank:
-            # What is known of the extremes is known of this bucket, too.
+        if count and has_observations + count >= rank:
+            # The observed minimum and maximum narrow the bucket.
             low = lower if least is None else max(lower, least)
             high = upper if greatest is None else min(upper, greatest)
             if not (math.isfinite(low) and math.isfinite(high)):
                 return low if math.isfinite(low) else high if math.isfinite(high) else None
-            # Rounding may lead beyond the bound.
-            return min(high, low + (high - low) * (max(0.0, rank - seen) / count))
-        seen += count
+            # Rounding errors could exceed the bound.
+            return min(high, low + (high - low) * (max(0.0, rank - has_observations) / count))
+        has_observations += count
     return None
 
 
 def explicit(bounds: Sequence[float], counts: Sequence[int]) -> Iterator[Bucket]:
-    """Buckets with explicit upper bounds; the last one has none."""
+    """Yield the buckets for explicit upper bounds. The last bucket is unbounded."""
     edges = (-math.inf, *bounds, math.inf)
     yield from zip(edges, edges[1:], counts, strict=False)
 
@@ -47,10 +48,10 @@ def exponential(
     positive: tuple[int, Sequence[int]],
     negative: tuple[int, Sequence[int]] = (0, ()),
 ) -> Iterator[Bucket]:
-    """Yield the buckets that grow by the factor `2 ** 2 ** -scale`.
+    """Yield exponential buckets, whose bounds grow by the factor `2 ** 2 ** -scale`.
 
-    `positive` and `negative` are the index of the first bucket, and the count of each. `zero_count`
-    has the observations that are too close to zero for a bucket.
+    `positive` and `negative` each hold the index of the first bucket and the bucket counts.
+    `zero_count` is the number of observations too close to zero for any bucket.
     """
     exponent = 2.0**-scale
 

@@ -11,7 +11,7 @@ import pytest
 
 from heliograph._util.files import filesystems as _mounts
 from heliograph.metrics.shared import folder as module
-from heliograph.metrics.shared.folder import FolderError, _foreign, open_folder
+from heliograph.metrics.shared.folder import FolderError, _describe_wrong_owner, open_folder
 
 
 def test_a_missing_folder_is_made_for_its_user_alone(tmp_path: Path) -> None:
@@ -32,33 +32,36 @@ def test_a_folder_of_another_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     own = os.geteuid()
     monkeypatch.setattr(os, "geteuid", lambda: own + 1)
 
-    assert f"{tmp_path} belongs to user {own}, and this process is of user {own + 1}; " in refused(
-        tmp_path
+    assert (
+        f"{tmp_path} belongs to user {own}, but this process runs as user {own + 1}; "
+        in refused(tmp_path)
     )
 
 
 @pytest.mark.parametrize(
     ("owner", "fix"),
     [
-        (7, "name a folder of its own user"),
+        (7, "use a directory that this user owns"),
         (0, "stop the service, delete it and run: install -d -m 700 -o 33 /run/shop"),
     ],
 )
 def test_the_fix_for_a_folder_of_another_user(owner: int, fix: str) -> None:
-    said = f"/run/shop belongs to user {owner}, and this process is of user 33; {fix}"
-    assert _foreign(Path("/run/shop"), owner, 33) == said
+    said = f"/run/shop belongs to user {owner}, but this process runs as user 33; {fix}"
+    assert _describe_wrong_owner(Path("/run/shop"), owner, 33) == said
 
 
 def test_a_folder_that_all_users_can_write_to(tmp_path: Path) -> None:
     tmp_path.chmod(0o777)
 
-    assert refused(tmp_path) == f"every user can write to {tmp_path}; name a folder inside it"
+    assert refused(tmp_path) == f"every user can write to {tmp_path}; use a subdirectory of it"
 
 
 def test_a_file_in_place_of_the_folder(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
 
-    assert refused(tmp_path / "file").endswith("name a folder that the service's user can write to")
+    assert refused(tmp_path / "file").endswith(
+        "use a directory that the service's user can write to"
+    )
 
 
 @pytest.mark.parametrize("kind", ["nfs", "nfs4", "cifs", "9p", "fuse.sshfs"])
@@ -85,23 +88,23 @@ def test_a_file_system_on_which_a_full_disk_ends_workers(
     monkeypatch.setattr(_mounts, "MOUNTS", mounts)
 
     assert refused(tmp_path) == (
-        f"{tmp_path} is on btrfs, where a full disk would end the workers; name a folder in "
-        "memory, such as one in /run or /dev/shm"
+        f"{tmp_path} is on btrfs, where a full disk would crash the workers; use an in-memory "
+        "directory, for example in /run or /dev/shm"
     )
 
 
 @pytest.mark.parametrize(
     ("written", "said"),
     [
-        ("{", "is damaged; stop the service, delete"),
-        ("[]", "is damaged; stop the service, delete"),
+        ("{", "is corrupt; stop the service, delete"),
+        ("[]", "is corrupt; stop the service, delete"),
         (
             json.dumps({"format": 0, "service": "shop", "instance": "a"}),
             "another version of heliograph uses",
         ),
         (
-            json.dumps({"format": module.FORMAT, "service": "bakery", "instance": "a"}),
-            "belongs to the service 'bakery', and this is 'shop'",
+            json.dumps({"format": module.FORMAT_VERSION, "service": "bakery", "instance": "a"}),
+            "belongs to the service 'bakery', not 'shop'",
         ),
     ],
 )

@@ -284,7 +284,7 @@ def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting
 
     assert set(orders(receiver)) == {2}
     assert resource(receiver, "metrics") == resource(receiver, "traces")
-    assert "name a folder that the service's user can write to" in caplog.text
+    assert "use a directory that the service's user can write to" in caplog.text
 
 
 def test_the_variable_names_the_folder_too(

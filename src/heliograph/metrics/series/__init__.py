@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The numbers of each series while a program runs, and what an event does to them."""
+"""In-memory storage of metric series, and the generated code that updates it."""

@@ -1,19 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics that the worker processes of a service keep together, in a folder.
+"""Multiprocess metrics: the worker processes of a service share a directory.
 
-Each worker writes its numbers into a file of its own, its slot, which is mapped into its memory.
-Any worker reads all slots and adds them up. Nothing is asked of another worker, and nothing has to
-be cleaned up:
+Each worker writes its values to its own memory-mapped file, called a slot. Any worker can read all
+slots and aggregate them, so workers never contact each other and nothing needs cleaning up.
 
-    locks         a byte for each slot; its worker holds a lock on it, which the kernel frees
-    service.json  whose folder it is
-    0.cells       the numbers of slot 0: 8 bytes each, mapped
-    0.series      which metrics and attributes they belong to: a line of JSON each, only appended
+    locks         one byte per slot; the kernel releases a worker's lock when the worker exits
+    service.json  the service that owns the directory
+    0.cells       the values of slot 0, as memory-mapped 8-byte floats
+    0.series      the metrics and attributes of those cells, as append-only JSON lines
 
-A worker that starts takes over the first free slot and counts on from its totals. So there are
-never more slots than workers were alive at once, and no total goes back.
+A new worker takes over the first free slot and continues from its totals. The number of slots
+therefore never exceeds the peak number of workers, and totals never decrease.
 
-`folder` checks the folder and has the locks, `slots` writes and reads the two files of a slot,
-`mirror` copies rows of a table into cells, `workers` is what an `Aggregate` uses, and `totals` adds
-up all slots.
+`folder` validates the directory and manages the locks, `slot_files` reads and writes a slot's two
+files, `mirror` copies a table's rows to cells, and `worker_totals` aggregates all slots. `workers`
+is the interface that `Aggregate` uses.
 """

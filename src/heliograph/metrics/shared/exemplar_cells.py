@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cells of a row's exemplar: the latest observation that was made in a sampled span.
+"""The shared cells for a row's exemplar, which is a recent observation in a sampled span.
 
-They are the time, both halves of the trace's id, the span's id, a value for each metric of the row,
-and a check. A reader may copy them while they are written; the check then does not fit.
+They hold the timestamp, both halves of the trace ID, the span ID, one value per metric, and a
+checksum, which lets a reader detect a copy taken during a write.
 """
 
 from __future__ import annotations
@@ -15,36 +15,36 @@ if TYPE_CHECKING:
     from array import array
     from collections.abc import Sequence
 
-PAUSE: Final = 1_000_000_000
-"""Nanoseconds until a row shows another observation: writing one costs as much as the event."""
-_HALF: Final = (1 << 64) - 1
+EXEMPLAR_INTERVAL_NS: Final = 1_000_000_000
+"""Minimum time between two exemplars of a row. Writing one costs as much as the event itself."""
+_LOW_64_BITS: Final = (1 << 64) - 1
 
 
-@lru_cache(maxsize=256)  # tables hold few different numbers of metrics
-def _form(metrics: int) -> struct.Struct:
+@lru_cache(maxsize=256)  # tables differ little in their number of metrics
+def _layout(metrics: int) -> struct.Struct:
     return struct.Struct(f"=dQQQ{metrics}dQ")
 
 
 def width_of(metrics: int) -> int:
-    """Return how many cells there are for so many metrics."""
+    """Return the number of cells that an exemplar needs for this many metrics."""
     return 5 + metrics
 
 
-def show(
+def write_exemplar(
     cells: memoryview[float], at: int, time: int, span: tuple[int, int], values: Sequence[float]
 ) -> None:
-    """Write an exemplar into a row's cells, from `at` on, with a value for each metric."""
-    trace, own = span
-    high, low, now = trace >> 64, trace & _HALF, float(time)
-    check = high ^ low ^ own ^ int(now)
-    _form(len(values)).pack_into(cells, at * 8, now, high, low, own, *values, check)
+    """Write an exemplar with one value per metric to a row's cells, starting at offset `at`."""
+    trace, span_id = span
+    high, low, now = trace >> 64, trace & _LOW_64_BITS, float(time)
+    checksum = high ^ low ^ span_id ^ int(now)
+    _layout(len(values)).pack_into(cells, at * 8, now, high, low, span_id, *values, checksum)
 
 
-def read_shown(
+def read_exemplar(
     cells: array[float], at: int, metrics: int
 ) -> tuple[int, int, int, Sequence[float]] | None:
-    """Return time, ids of trace and span, and values; None if they do not belong together."""
-    now, high, low, own, *values, check = _form(metrics).unpack_from(cells, at * 8)
-    if check != high ^ low ^ own ^ int(now):
+    """Return the timestamp, trace ID, span ID and values, or None if the checksum is wrong."""
+    now, high, low, span_id, *values, checksum = _layout(metrics).unpack_from(cells, at * 8)
+    if checksum != high ^ low ^ span_id ^ int(now):
         return None
-    return int(now), high << 64 | low, own, values
+    return int(now), high << 64 | low, span_id, values

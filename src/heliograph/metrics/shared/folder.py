@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The folder that the workers of a service share: whose it is, and which worker has which slot."""
+"""The directory for multiprocess metrics: its validation, its owner and the locks on its slots."""
 
 from __future__ import annotations
 
@@ -13,44 +13,44 @@ import uuid
 from pathlib import Path
 from typing import Final
 
-if sys.platform != "win32":  # where `open_folder` refuses
+if sys.platform != "win32":  # `open_folder` raises an error on Windows
     import fcntl
 
 from heliograph._util.files.filesystems import REMOTE, filesystem, keeps_room
 from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph._util.forks.locks import hold
 
-FORMAT: Final = 1
-"""Raised with each change of what the files hold."""
-# Bytes of the file `locks` beyond those of the slots.
-EXPORTER: Final = 1 << 20
-"""The lock of the worker that exports for all."""
-TURN: Final = EXPORTER + 2
-"""The lock of the worker that exports now."""
-_SERVICE: Final = EXPORTER + 1
-_UNNAMED: Final = "unknown_service"
-"""How OpenTelemetry's names begin for services that have none."""
-_FULL: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
-# The fields of `struct flock`, which F_GETLK reads and fills in, as Linux and BSD have them.
-_FIELDS: Final = ("type", "whence", "start", "length", "process")
-_FLOCK, _ORDER = (
-    ("hhqqi", _FIELDS)
+FORMAT_VERSION: Final = 1
+"""The version of the file format. Increment it whenever the files' contents change."""
+# Offsets in the `locks` file, beyond those of the slots.
+EXPORTER_LOCK: Final = 1 << 20
+"""Held by the worker that exports on behalf of all."""
+EXPORT_TURN_LOCK: Final = EXPORTER_LOCK + 2
+"""Held during an export, so that exports don't overlap."""
+_SERVICE_FILE_LOCK: Final = EXPORTER_LOCK + 1
+_UNKNOWN_SERVICE: Final = "unknown_service"
+"""The prefix of OpenTelemetry's default service name."""
+_DISK_FULL_ERRNOS: Final = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG}
+# The layout of `struct flock`, which F_GETLK reads and fills in. It differs between Linux and BSD.
+_LINUX_FLOCK_FIELDS: Final = ("type", "whence", "start", "length", "process")
+_FLOCK_FORMAT, _FLOCK_FIELDS = (
+    ("hhqqi", _LINUX_FLOCK_FIELDS)
     if sys.platform == "linux"
     else ("qqihh", ("start", "length", "process", "type", "whence"))
 )
 
 
 class FolderError(Exception):
-    """The folder can't be shared; the message names it, the problem and the fix."""
+    """The directory can't be shared. The message names it, the problem and the fix."""
 
 
 class Folder:
-    """Locks on slots. The kernel frees them when their process ends, whatever ends it.
+    """Manages the slot locks, which the kernel releases however their process exits.
 
-    They are POSIX locks, which the child of a fork does not inherit. A process loses all of them
-    when it closes the file, so there is one open file for each folder, and it stays open.
+    They are POSIX record locks, so a forked child does not inherit them. Closing any descriptor of
+    the file releases all of a process's locks, so each directory is opened once and stays open.
 
-    `instance` is the service's identity, the same for all its workers.
+    `instance` is the service instance ID, which all workers share.
     """
 
     def __init__(self, path: Path, file: int, instance: str) -> None:
@@ -58,9 +58,9 @@ class Folder:
         self.instance: str = instance
         self._file = file
         self._identity = _identity(path / "locks")
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self._process = os.getpid()
         self._held: set[int] = set()
         self._lock = threading.RLock()
@@ -70,14 +70,14 @@ class Folder:
             return _identity(self.path / "locks") == self._identity
         except FileNotFoundError:
             return False
-        except OSError:  # such as rights that were taken away: what is open goes on
+        except OSError:  # for example, revoked permissions; the open files still work
             return True
 
     def take(self, slot: int) -> bool:
         """Lock a slot; return whether it was free."""
         if self._process != os.getpid():  # pragma: no cover - a child reports no coverage
-            self._begin()
-        with self._lock:  # the kernel would give one process the same lock twice
+            self._reset()
+        with self._lock:  # the kernel would grant the same lock to one process twice
             if slot in self._held or not _lock(self._file, slot):
                 return False
             self._held.add(slot)
@@ -92,89 +92,90 @@ class Folder:
         return self.owner(slot) is not None
 
     def owner(self, slot: int) -> int | None:
-        """Return the process that has locked a slot: 0 if it is of another container."""
+        """Return the PID that holds a slot's lock, 0 if in another PID namespace, or else None."""
         if self._process == os.getpid() and slot in self._held:
             return self._process
-        asked = {"type": fcntl.F_WRLCK, "start": slot, "length": 1}
-        packed = struct.pack(_FLOCK, *(asked.get(name, 0) for name in _ORDER))
-        found = struct.unpack(_FLOCK, fcntl.fcntl(self._file, fcntl.F_GETLK, packed))
-        lock = dict(zip(_ORDER, found, strict=True))
+        query = {"type": fcntl.F_WRLCK, "start": slot, "length": 1}
+        packed = struct.pack(_FLOCK_FORMAT, *(query.get(name, 0) for name in _FLOCK_FIELDS))
+        found = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(self._file, fcntl.F_GETLK, packed))
+        lock = dict(zip(_FLOCK_FIELDS, found, strict=True))
         return None if lock["type"] == fcntl.F_UNLCK else max(0, lock["process"])
 
     def take_export(self) -> bool:
-        """Become the worker that exports for all; return whether this process is it."""
-        return self.take(EXPORTER) or EXPORTER in self._held
+        """Try to become the exporting worker; return whether this process has that role."""
+        return self.take(EXPORTER_LOCK) or EXPORTER_LOCK in self._held
 
 
 def _lock(file: int, place: int) -> bool:
     try:
         fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, place)
-    except (BlockingIOError, PermissionError):  # systems differ in what they say
+    except (BlockingIOError, PermissionError):  # the error depends on the platform
         return False
     return True
 
 
 _folders: Final[dict[tuple[int, int], Folder]] = {}
-_opening: Final = threading.RLock()
-hold("folders", lambda: (_opening,))
+_open_lock: Final = threading.RLock()
+hold("folders", lambda: (_open_lock,))
 
 
 def open_folder(path: Path, service: str) -> Folder:
-    """Open the folder of a service; it is made if it is missing.
+    """Open a service's directory, creating it if necessary.
 
-    One that can't be shared raises a `FolderError`.
+    Raises:
+        FolderError: The directory can't be shared.
     """
     if sys.platform == "win32":
-        raise FolderError("Windows has no locks that workers could share a folder by")
+        raise FolderError("multiprocess metrics need POSIX file locks, which Windows lacks")
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         check_folder(path)
         if not keeps_room(path):
             raise FolderError(
-                f"{path} is on {filesystem(path)}, where a full disk would end the workers; "
-                "name a folder in memory, such as one in /run or /dev/shm"
+                f"{path} is on {filesystem(path)}, where a full disk would crash the workers; "
+                "use an in-memory directory, for example in /run or /dev/shm"
             )
-        with _opening:
+        with _open_lock:
             return _open(path, service)
     except OSError as failure:
-        raise FolderError(explained(path, failure)) from failure
+        raise FolderError(describe_error(path, failure)) from failure
 
 
-def explained(path: Path, failure: OSError) -> str:
-    """Return what is wrong with a folder, and how to fix it."""
-    if failure.errno is None:  # it says both
+def describe_error(path: Path, failure: OSError) -> str:
+    """Describe an error in accessing the directory, and how to fix it."""
+    if failure.errno is None:  # one of our own errors, which already includes the fix
         return str(failure)
     fix = (
-        "free some room, or name a folder on another disk"
-        if failure.errno in _FULL
-        else "name a folder that the service's user can write to"
+        "free some space, or use a directory on another disk"
+        if failure.errno in _DISK_FULL_ERRNOS
+        else "use a directory that the service's user can write to"
     )
     return f"{path}: {failure.strerror}; {fix}"
 
 
 def check_folder(path: Path) -> None:
-    """Make sure that workers can share a folder, and that others can't write to it."""
+    """Verify that workers can share the directory, and that other users can't write to it."""
     if sys.platform == "win32":
-        return  # what a user has is that user's alone there
+        return  # POSIX ownership and permissions don't apply
     found = path.stat()
     if found.st_uid != os.geteuid():
-        raise FolderError(_foreign(path, found.st_uid, os.geteuid()))
+        raise FolderError(_describe_wrong_owner(path, found.st_uid, os.geteuid()))
     if found.st_mode & 0o002:
-        raise FolderError(f"every user can write to {path}; name a folder inside it")
+        raise FolderError(f"every user can write to {path}; use a subdirectory of it")
     kind = filesystem(path)
     if REMOTE.fullmatch(kind):
         raise FolderError(
-            f"{path} is on a network file system ({kind}), whose locks and maps workers can't "
-            "rely on; name a local folder, such as one in /run or /dev/shm"
+            f"{path} is on a network file system ({kind}), where locks and memory maps are "
+            "unreliable; use a local directory, for example in /run or /dev/shm"
         )
 
 
-def _foreign(path: Path, owner: int, own: int) -> str:
-    """Return what is wrong with a folder of another user, and how to fix it."""
-    fix = "name a folder of its own user"
-    if owner == 0:  # root has started the server, and something was counted before the workers were
+def _describe_wrong_owner(path: Path, owner: int, own: int) -> str:
+    """Describe the problem with another user's directory, and how to fix it."""
+    fix = "use a directory that this user owns"
+    if owner == 0:  # the server started as root, and recorded a metric before forking its workers
         fix = f"stop the service, delete it and run: install -d -m 700 -o {own} {path}"
-    return f"{path} belongs to user {owner}, and this process is of user {own}; {fix}"
+    return f"{path} belongs to user {owner}, but this process runs as user {own}; {fix}"
 
 
 def _open(path: Path, service: str) -> Folder:
@@ -184,11 +185,11 @@ def _open(path: Path, service: str) -> Folder:
         file = os.open(locks, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         known = Folder(path, file, "")
         _folders[_identity(locks)] = known
-    fcntl.lockf(known._file, fcntl.LOCK_EX, 1, _SERVICE)
+    fcntl.lockf(known._file, fcntl.LOCK_EX, 1, _SERVICE_FILE_LOCK)
     try:
         known.instance = _instance(path / "service.json", service)
     finally:
-        fcntl.lockf(known._file, fcntl.LOCK_UN, 1, _SERVICE)
+        fcntl.lockf(known._file, fcntl.LOCK_UN, 1, _SERVICE_FILE_LOCK)
     return known
 
 
@@ -198,32 +199,32 @@ def _identity(file: Path) -> tuple[int, int]:
 
 
 def _instance(file: Path, service: str) -> str:
-    """Return the identity of the service, from the file that says whose folder it is."""
+    """Return the service instance ID from `service.json`, creating the file if necessary."""
     # Earlier versions left an empty file if the disk was full.
     written = file.read_text("utf-8") if file.exists() else ""
     if not written:
         instance = str(uuid.uuid4())
-        begun = {"format": FORMAT, "service": service, "instance": instance}
-        write_bytes(file, json.dumps(begun).encode())
+        contents = {"format": FORMAT_VERSION, "service": service, "instance": instance}
+        write_bytes(file, json.dumps(contents).encode())
         return instance
     try:
         found = json.loads(written)
-        form, owner, instance = found["format"], found["service"], str(found["instance"])
+        version, owner, instance = found["format"], found["service"], str(found["instance"])
     except (ValueError, KeyError, TypeError) as failure:
         raise FolderError(
-            f"{file} is damaged; stop the service, delete {file.parent} and start it again"
+            f"{file} is corrupt; stop the service, delete {file.parent} and start it again"
         ) from failure
-    if form != FORMAT:
+    if version != FORMAT_VERSION:
         raise FolderError(
-            f"another version of heliograph uses {file.parent}; name another folder, or stop the "
+            f"another version of heliograph uses {file.parent}; use another directory, or stop the "
             "service and delete this one"
         )
-    if owner.startswith(_UNNAMED) and not service.startswith(_UNNAMED):
-        # Such as what `opentelemetry-instrument` turns on before the program says its name.
+    if owner.startswith(_UNKNOWN_SERVICE) and not service.startswith(_UNKNOWN_SERVICE):
+        # `opentelemetry-instrument` may open the directory before the application sets its name.
         write_bytes(file, json.dumps({**found, "service": service}).encode())
     elif owner != service:
         raise FolderError(
-            f"{file.parent} belongs to the service {owner!r}, and this is {service!r}; give each "
-            "service a folder of its own"
+            f"{file.parent} belongs to the service {owner!r}, not {service!r}; use a separate "
+            "directory for each service"
         )
     return instance

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes one metric of several that workers of different versions declare under one name.
+"""Merging of metrics that different versions of a service declare under the same name.
 
-During a rolling restart old and new code count side by side, and afterwards the totals of the old
-code go on. The latest declaration wins. Counts and sums stay exact. Where the bounds of a histogram
-have changed, the values of an old bucket are counted as its upper bound.
+During a rolling restart, old and new code record concurrently, and the old totals persist
+afterward. The latest declaration wins. Counts and sums stay exact. If a histogram's bounds have
+changed, the values in an old bucket are counted at that bucket's upper bound.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from heliograph.metrics.points import MetricPoints, Point
 
 
-def kind_of(definition: Definition) -> tuple[str, str, str, str]:
-    """Return what definitions have in common that can become one metric."""
+def merge_key(definition: Definition) -> tuple[str, str, str, str]:
+    """Return a key that is equal for definitions that can be merged."""
     if definition.instrument in {"histogram", "summary"}:
         kind = "histogram"
     elif definition.instrument == "last_value":
@@ -33,22 +33,22 @@ def kind_of(definition: Definition) -> tuple[str, str, str, str]:
     return definition.scope.name, definition.name, definition.unit, kind
 
 
-def unite(metrics: Sequence[MetricPoints]) -> MetricPoints:
-    """Return one metric of several of one kind, the latest declaration first."""
+def merge_versions(metrics: Sequence[MetricPoints]) -> MetricPoints:
+    """Merge compatible metrics. The latest declaration must come first."""
     latest = metrics[0]
     found: dict[Any, Point] = {}
     for metric in metrics:
         for point in metric.points:
             key = frozenset((name, repr(value)) for name, value in point.attributes.items())
             if key not in found:
-                found[key] = _fitted(point, latest.definition)
+                found[key] = _rebucket(point, latest.definition)
             elif latest.instrument != "last_value":
-                found[key] = added(found[key], _fitted(point, latest.definition))
+                found[key] = added(found[key], _rebucket(point, latest.definition))
     return replace(latest, points=tuple(found.values()))
 
 
 def added(one: Point, other: Point) -> Point:
-    """Return the sum of two points that have the same buckets, if they have any."""
+    """Return the sum of two points. Explicit histograms must have the same bounds."""
     start = min(one.start_time or 0, other.start_time or 0)
     if isinstance(one, NumberPoint) or isinstance(other, NumberPoint):
         value = getattr(one, "value", 0) + getattr(other, "value", 0)
@@ -66,8 +66,8 @@ def added(one: Point, other: Point) -> Point:
     return replace(one, **_exponential([*_values(one), *_values(other)]), **common)
 
 
-def _fitted(point: Point, definition: Definition) -> Point:
-    """Return a point with the buckets of a definition."""
+def _rebucket(point: Point, definition: Definition) -> Point:
+    """Convert a point to the buckets of a definition."""
     if isinstance(point, NumberPoint):
         return point
     bounds = None if definition.exponential else definition.buckets
@@ -91,13 +91,15 @@ def _fitted(point: Point, definition: Definition) -> Point:
 
 
 def _values(point: HistogramPoint | ExponentialPoint) -> Sequence[tuple[float, int]]:
-    """Return a value for each bucket that has any, its upper bound, and how many it has."""
+    """Return the upper bound and the count of each non-empty bucket."""
     if isinstance(point, HistogramPoint):
         bounds: Sequence[float] = (*point.bounds, max(point.max, *point.bounds[-1:]))
         return [(bound, count) for bound, count in zip(bounds, point.counts, strict=True) if count]
-    places = enumerate(point.counts, start=point.offset + 1)
-    # The bound of the last bucket there can be is beyond the greatest float.
-    powers = [(min(place * 2.0**-point.scale, 1023.999), count) for place, count in places if count]
+    indexes = enumerate(point.counts, start=point.offset + 1)
+    # The upper bound of the highest possible bucket would overflow a float.
+    powers = [
+        (min(index * 2.0**-point.scale, 1023.999), count) for index, count in indexes if count
+    ]
     return [(0.0, point.zero_count), *((2.0**power, count) for power, count in powers)]
 
 
@@ -107,7 +109,7 @@ def _exponential(values: Iterable[tuple[float, int]]) -> dict[str, Any]:
         one = ExponentialBuckets()
         one.add(value)
         one.zeros, one.counts = one.zeros * count, dict.fromkeys(one.counts, count)
-        buckets.absorb(one)
+        buckets.merge(one)
     offset, counts = buckets.dense()
     return {
         "scale": buckets.scale if counts else 0,

@@ -1,16 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Counts, sums, last values and histograms: how a series keeps them, and what they leave out.
+"""Aggregators for counters, sums, last values and histograms.
 
-A row is a list of numbers, and each metric of a table has its own places in it. If other processes
-read them, the row has cells as well: 64-bit floating-point numbers, exact for whole numbers up to
-2 ** 53.
+A row stores one series as a list of numbers, in which each metric of the table owns a slice. With
+multiprocess metrics, the row is also mirrored to cells in shared memory. Cells are 64-bit floats,
+which represent integers exactly up to 2 ** 53.
 
-Each kind says once how an observation changes its numbers: as `statements`, which `compile` puts
-into the function that it generates for an event. For what that function can't take, the same
-statements are a function of their own. They store each number in the cells too, if there are any.
+Each aggregator defines its update logic once, as the source lines that `statements` returns.
+`event_functions` inlines them into the handler that it generates for an event, and
+`update_statements` compiles them into a separate function for the slow path. The statements also
+update the cells, if there are any.
 
-Values are kept as measured, mostly as integers, and converted to the metric's unit when they are
-read. This is faster, and exact.
+Values are stored in the measurement's unit, usually as integers, and converted to the metric's unit
+when they are collected. This is both faster and exact.
 """
 
 from __future__ import annotations
@@ -49,43 +50,52 @@ if TYPE_CHECKING:
 
     Number: TypeAlias = int | float
     Observation: TypeAlias = tuple[Number, int, tuple[int, int], Any]
-    """A value, its time, the ids of trace and span, and the key of its series."""
+    """A value, its timestamp, the trace and span IDs, and the key of its series."""
     Name: TypeAlias = Callable[[str, object], str]
-    """Returns what statements call an object, which begins with the word given."""
+    """Registers an object for generated code, and returns a variable name with the given prefix."""
     Cells: TypeAlias = memoryview[float]
 
-# Why a point was skipped.
+# Reasons for skipping an observation.
 MISSING: Final = "missing"
 NOT_A_NUMBER: Final = "not_a_number"
 NOT_FINITE: Final = "not_finite"
 NEGATIVE: Final = "negative"
 FAILED: Final = "failed"
-"""A function of the definition raised."""
-UNFIT_TAG: Final = "unfit_tag"
-"""Not skipped: the point is kept without a tag whose value cannot be one."""
+"""A function in the definition raised an exception."""
+INVALID_TAG: Final = "unfit_tag"
+"""The observation was recorded, but without a tag whose value was invalid."""
 
-WHOLE_LIMIT: Final = 2**63 - 1
-"""Greatest integer in OTLP; one beyond it is exported as floating point."""
-_GREATEST: Final = 2**1023
-_SMALL: Final = 2**30 - 1  # the greatest integer of one digit, as CPython has them
+MAX_OTLP_INT: Final = 2**63 - 1
+"""The largest integer in OTLP. Larger values are exported as floats."""
+_MAX_FLOAT_MAGNITUDE: Final = 2**1023
+_MAX_SINGLE_DIGIT_INT: Final = (
+    2**30 - 1
+)  # the largest integer that CPython stores in a single digit
 NO_VALUE: Final = False
-"""The number of a sum or a last value that has none yet; whatever is added to it is the first."""
-_RESERVOIR: Final = 20  # the specification's: as many as there are buckets, at most 20
+"""The initial state of a sum or last value. It acts as 0, but is distinguishable by identity."""
+_RESERVOIR_SIZE: Final = 20  # the specification's maximum for exponential histograms
 
 
-class Skip(Exception):
-    """A measurement that cannot be used; its argument is the reason."""
+class SkipObservation(Exception):
+    """A measurement is invalid. The exception's argument is the reason."""
 
 
 class Row:
-    """One series of all metrics that are split alike.
+    """One series of all the metrics in a table.
 
-    Its counts, sums and last values have one exemplar: the same observation. Each is then as likely
-    as any other, which is all that the specification's simple reservoir asks for.
+    The row's counters, sums and last values share one exemplar. Every observation is equally likely
+    to be chosen, which is all that the specification's simple reservoir requires.
     """
 
     __slots__ = (
-        "cells", "exemplars", "numbers", "observed", "offered", "shown", "start", "tags",
+        "cells",
+        "exemplars",
+        "next_exemplar_time",
+        "numbers",
+        "observed",
+        "offered",
+        "start",
+        "tags",
     )  # fmt: skip
 
     def __init__(self, tags: Mapping[str, TagValue], start: int, numbers: list[Any]) -> None:
@@ -94,44 +104,46 @@ class Row:
         self.numbers: list[Any] = numbers
         self.observed: tuple[Sequence[Number | None], int, tuple[int, int], Any] | None = None
         self.exemplars: dict[tuple[int, int], Observation] = {}
-        """Exemplars of histograms, by the places of the metric and of the exemplar."""
-        self.offered: int = 0  # how many might have become exemplars
-        self.cells: Any = None  # where other processes read the numbers, if they are shared
-        self.shown: int = 0  # when the cells may show another exemplar
+        """Histogram exemplars, keyed by the metric's index and the reservoir slot."""
+        self.offered: int = 0  # observations offered as exemplars
+        self.cells: Any = None  # the shared memory that other processes read, if any
+        self.next_exemplar_time: int = (
+            0  # the earliest time at which to publish another exemplar to the cells
+        )
 
     def copy(self) -> Row:
-        """Return one that no longer changes."""
-        # An exponential histogram has one object that does change.
+        """Return a snapshot of the row."""
+        # The buckets of an exponential histogram are mutable.
         numbers = [n.copy() if n.__class__ is ExponentialBuckets else n for n in self.numbers]
         copied = Row(self.tags, self.start, numbers)
         copied.observed, copied.exemplars = self.observed, self.exemplars.copy()
         return copied
 
-    def tell(self, place: int) -> None:
-        """Let a metric have told its exemplar; the others of the row may still tell theirs."""
-        assert self.observed is not None, "it has told one"
+    def mark_reported(self, place: int) -> None:
+        """Mark one metric's exemplar as reported, keeping those of the row's other metrics."""
+        assert self.observed is not None, "the caller has just read the exemplar"
         values, *others = self.observed
-        left = [None if n == place else value for n, value in enumerate(values)]
-        self.observed, self.offered = (left, *others), 0  # the next observation replaces it
+        remaining = [None if n == place else value for n, value in enumerate(values)]
+        self.observed, self.offered = (remaining, *others), 0  # the next observation replaces it
 
-    def forget_exemplars(self) -> None:
-        """Begin another period."""
+    def reset_exemplars(self) -> None:
+        """Reset the exemplars for the next collection interval."""
         self.observed, self.exemplars, self.offered = None, {}, 0
 
 
-class Places:
-    """How statements call the numbers of one metric, and the cells that have the same."""
+class NumberAccessors:
+    """Generates the expressions that access one metric's numbers and their shared cells."""
 
-    def __init__(self, kept: Kept, *, shared: bool) -> None:
-        self._kept = kept
+    def __init__(self, aggregator: Aggregator, *, shared: bool) -> None:
+        self._aggregator = aggregator
         self._shared = shared
 
     def __getitem__(self, place: int | str) -> str:
-        return f"numbers[{_index(self._kept.at, place)}]"
+        return f"numbers[{_index(self._aggregator.at, place)}]"
 
     def set(self, place: int | str, value: str) -> str:
-        """Write that a number becomes this value."""
-        cell = f"cells[{_index(self._kept.cell, place)}] = " if self._shared else ""
+        """Return a statement that assigns `value` to a number, and to its cell if shared."""
+        cell = f"cells[{_index(self._aggregator.cell, place)}] = " if self._shared else ""
         return f"{cell}{self[place]} = {value}"
 
     def add(self, place: int | str, value: str) -> str:
@@ -144,28 +156,28 @@ def _index(begin: int, place: int | str) -> int | str:
     return f"{begin} + {place}" if begin else place
 
 
-def wholes(values: Iterable[Any]) -> list[Any]:
-    """Return what cells have, with integers for whole numbers."""
+def restore_integers(values: Iterable[Any]) -> list[Any]:
+    """Convert floats that have no fractional part to integers."""
     return [int(each) if each.__class__ is float and each.is_integer() else each for each in values]
 
 
-class Kept:
-    """Keeps the numbers of one definition; by itself, those of a counter.
+class Aggregator:
+    """The aggregator of one definition. This base class implements a counter.
 
-    `place` is which of its table's metrics it is. Its first number in a row is that `at`, its first
-    cell that of `cell`; see `arranged`.
+    `place` is the metric's index in its table. `at` is the offset of its first number in a row, and
+    `cell` that of its first cell; `assign_offsets` assigns both.
     """
 
     at: int = 0
     cell: int = 0
     own: slice = slice(0)
-    """Where its numbers are in a row."""
+    """The slice of a row's numbers that this metric owns."""
     lasting: bool = True
-    """Whether a worker's numbers still count when it has ended."""
-    handed_on: bool = False
-    """Whether each value is handed on, and exported from there."""
-    forwarded: bool = False
-    """Whether another library keeps the values, exemplars included."""
+    """Whether a worker's values still count after it has exited."""
+    forwards_values: bool = False
+    """Whether each value is forwarded individually, and exported by the recipient."""
+    external: bool = False
+    """Whether another library aggregates the values and the exemplars."""
 
     def __init__(self, definition: Definition, place: int = 0) -> None:
         self.definition: Definition = definition
@@ -174,13 +186,13 @@ class Kept:
         self.times: int = factor.numerator
         self.by: int = factor.denominator
         self.nonnegative: bool = definition.instrument == "sum" and definition.monotonic
-        # A float below the limit is finite in the metric's unit too.
+        # A float below this limit stays finite after conversion to the metric's unit.
         self.limit: float = inf if factor <= 1 else float_info.max / float(factor)
 
     # -- Measurements -----------------------------------------------------------------------------
 
     def read(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> Number:
-        """Return the measurement of an event, or raise `Skip` if there is none that can be used."""
+        """Return an event's measurement, or raise `SkipObservation` if it is missing or invalid."""
         measurement = self.definition.measurement
         if measurement is None:
             return 1
@@ -188,34 +200,36 @@ class Kept:
             try:
                 value = measurement(measurements, metadata)
             except Exception as failure:  # a user's function may raise anything
-                raise Skip(FAILED) from failure
+                raise SkipObservation(FAILED) from failure
         else:
             try:
                 value = measurements[measurement]
             except KeyError as failure:
-                raise Skip(MISSING) from failure
+                raise SkipObservation(MISSING) from failure
         return self.checked(value)
 
     def checked(self, value: Any) -> Number:
-        """Return a value as an exact int or float that can be kept, or raise `Skip`."""
+        """Validate a value and return it as a plain int or float, or raise `SkipObservation`."""
         if value is None:
-            raise Skip(MISSING)
+            raise SkipObservation(MISSING)
         number = value if value.__class__ is float else number_of(unwrapped(value))
         if number is None:
-            raise Skip(NOT_A_NUMBER)
-        if isinstance(number, int) and abs(number) > WHOLE_LIMIT:
-            number = float(number) if abs(number) < _GREATEST else inf
+            raise SkipObservation(NOT_A_NUMBER)
+        if isinstance(number, int) and abs(number) > MAX_OTLP_INT:
+            number = float(number) if abs(number) < _MAX_FLOAT_MAGNITUDE else inf
         if isinstance(number, float) and (not isfinite(number) or abs(number) >= self.limit):
-            raise Skip(NOT_FINITE)
+            raise SkipObservation(NOT_FINITE)
         if self.nonnegative and number < 0:
-            raise Skip(NEGATIVE)
+            raise SkipObservation(NEGATIVE)
         return 1 if self.definition.instrument == "counter" else number
 
     def usable(self, value: str) -> str:
-        """Write the condition under which `checked` would return a value as it is."""
-        least = 0 if self.nonnegative else -WHOLE_LIMIT
-        # Comparing with a small number is much cheaper than with a great one.
-        within = f"(0 <= {value} <= {_SMALL} or {least} <= {value} <= {WHOLE_LIMIT})"
+        """Return an expression that is true if `checked` would return the value unchanged."""
+        minimum = 0 if self.nonnegative else -MAX_OTLP_INT
+        # CPython compares single-digit integers much faster than larger ones.
+        within = (
+            f"(0 <= {value} <= {_MAX_SINGLE_DIGIT_INT} or {minimum} <= {value} <= {MAX_OTLP_INT})"
+        )
         whole = f"{value}.__class__ is int and {within}"
         if self.definition.whole:
             return whole
@@ -223,68 +237,69 @@ class Kept:
         return f"{whole} or {value}.__class__ is float and {low} and {value} < {self.limit!r}"
 
     def export(self, value: Number) -> Number:
-        """Convert a kept value to the metric's unit."""
+        """Convert a stored value to the metric's unit."""
         if self.by != 1:
             return value * self.times / self.by
         value *= self.times
-        if self.definition.double or abs(value) > WHOLE_LIMIT:
+        if self.definition.double or abs(value) > MAX_OTLP_INT:
             return float(value)
         return value
 
-    # -- Numbers ----------------------------------------------------------------------------------
+    # -- Aggregation ------------------------------------------------------------------------------
 
     def blank(self) -> list[Any]:
-        """Return the numbers of a new series."""
+        """Return the initial numbers of a series."""
         return [0]
 
     def blank_cells(self) -> Sequence[float]:
-        """Return what the cells of a new series have."""
+        """Return the initial cell contents of a series."""
         return self.blank()
 
     def clear(self, cells: Cells) -> None:
-        """Make its cells those of a new series."""
+        """Reset this metric's cells."""
         self.write(cells, self.blank_cells())
 
     def write(self, cells: Cells, numbers: Sequence[float]) -> None:
-        """Write all its cells."""
+        """Overwrite this metric's cells."""
         cells[self.cell : self.cell + len(numbers)] = memoryview(array("d", numbers))
 
     def numbers_in(self, cells: Sequence[float]) -> list[Any]:
-        """Return the numbers that a row's cells have."""
+        """Read this metric's numbers from a row's cells."""
         return list(cells[self.cell : self.cell + self.own.stop - self.own.start])
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        """Write what an observation does to a row, under the lock; nothing calls a user's code.
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+        """Return the source lines that record an observation in a row.
 
-        `value` is what the statements call it. `name` returns what they call other objects.
+        They run under the lock, so they must not call user code. `value` is the expression for the
+        observed value, and `name` registers other objects that the lines use.
         """
         return [places.add(0, "1")]
 
     def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        """Write what else an observation does to cells."""
+        """Return additional source lines that only update the shared cells."""
         return []
 
-    def seen(self, numbers: Sequence[Any]) -> bool:
+    def has_observations(self, numbers: Sequence[Any]) -> bool:
         """Return whether there was any observation."""
         return any(numbers)
 
     def added(self, columns: Iterable[Iterable[Any]]) -> list[Any]:
-        """Return the sum of several series, given each of its numbers in all of them."""
+        """Merge several series. Each column holds one of the numbers across all the series."""
         return [sum(column) for column in columns]
 
     def whole(self, numbers: Sequence[Any]) -> list[Any]:
-        """Return numbers that cells had, with integers for whole ones."""
-        return wholes(numbers)
+        """Restore integers in numbers that were stored as floats."""
+        return restore_integers(numbers)
 
-    def hand_on(self, row: Row, value: Number, measurements: Mapping[str, Any]) -> None:
-        """Pass an observation to the library that keeps it; without the lock."""
+    def forward(self, row: Row, value: Number, measurements: Mapping[str, Any]) -> None:
+        """Forward an observation to its recipient. The lock is not held."""
 
     def point(self, tags: Mapping[str, TagValue], start: int, time: int, numbers: Any) -> Point:
-        """Return what its numbers say; exemplars come later."""
+        """Build a data point, without exemplars."""
         return NumberPoint(tags, start, time, self.number(numbers))
 
     def number(self, numbers: Sequence[Any]) -> Number:
-        """Return the value of a count, a sum or a last value."""
+        """Return the value of a counter, a sum or a last value."""
         count: int = numbers[0]
         return count
 
@@ -297,19 +312,19 @@ class Kept:
         return [(values[self.place], *others)]
 
     def exemplars(
-        self, row: Row, left: Callable[[Any], Mapping[str, TagValue]]
+        self, row: Row, remaining: Callable[[Any], Mapping[str, TagValue]]
     ) -> tuple[Exemplar, ...]:
-        """Return the exemplars of a series; `left` says of a key what the row does not."""
+        """Return a series' exemplars. `remaining` maps a key to the attributes the row lacks."""
         return tuple(
-            Exemplar(self.export(value), time, *span, left(key))
+            Exemplar(self.export(value), time, *span, remaining(key))
             for value, time, span, key in self.observed(row)
         )
 
 
-class _Sum(Kept):
+class _Sum(Aggregator):
     def __init__(self, definition: Definition, place: int = 0) -> None:
         super().__init__(definition, place)
-        # What a dead worker had under way is under way no more.
+        # A non-monotonic sum describes current state, which ends with the worker.
         self.lasting: bool = definition.monotonic
 
     def blank(self) -> list[Any]:
@@ -318,10 +333,10 @@ class _Sum(Kept):
     def blank_cells(self) -> Sequence[float]:
         return [0.0 if self.lasting else nan]
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
         return [places.add(0, value)]
 
-    def seen(self, numbers: Sequence[Any]) -> bool:
+    def has_observations(self, numbers: Sequence[Any]) -> bool:
         return numbers[0] is not NO_VALUE
 
     def number(self, numbers: Sequence[Any]) -> Number:
@@ -329,7 +344,7 @@ class _Sum(Kept):
 
 
 class LastValue(_Sum):
-    """Keeps the last value of each series. In the cells, its time comes next."""
+    """Stores the last value of each series. The shared cells also hold its timestamp."""
 
     def __init__(self, definition: Definition, place: int = 0) -> None:
         super().__init__(definition, place)
@@ -339,9 +354,9 @@ class LastValue(_Sum):
         return [nan, 0.0]
 
     def numbers_in(self, cells: Sequence[float]) -> list[Any]:  # noqa: ARG002
-        return self.blank()  # an event brings another
+        return self.blank()  # the next event supplies a new value
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:  # noqa: ARG002
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002
         return [places.set(0, value)]
 
     def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002
@@ -354,50 +369,50 @@ class LastValue(_Sum):
         return NumberPoint(tags, None, time, self.number(numbers))
 
 
-class Distribution(Kept):
-    """What histograms have in common: sum, least and greatest, and exemplars of their own."""
+class Distribution(Aggregator):
+    """Base class of histograms: the sum, the minimum, the maximum and an exemplar reservoir."""
 
     total: int = 0
-    """The place of the sum, before the least and the greatest value."""
+    """The index of the sum. The minimum and the maximum follow it."""
 
     def __init__(self, definition: Definition, place: int = 0) -> None:
         super().__init__(definition, place)
         self.nonnegative = True
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        least, greatest = self.total + 1, self.total + 2
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+        minimum, maximum = self.total + 1, self.total + 2
         return [
             places.add(self.total, value),
-            f"if {value} < {places[least]}: {places.set(least, value)}",
-            f"if {value} > {places[greatest]}: {places.set(greatest, value)}",
+            f"if {value} < {places[minimum]}: {places.set(minimum, value)}",
+            f"if {value} > {places[maximum]}: {places.set(maximum, value)}",
         ]
 
     def _summary(self, numbers: Sequence[Any]) -> tuple[Number, Number, Number]:
-        """Return sum, least and greatest in the metric's unit."""
-        total, least, greatest = numbers[self.total : self.total + 3]
-        return self.export(total), self.export(least), self.export(greatest)
+        """Return the sum, minimum and maximum in the metric's unit."""
+        total, minimum, maximum = numbers[self.total : self.total + 3]
+        return self.export(total), self.export(minimum), self.export(maximum)
 
     def observed(self, row: Row) -> Iterable[Observation]:
         found = sorted(row.exemplars.items(), key=itemgetter(0))
         return [each for (place, _), each in found if place == self.place]
 
     def offer(self, row: Row, observation: Observation) -> None:
-        """Let an observation become an exemplar.
+        """Offer an observation to the exemplar reservoir.
 
-        This is the specification's simple reservoir: each is as likely to stay as any other.
+        This is the specification's simple fixed-size reservoir, which samples uniformly.
         """
         place = row.offered - 1
-        if place >= _RESERVOIR:
+        if place >= _RESERVOIR_SIZE:
             place = int(random() * row.offered)  # noqa: S311 - a sample
-        if place < _RESERVOIR:
+        if place < _RESERVOIR_SIZE:
             row.exemplars[self.place, place] = observation
 
 
 class _Histogram(Distribution):
-    """Explicit bounds; a summary, which has none, is the same with one bucket.
+    """A histogram with explicit bounds. A summary is the special case with a single bucket.
 
-    The buckets come first. The count is made of them, so that it agrees with them whenever a worker
-    was killed.
+    The bucket counts come first. The total count is derived from them, so that the two are
+    consistent even if a worker is killed during an update.
     """
 
     def __init__(self, definition: Definition, place: int = 0) -> None:
@@ -405,58 +420,58 @@ class _Histogram(Distribution):
         self.bounds = definition.buckets
         self.total = len(self.bounds) + 1
         self.nonnegative = definition.monotonic and (not self.bounds or self.bounds[0] >= 0)
-        # Bounds in the unit of the measurement: the greatest integers that are within the bounds
-        # once they are converted. An integer need then not be converted to find its bucket.
-        self.wholes = [self._whole(bound) for bound in self.bounds]
+        # For each bound, the largest integer measurement that converts to a value within it.
+        # Integers can then be bucketed without converting them.
+        self.integer_bounds = [self._integer_bound(bound) for bound in self.bounds]
 
-    def _whole(self, bound: float) -> Number:
+    def _integer_bound(self, bound: float) -> Number:
         if self.definition.factor == 1:
             return bound
         whole = Fraction(bound) // self.definition.factor
-        if abs(whole) > WHOLE_LIMIT:
+        if abs(whole) > MAX_OTLP_INT:
             return whole
-        # Conversion rounds, so that a little more may still come out as the bound.
+        # Because conversion rounds, slightly larger integers may still map to the bound.
         while self.export(whole + 1) <= bound:
             whole += 1
         return whole
 
     def bucket(self, value: Number) -> int:
         if value.__class__ is int:
-            return bisect_left(self.wholes, value)
+            return bisect_left(self.integer_bounds, value)
         return bisect_left(self.bounds, self.export(value))
 
     def blank(self) -> list[Any]:
         return [*[0] * self.total, 0, inf, -inf]
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:
         return [
             f"bucket = {name('bucket', self.bucket)}({value})",
             places.add("bucket", "1"),
             *super().statements(places, value, name),
         ]
 
-    def seen(self, numbers: Sequence[Any]) -> bool:
-        # Histograms of prometheus_client are also shown before they have a value.
+    def has_observations(self, numbers: Sequence[Any]) -> bool:
+        # prometheus_client's histograms are reported even before their first observation.
         return not self.definition.monotonic or any(numbers[: self.total])
 
     def whole(self, numbers: Sequence[Any]) -> list[Any]:
-        return [*map(int, numbers[: self.total]), *wholes(numbers[self.total :])]
+        return [*map(int, numbers[: self.total]), *restore_integers(numbers[self.total :])]
 
     def added(self, columns: Iterable[Iterable[Any]]) -> list[Any]:
-        *sums, least, greatest = columns
-        return [*map(sum, sums), min(least), max(greatest)]
+        *sums, minimum, maximum = columns
+        return [*map(sum, sums), min(minimum), max(maximum)]
 
     def point(self, tags: Mapping[str, TagValue], start: int, time: int, numbers: Any) -> Point:
         counts, summary = tuple(numbers[: self.total]), self._summary(numbers)
         return HistogramPoint(tags, start, time, sum(counts), *summary, self.bounds, counts)
 
     def offer(self, row: Row, observation: Observation) -> None:
-        # The specification's aligned reservoir: of each bucket the latest.
+        # The specification's aligned reservoir keeps the latest observation of each bucket.
         row.exemplars[self.place, self.bucket(observation[0])] = observation
 
 
 class _Exponential(Distribution):
-    """The last of its numbers is an object with all buckets; cells have two banks of them."""
+    """An exponential histogram. The last item of its numbers is an `ExponentialBuckets` object."""
 
     def blank(self) -> list[Any]:
         return [0, inf, -inf, ExponentialBuckets()]
@@ -466,10 +481,10 @@ class _Exponential(Distribution):
 
     def numbers_in(self, cells: Sequence[float]) -> list[Any]:
         buckets = read_cells(cells[self.cell + 3 :])
-        # None only if cells are copied while they are written, and this is their worker.
+        # `buckets` is None only after a torn read, which can't happen in the cells' own worker.
         return [*cells[self.cell : self.cell + 3], buckets or ExponentialBuckets()]
 
-    def statements(self, places: Places, value: str, name: Name) -> list[str]:
+    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:
         added = f"{places[3]}.add({name('export', self.export)}({value}))"
         return [*super().statements(places, value, name), added]
 
@@ -480,15 +495,15 @@ class _Exponential(Distribution):
         banks = cells[self.cell + 3 : self.cell + 3 + CELL_COUNT]
         count_value(banks, numbers[self.at + 3], self.export(value))
 
-    def seen(self, numbers: Sequence[Any]) -> bool:
+    def has_observations(self, numbers: Sequence[Any]) -> bool:
         return bool(numbers[3].zeros or numbers[3].counts)
 
     def added(self, columns: Iterable[Iterable[Any]]) -> list[Any]:
-        totals, least, greatest, buckets = columns
+        totals, minimum, maximum, buckets = columns
         merged = ExponentialBuckets()
         for each in buckets:
-            merged.absorb(each)
-        return [sum(totals), min(least), max(greatest), merged]
+            merged.merge(each)
+        return [sum(totals), min(minimum), max(maximum), merged]
 
     def point(self, tags: Mapping[str, TagValue], start: int, time: int, numbers: Any) -> Point:
         buckets: ExponentialBuckets = numbers[3]
@@ -498,20 +513,20 @@ class _Exponential(Distribution):
         return ExponentialPoint(tags, start, time, *summary, scale, zeros, offset, counts)
 
 
-def make(definition: Definition, place: int = 0) -> Kept:
-    """Make what keeps a definition's numbers."""
-    kinds = {"counter": Kept, "sum": _Sum, "last_value": LastValue}
+def create_aggregator(definition: Definition, place: int = 0) -> Aggregator:
+    """Create the aggregator for a definition."""
+    kinds = {"counter": Aggregator, "sum": _Sum, "last_value": LastValue}
     kind = _Exponential if definition.exponential else _Histogram
     return kinds.get(definition.instrument, kind)(definition, place)
 
 
-def arranged(kept: Sequence[Kept]) -> list[Kept]:
-    """Give metrics of one table their places in a row; return them in the order of these.
+def assign_offsets(aggregators: Sequence[Aggregator]) -> list[Aggregator]:
+    """Assign row and cell offsets to a table's aggregators, and return them in that order.
 
-    Histograms come first: finding a bucket is quicker where they begin at place 0.
+    Histograms come first, because indexing a bucket is faster without an offset.
     """
     at = cell = 0
-    found = sorted(kept, key=lambda each: not isinstance(each, Distribution))
+    found = sorted(aggregators, key=lambda each: not isinstance(each, Distribution))
     for each in found:
         each.at, each.cell = at, cell
         at += len(each.blank())
