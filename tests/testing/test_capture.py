@@ -73,7 +73,7 @@ class TestCapturing:
 
         assert (len(events), len(others)) == (1, 0)
 
-    def test_nothing_is_kept_before_and_after_the_block(self, telemetry: Telemetry) -> None:
+    def test_events_outside_the_block_are_not_captured(self, telemetry: Telemetry) -> None:
         telemetry.execute("a.before", {})
         events = executed(telemetry, "a.b")
         telemetry.execute("a.after", {})
@@ -150,7 +150,7 @@ class TestCapturing:
 
         assert len(events) == 800
 
-    def test_it_needs_neither_pyyaml_nor_pytest(self) -> None:
+    def test_capture_needs_neither_pyyaml_nor_pytest(self) -> None:
         program = (
             "import sys; sys.modules.update(yaml=None, pytest=None)\n"
             "import heliograph\n"
@@ -169,7 +169,7 @@ class TestCapturing:
 
 
 class TestReading:
-    def test_it_is_a_sequence_of_snapshots(self, telemetry: Telemetry) -> None:
+    def test_captured_is_a_sequence_of_snapshots(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b", "a.c", "a.b")
 
         assert len(events) == 3
@@ -203,14 +203,14 @@ class TestReading:
             (["a"] * 9, "<9 captured: a, a, a, a, a, a, a, a, ...>"),
         ],
     )
-    def test_it_shows_how_many_and_which(
+    def test_repr_shows_the_count_and_names(
         self, telemetry: Telemetry, names: list[str], shown: str
     ) -> None:
         assert repr(executed(telemetry, *names)) == shown
 
 
 class TestOne:
-    def test_it_is_the_only_one(self, telemetry: Telemetry) -> None:
+    def test_single_match_is_returned(self, telemetry: Telemetry) -> None:
         assert executed(telemetry, "a.b", "a.c").one("a.c").measurements == {"n": 1}
 
     def test_none_is_a_failure(self, telemetry: Telemetry) -> None:
@@ -229,7 +229,7 @@ class TestOne:
 
 
 class TestAssertEvent:
-    def test_it_gives_the_first_that_carries_what_is_expected(self, telemetry: Telemetry) -> None:
+    def test_first_event_with_the_expected_values_is_returned(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b", "a.c", "a.b")
 
         assert events.assert_event("a.b").measurements == {"n": 0}
@@ -273,7 +273,7 @@ class TestAssertEvent:
         events = executed(telemetry, "a.b", "a.b", "z", "a.b")
 
         assert failure(events.assert_event, "a.b", {"n": 1, "m": 3}, {"who": "x"}) == [
-            "no 'a.b' with what is expected was captured",
+            "no 'a.b' with the expected values was captured",
             "the nearest is 1, a.b:",
             "  measurements.m: expected 3; it has n",
             "captured: 4 events",
@@ -352,9 +352,7 @@ class TestAssertEvent:
 
 
 class TestAssertSequence:
-    def test_it_gives_the_matches_in_order_whatever_comes_in_between(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_matches_are_returned_in_order_despite_other_events(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "c", "a", "x", "b", "a", "c")
 
         found = events.assert_sequence("a", "b", "*")
@@ -413,7 +411,7 @@ class TestSpans:
         assert events.spans() == [CapturedSpan("a.b", 1, events[0], events[1])]
         assert (events.spans()[0].outcome, events.spans()[0].duration) == ("stop", 5)
 
-    def test_one_that_raised_ended_with_an_exception(self, telemetry: Telemetry) -> None:
+    def test_span_that_raised_ends_with_an_exception(self, telemetry: Telemetry) -> None:
         with (
             capture(telemetry=telemetry) as events,
             pytest.raises(KeyError),
@@ -465,13 +463,13 @@ class TestSpans:
 
         assert [span.end for span in events.spans()] == [events[1], events[3]]
 
-    def test_one_still_open_has_no_end(self, telemetry: Telemetry) -> None:
+    def test_open_span_has_no_end(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events, telemetry.span("a.b"):
             (span,) = events.spans()
 
         assert (span.end, span.outcome, span.duration) == (None, None, None)
 
-    def test_one_begun_before_the_capture_has_no_start(self, telemetry: Telemetry) -> None:
+    def test_span_started_before_the_capture_has_no_start(self, telemetry: Telemetry) -> None:
         with telemetry.span("a.b"):
             entered = capture(telemetry=telemetry)
             events = entered.__enter__()
@@ -499,33 +497,33 @@ class TestSpans:
 
 
 class TestWaitingInAThread:
-    def test_what_came_already_is_there_at_once(self, telemetry: Telemetry) -> None:
+    def test_earlier_event_is_returned_immediately(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b")
 
         assert events.wait_for("a.b", timeout=0) is events[0]
 
-    def test_what_another_thread_executes_is_awaited(self, telemetry: Telemetry) -> None:
+    def test_event_from_another_thread_is_awaited(self, telemetry: Telemetry) -> None:
         with capture(telemetry=telemetry) as events:
             waited: list[Snapshot] = []
             waiting = threading.Thread(
                 target=lambda: waited.append(events.wait_for("a.b", {"n": 2}, {"who": "x"}))
             )
             waiting.start()
-            while not events._arrivals:  # until it waits
+            while not events._waiters:  # until it waits
                 pass
             for number in range(4):
                 telemetry.execute("a.b", {"n": number}, {"who": "x"})
             waiting.join()
 
         assert [each.measurements["n"] for each in waited] == [2]
-        assert events._arrivals == []
+        assert events._waiters == []
 
     def test_the_last_of_so_many_is_given(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b", "a.b", "a.b")
 
         assert events.wait_for("a.b", count=2).measurements == {"n": 1}
 
-    def test_what_does_not_come_is_a_failure(self, telemetry: Telemetry) -> None:
+    def test_timeout_is_a_failure(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.c")
 
         assert failure(events.wait_for, "a.b", timeout=0.001) == [
@@ -533,13 +531,13 @@ class TestWaitingInAThread:
             "captured: 1 event",
             "  0  a.c  {'n': 0}  {'who': 'x'}",
         ]
-        assert events._arrivals == []
+        assert events._waiters == []
 
     def test_a_failure_says_how_many_of_them_came(self, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b", "a.b")
 
         assert failure(events.wait_for, "a.*", count=3, timeout=0)[:2] == [
-            "2 of 3 'a.*' came within 0 s",
+            "2 of 3 'a.*' arrived within 0 s",
             "captured: 2 events",
         ]
 
@@ -554,12 +552,12 @@ class TestWaitingInAThread:
             return failure(executed(telemetry).wait_for, "a.b", timeout=0)
 
         assert run(main)[-1] == (
-            "wait_for blocked this event loop meanwhile; use `await captured.until(...)` in a task"
+            "wait_for blocked the event loop; use `await captured.until(...)` in a task"
         )
 
 
 class TestWaitingInATask:
-    def test_what_came_already_is_there_at_once(self, run: Run, telemetry: Telemetry) -> None:
+    def test_earlier_event_is_returned_immediately(self, run: Run, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.b")
 
         async def main() -> Snapshot:
@@ -567,13 +565,13 @@ class TestWaitingInATask:
 
         assert run(main) is events[0]
 
-    def test_what_another_task_executes_is_awaited(self, run: Run, telemetry: Telemetry) -> None:
+    def test_event_from_another_task_is_awaited(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             with capture(telemetry=telemetry) as events:
                 async with anyio.create_task_group() as group:
                     group.start_soon(emit)
                     found = await events.until("a.b", {"n": 2}, {"who": "x"})
-            assert events._arrivals == []
+            assert events._waiters == []
             return found
 
         async def emit() -> None:
@@ -583,7 +581,7 @@ class TestWaitingInATask:
 
         assert run(main).measurements == {"n": 2}
 
-    def test_what_a_thread_executes_is_awaited(self, run: Run, telemetry: Telemetry) -> None:
+    def test_event_from_a_thread_is_awaited(self, run: Run, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             thread = threading.Thread(target=telemetry.execute, args=("a.b", {"n": 1}))
             with capture(telemetry=telemetry) as events:
@@ -594,7 +592,7 @@ class TestWaitingInATask:
 
         assert run(main).measurements == {"n": 1}
 
-    def test_what_does_not_come_is_a_failure(self, run: Run, telemetry: Telemetry) -> None:
+    def test_timeout_is_a_failure(self, run: Run, telemetry: Telemetry) -> None:
         events = executed(telemetry, "a.c")
 
         async def main() -> list[str]:
@@ -603,9 +601,9 @@ class TestWaitingInATask:
             return str(failed.value).splitlines()
 
         assert run(main)[0] == "no 'a.b' was captured within 0.001 s; did you mean 'a.c'?"
-        assert events._arrivals == []
+        assert events._waiters == []
 
-    def test_what_came_just_as_time_was_up_is_found(self, telemetry: Telemetry) -> None:
+    def test_event_at_the_deadline_is_found(self, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             loop = asyncio.get_running_loop()
             # One turn later than the end of the time, and one before the task learns of it.

@@ -116,7 +116,7 @@ def test_going_back_is_refused() -> None:
         frozen_clock(step_ns=-1).__enter__()
 
 
-def test_it_shows_where_it_stands() -> None:
+def test_clock_repr_shows_its_time() -> None:
     assert repr(FrozenClock(monotonic_ns=42)) == "<frozen clock at 42 ns>"
 
 

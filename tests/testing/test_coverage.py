@@ -46,9 +46,9 @@ def documents() -> list[Document]:
 
 
 def measured(
-    documents: list[Document], names: Collection[str], *, untouched_count: bool = True
+    documents: list[Document], names: Collection[str], *, count_untouched: bool = True
 ) -> Coverage:
-    return Coverage(documents, names, untouched_count=untouched_count)
+    return Coverage(documents, names, count_untouched=count_untouched)
 
 
 def test_a_span_counts_as_three_events_and_an_old_name_not_at_all(
@@ -91,17 +91,17 @@ def test_of_one_catalog_the_total_is_its_row_and_of_all_emitted_nothing_is_liste
 
 
 def test_untouched_catalogs_may_stay_out_of_the_count(documents: list[Document]) -> None:
-    coverage = measured(documents, ALL_OF_SHOP, untouched_count=False)
+    coverage = measured(documents, ALL_OF_SHOP, count_untouched=False)
 
     assert coverage.percent == 100
     assert list(coverage.lines())[-2:] == [
-        "not counted, as nothing of them was emitted: port",
-        "(telemetry_catalogs in pytest's configuration says which catalogs count)",
+        "not counted, because none of their events was emitted: port",
+        "(set telemetry_catalogs in pytest's configuration to choose the catalogs)",
     ]
 
 
 def test_of_nothing_nothing_is_covered(documents: list[Document]) -> None:
-    coverage = measured(documents, (), untouched_count=False)
+    coverage = measured(documents, (), count_untouched=False)
 
     assert (coverage.percent, coverage.events) == (0, 0)
     assert list(coverage.lines())[1] == "total         0        0     0%"
@@ -114,7 +114,7 @@ def test_places_can_be_shortened(documents: list[Document]) -> None:
 
 
 def test_programs_get_the_same_as_json(documents: list[Document]) -> None:
-    coverage = measured(documents, ALL_OF_SHOP - {"shop.order.lost"}, untouched_count=False)
+    coverage = measured(documents, ALL_OF_SHOP - {"shop.order.lost"}, count_untouched=False)
 
     assert json.loads(coverage.to_json()) == {
         "version": 1,

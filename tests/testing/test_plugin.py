@@ -89,20 +89,20 @@ class TestFixtures:
 
         pytester.runpytest().assert_outcomes(passed=1)
 
-    def test_they_are_listed_with_what_they_are(self, pytester: pytest.Pytester) -> None:
+    def test_fixtures_are_listed_with_their_descriptions(self, pytester: pytest.Pytester) -> None:
         pytester.runpytest("--fixtures").stdout.fnmatch_lines(
-            ["telemetry_events -- *", "*Every event executed during this test*"]
+            ["telemetry_events -- *", "*Capture every event emitted during this test*"]
         )
 
 
 class TestUnasked:
-    def test_nobody_observes_and_nothing_is_printed(self, pytester: pytest.Pytester) -> None:
+    def test_inactive_plugin_neither_observes_nor_prints(self, pytester: pytest.Pytester) -> None:
         pytester.makepyfile(
             f"""
             from heliograph import Event
 
             def test_unobserved():
-                assert len(Event("a.b").handlers) == {len(default()._observers)}
+                assert len(Event("a.b").handlers) == {len(default()._router._observers)}
             """
         )
         result = pytester.runpytest("--strict-markers")
@@ -139,9 +139,7 @@ class TestStrict:
 
         shop.runpytest("--telemetry-strict").assert_outcomes(passed=1)
 
-    def test_one_that_does_not_fails_with_event_place_fault_and_mend(
-        self, shop: pytest.Pytester
-    ) -> None:
+    def test_violation_fails_with_event_location_error_and_fix(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(test_shop=EMIT_BADLY)
         result = shop.runpytest("--telemetry-strict")
 
@@ -152,7 +150,7 @@ class TestStrict:
             "  measurements.amount: expected int, got str",
             "  declared at shop.yaml:7",
             (
-                "fix the code that emits it, or the catalog; mark a test that means it by "
+                "fix the emitting code or the catalog; if this is intentional, mark the test with "
                 "@pytest.mark.telemetry_lenient"
             ),
         ]
@@ -181,7 +179,7 @@ class TestStrict:
         result.assert_outcomes(passed=1)
         assert "heliograph" not in "\n".join(section(result, "telemetry coverage"))
 
-    def test_what_a_thread_emits_counts_for_the_test_that_runs(self, shop: pytest.Pytester) -> None:
+    def test_thread_events_count_for_the_running_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import threading
@@ -201,9 +199,7 @@ class TestStrict:
         result.stdout.fnmatch_lines(["a.b, emitted at test_*.py:5"])
 
     @pytest.mark.thorough
-    def test_what_a_fixture_emits_in_setting_up_fails_the_test_after_it_ran(
-        self, shop: pytest.Pytester
-    ) -> None:
+    def test_setup_violation_fails_the_test_after_it_ran(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import heliograph
@@ -220,9 +216,7 @@ class TestStrict:
         result.assert_outcomes(failed=1)
         result.stdout.fnmatch_lines(["a.b, emitted at *", "*it ran*"])
 
-    def test_what_a_fixture_emits_in_tearing_down_is_an_error_of_the_test(
-        self, shop: pytest.Pytester
-    ) -> None:
+    def test_teardown_violation_is_an_error_of_the_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
             import heliograph
@@ -274,7 +268,7 @@ class TestStrict:
             ["E*assert 1 == 2", "*- Captured telemetry *", "a.b, emitted at *"]
         )
 
-    def test_one_that_fails_and_emits_well_tells_nothing_more(self, shop: pytest.Pytester) -> None:
+    def test_failure_without_violations_adds_no_section(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("def test(): assert 1 == 2")
 
         shop.runpytest("--telemetry-strict").stdout.no_fnmatch_line("*Captured telemetry*")
@@ -293,7 +287,7 @@ class TestStrict:
 
         shop.runpytest("--telemetry-strict").assert_outcomes(skipped=1)
 
-    def test_what_is_emitted_while_no_test_runs_fails_the_run(self, shop: pytest.Pytester) -> None:
+    def test_violation_outside_tests_fails_the_run(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             test_shop="""
             import heliograph
@@ -311,9 +305,7 @@ class TestStrict:
             "  no catalog declares it; declare it, or correct the name",
         ]
 
-    def test_what_is_emitted_after_a_tests_last_phase_is_not_lost(
-        self, shop: pytest.Pytester
-    ) -> None:
+    def test_violation_after_the_last_phase_is_not_lost(self, shop: pytest.Pytester) -> None:
         shop.makeconftest(
             """
             import heliograph
@@ -327,11 +319,11 @@ class TestStrict:
         assert "a.b, emitted at conftest.py:2" in section(result, "telemetry outside of tests")
 
     def test_afterwards_nobody_observes(self, shop: pytest.Pytester) -> None:
-        before = default()._observers
+        before = default()._router._observers
         shop.makepyfile(EMIT_BADLY)
         shop.runpytest("--telemetry-strict")
 
-        assert default()._observers == before
+        assert default()._router._observers == before
 
 
 class TestLenient:
@@ -396,7 +388,7 @@ class TestLenient:
             ("7", "telemetry_lenient: pattern 7 is not a string*"),
             (
                 "because='x'",
-                "telemetry_lenient: unknown argument 'because'; there are patterns and reason=",
+                "telemetry_lenient: unknown argument 'because'; expected patterns and reason=",
             ),
         ],
     )
@@ -438,7 +430,7 @@ class TestCoverage:
         shop.runpytest("--telemetry-coverage").assert_outcomes(passed=1)
 
     @pytest.mark.thorough
-    def test_it_can_be_written_to_a_file(self, shop: pytest.Pytester) -> None:
+    def test_coverage_can_be_written_to_a_file(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(EMIT_WELL)
         shop.runpytest("--telemetry-coverage-json", "reports/telemetry.json")
 
@@ -461,11 +453,11 @@ class TestCoverage:
         result = shop.runpytest("--telemetry-fail-under", percent)
 
         assert result.ret == ret
-        message = "telemetry coverage is 50.00 %, less than the 50.1 % wanted"
+        message = "telemetry coverage is 50.00 %, below the required 50.1 %"
         assert (message in lines(result)) == bool(ret)
 
     @pytest.mark.parametrize("percent", ["101", "-1", "half", "nan"])
-    def test_what_is_no_percentage_is_refused(self, shop: pytest.Pytester, percent: str) -> None:
+    def test_invalid_percentage_is_rejected(self, shop: pytest.Pytester, percent: str) -> None:
         result = shop.runpytest(f"--telemetry-fail-under={percent}")
 
         assert result.ret == pytest.ExitCode.USAGE_ERROR
@@ -506,9 +498,7 @@ class TestCatalogs:
         assert table[1].split() == ["modboss", str(events), "2", f"{200 // events}%"]
         assert any(line.startswith("not counted") and "partisan" in line for line in table)
 
-    def test_they_may_be_named_and_the_toolkits_own_counts_if_it_is(
-        self, pytester: pytest.Pytester
-    ) -> None:
+    def test_built_in_catalog_counts_only_if_named(self, pytester: pytest.Pytester) -> None:
         pytester.makeini("[pytest]\ntelemetry_catalogs = modboss heliograph")
         pytester.makepyfile("def test(): ...")
         table = section(pytester.runpytest("--telemetry-coverage"), "telemetry coverage")
@@ -522,7 +512,7 @@ class TestCatalogs:
             ("modbos", "ERROR: telemetry_catalogs: *modbos*did you mean*modboss*"),
         ],
     )
-    def test_one_that_cannot_be_loaded_ends_the_run(
+    def test_unloadable_catalog_aborts_the_run(
         self, pytester: pytest.Pytester, catalogs: str, message: str
     ) -> None:
         pytester.makeini(f"[pytest]\ntelemetry_catalogs = {catalogs}")

@@ -16,7 +16,7 @@ from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
 from heliograph.testing.event_matching import matcher
-from heliograph.testing.strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, Watch
+from heliograph.testing.strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, RunObserver
 
 HERE = Path(__file__)
 SHOP = """\
@@ -47,29 +47,31 @@ def telemetry() -> Telemetry:
     return Telemetry()
 
 
-def watching(telemetry: Telemetry, *, strict: bool = True) -> Watch:
-    watch = Watch(CATALOG, strict=strict, root=HERE.parent)
-    telemetry.observe(watch.see)
+def watching(telemetry: Telemetry, *, strict: bool = True) -> RunObserver:
+    watch = RunObserver(CATALOG, strict=strict, root=HERE.parent)
+    telemetry.observe(watch.observe)
     return watch
 
 
 @pytest.fixture
-def watch(telemetry: Telemetry) -> Watch:
+def watch(telemetry: Telemetry) -> RunObserver:
     return watching(telemetry)
 
 
-def found(watch: Watch) -> list[str]:
+def found(watch: RunObserver) -> list[str]:
     return watch.outside.take().splitlines()
 
 
 class TestWatch:
-    def test_what_conforms_is_no_finding(self, telemetry: Telemetry, watch: Watch) -> None:
+    def test_conforming_event_is_not_a_finding(
+        self, telemetry: Telemetry, watch: RunObserver
+    ) -> None:
         telemetry.execute("shop.order.placed", {"amount": 1}, {"order_id": "A"})
 
         assert found(watch) == []
 
     def test_a_finding_names_event_place_problem_and_declaration(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         telemetry.execute("shop.order.placed", {}, {"order": "A"})
         emitted = line() - 1
@@ -83,19 +85,19 @@ class TestWatch:
         ]
 
     def test_an_unknown_event_is_a_finding_with_a_suggestion(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         telemetry.execute("shop.order.place", {})
 
         (problem,) = found(watch)[2:]
         assert problem.startswith("  no catalog declares it; did you mean 'shop.order.placed'")
 
-    def test_an_old_name_is_a_finding(self, telemetry: Telemetry, watch: Watch) -> None:
+    def test_an_old_name_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
         telemetry.execute("shop.order.losst", {})
 
         assert found(watch)[2] == "  an old name; it is shop.order.lost now"
 
-    def test_what_cannot_be_checked_is_a_finding(self, telemetry: Telemetry, watch: Watch) -> None:
+    def test_uncheckable_event_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
         class Unreadable(Mapping[str, Any]):
             def __getitem__(self, key: str) -> Any:
                 raise KeyError(key)
@@ -111,21 +113,23 @@ class TestWatch:
         assert found(watch)[2] == "  can't be checked: OSError: gone"
 
     def test_the_names_of_catalogued_events_are_noted(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         telemetry.execute("shop.order.lost", {"undeclared": 1})
         telemetry.execute("a.b", {})
 
         assert watch.emitted == {"shop.order.lost"}
 
-    def test_when_it_is_not_strict_only_names_are_noted(self, telemetry: Telemetry) -> None:
+    def test_non_strict_mode_records_only_names(self, telemetry: Telemetry) -> None:
         watch = watching(telemetry, strict=False)
         telemetry.execute("shop.order.lost", {"undeclared": 1})
 
         assert watch.emitted == {"shop.order.lost"}
         assert found(watch) == []
 
-    def test_findings_go_to_the_test_that_runs(self, telemetry: Telemetry, watch: Watch) -> None:
+    def test_findings_go_to_the_test_that_runs(
+        self, telemetry: Telemetry, watch: RunObserver
+    ) -> None:
         watch.current = Findings()
         telemetry.execute("a.b", {})
 
@@ -134,14 +138,14 @@ class TestWatch:
 
 
 class TestPlaces:
-    def test_a_handle_is_not_the_emitter(self, telemetry: Telemetry, watch: Watch) -> None:
+    def test_a_handle_is_not_the_emitter(self, telemetry: Telemetry, watch: RunObserver) -> None:
         telemetry.event("a.b").execute({})
         emitted = line() - 1
 
         assert found(watch)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
 
     def test_a_span_is_emitted_by_its_with_statement(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         with telemetry.span("a.b"):
             opened = line() - 1
@@ -152,7 +156,7 @@ class TestPlaces:
         ]
 
     def test_a_decorated_function_is_emitted_by_its_caller(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         @telemetry.traced("a.b")
         def work() -> None: ...
@@ -163,7 +167,7 @@ class TestPlaces:
         assert found(watch)[1] == f"a.b.start, emitted at test_strict_checks.py:{called}"
 
     def test_a_capture_around_it_is_not_the_emitter(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         with capture(telemetry=telemetry):
             telemetry.execute("a.b", {})
@@ -172,21 +176,21 @@ class TestPlaces:
         assert found(watch)[1] == f"a.b, emitted at test_strict_checks.py:{emitted}"
 
     def test_a_file_beyond_the_root_keeps_its_whole_path(self, telemetry: Telemetry) -> None:
-        watch = Watch(CATALOG, strict=True, root=HERE.parent / "elsewhere")
-        telemetry.observe(watch.see)
+        watch = RunObserver(CATALOG, strict=True, root=HERE.parent / "elsewhere")
+        telemetry.observe(watch.observe)
         telemetry.execute("a.b", {})
 
         assert f"emitted at {HERE}:" in found(watch)[1]
 
     def test_without_any_python_function_above_it_the_place_is_unknown(
-        self, telemetry: Telemetry, watch: Watch
+        self, telemetry: Telemetry, watch: RunObserver
     ) -> None:
         done = threading.Event()
         telemetry.observe(lambda *_: done.set())
         _thread.start_new_thread(telemetry.execute, ("a.b", {}))
         done.wait(120)
 
-        assert found(watch)[1] == "a.b, emitted at an unknown place"
+        assert found(watch)[1] == "a.b, emitted at an unknown location"
 
 
 class TestFindings:
@@ -204,21 +208,21 @@ class TestFindings:
             "  wrong",
         ]
 
-    def test_what_was_taken_is_forgotten(self) -> None:
+    def test_take_clears_the_findings(self) -> None:
         findings = Findings()
         findings.add("a.b", ["wrong"], "x.py:1")
 
         assert findings.take()
         assert findings.take() == ""
 
-    def test_what_leniency_allows_is_left_out(self) -> None:
+    def test_exempt_events_are_omitted(self) -> None:
         findings = Findings()
         findings.add("a.b", ["wrong"], "x.py:1")
         findings.add("c.d", ["wrong"], "x.py:2")
 
         assert "a.b" not in findings.take([matcher("a.*"), matcher("x")])
 
-    def test_their_number_is_bounded_and_a_part_is_listed(self) -> None:
+    def test_findings_are_bounded_and_the_list_is_truncated(self) -> None:
         findings = Findings()
         for number in range(MAX_FINDINGS + 5):
             findings.add("a.b", ["wrong"], f"x.py:{number}")

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Helpers for tests: capture events, and freeze the clock.
+"""Test helpers: capture events and freeze the clock.
 
     with capture("shop.order.*") as events:
         place_order(amount=5)
 
     events.assert_event("shop.order.placed", measurements={"count": 1})
 
-With pytest the same comes as the fixtures `telemetry_events` and `telemetry_clock`, and
-`--telemetry-strict` holds every test to the catalogs; see `heliograph.testing.plugin`.
+With pytest, these are available as the fixtures `telemetry_events` and `telemetry_clock`, and
+`--telemetry-strict` validates every event against the catalogs. See `heliograph.testing.plugin`.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Capture the events of a test, and assert facts about them with readable failures.
+"""Capture the events of a test, and make assertions about them with readable failure messages.
 
-Capturing needs no catalog. It uses `observe`, so it sees every event, also those of guarded handles
-and unknown names. A test without a capture costs nothing.
+Capturing needs no catalog. It uses `observe`, so it sees every event, including those behind a
+`handlers` guard and those with undeclared names. Tests that don't capture pay nothing.
 
-How it works: emitters append to a list and wake the threads and tasks that wait. Those first
-register and then look. Both lists are safe to append to and to copy without a lock, so an
-emitter never waits for a test.
+Emitters append a snapshot to a list and then wake all waiters. A waiter registers first and checks
+the list afterward, so it can't miss an event. Appending to and copying these lists is thread-safe
+without a lock, so an emitter never blocks on a test.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ if TYPE_CHECKING:
 
 __all__ = ["Captured", "CapturedSpan", "capture"]
 
-# Our choice: long enough for a busy machine, short enough to wait for a failing test.
+# Long enough for a busy machine, and short enough that a failing test ends quickly.
 TIMEOUT_S: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class CapturedSpan:
-    """One operation, put together from the events it executed.
+    """A span, reconstructed from its captured events.
 
     Attributes:
-        name: The span's name: that of its events without the last segment.
-        context: The `telemetry_span_context` its events have in common.
-        start: Its start event; None if that came before the capture.
-        end: Its stop or exception event; None if it was still open.
+        name: The span's name, which is its events' name without the last segment.
+        context: The `telemetry_span_context` that its events share.
+        start: The start event, or None if the span started before the capture.
+        end: The stop or exception event, or None if the span is still open.
     """
 
     name: str
@@ -53,36 +53,36 @@ class CapturedSpan:
 
     @property
     def outcome(self) -> Literal["stop", "exception"] | None:
-        """How it ended; None if it was still open."""
+        """How the span ended, or None if it is still open."""
         if self.end is None:
             return None
         return "stop" if self.end.event.endswith(".stop") else "exception"
 
     @property
     def duration(self) -> int | None:
-        """How long it took, in nanoseconds; None if it was still open."""
+        """The duration in nanoseconds, or None if the span is still open."""
         return None if self.end is None else self.end.measurements["duration"]
 
 
 class Captured(Sequence[Snapshot]):
-    """What `capture` yields: the events so far, in the order in which they came.
+    """The events captured so far, in the order of emission. `capture` yields this object.
 
-    Each is a `heliograph.stream.Snapshot` with `.event`, `.measurements`, `.metadata` and
-    `.thread`. Events go on arriving until the capture ends; afterwards all can still be read.
+    Each item is a `heliograph.stream.Snapshot` with `.event`, `.measurements`, `.metadata` and
+    `.thread`. Events are added until the capture ends, and remain readable afterward.
 
-    Where a pattern is asked for, `*` stands for a segment and `**` for any number of them. Expected
-    measurements and metadata may leave keys out; a value expected is equal, or a class of which
-    the value is an instance (`{"reason": TimeoutError}`).
+    In a pattern, `*` matches one segment and `**` any number of segments. Expected measurements
+    and metadata may omit keys. An expected value matches if it is equal to the actual value, or if
+    it is a class of that value, as in `{"reason": TimeoutError}`.
     """
 
-    __slots__ = ("_arrivals", "_patterns", "_snapshots")
+    __slots__ = ("_patterns", "_snapshots", "_waiters")
 
     def __init__(self, patterns: tuple[str, ...] = ()) -> None:
         self._patterns = [matcher(pattern) for pattern in patterns]
         self._snapshots: list[Snapshot] = []
-        self._arrivals: list[Callable[[], None]] = []
+        self._waiters: list[Callable[[], None]] = []
 
-    def _keep(
+    def _record(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> None:
         if self._patterns and not any(matches(event) for matches in self._patterns):
@@ -95,8 +95,8 @@ class Captured(Sequence[Snapshot]):
                 f"not {type(measurements).__name__} and {type(metadata).__name__}"
             ) from failure
         self._snapshots.append(snapshot)
-        for arrived in tuple(self._arrivals):
-            arrived()
+        for wake in tuple(self._waiters):
+            wake()
 
     # -- Reading ----------------------------------------------------------------------------------
 
@@ -112,8 +112,8 @@ class Captured(Sequence[Snapshot]):
 
     @property
     def names(self) -> list[str]:
-        """The events' names, in order, repeated as often as they were executed."""
-        return [snapshot.event for snapshot in self._all()]
+        """The event names in order, including repetitions."""
+        return [snapshot.event for snapshot in self._copy()]
 
     def named(self, pattern: str) -> list[Snapshot]:
         """Return the events whose name matches, in order.
@@ -122,18 +122,18 @@ class Captured(Sequence[Snapshot]):
             EventNameError: The pattern is malformed.
         """
         matches = matcher(pattern)
-        return [snapshot for snapshot in self._all() if matches(snapshot.event)]
+        return [snapshot for snapshot in self._copy() if matches(snapshot.event)]
 
     def one(self, pattern: str) -> Snapshot:
         """Return the only event whose name matches.
 
         Raises:
-            AssertionError: There is none, or more than one.
+            AssertionError: No event matches, or more than one does.
             EventNameError: The pattern is malformed.
         """
         __tracebackhide__ = True
         expected = Expectation(pattern)
-        snapshots = self._all()
+        snapshots = self._copy()
         found = [snapshot for snapshot in snapshots if expected.met_by(snapshot)]
         if not found:
             raise AssertionError(expected.unmet(snapshots))
@@ -144,17 +144,17 @@ class Captured(Sequence[Snapshot]):
         return found[0]
 
     def spans(self, name: str = "**") -> list[CapturedSpan]:
-        """Return the operations whose name matches, in the order of their first captured event.
+        """Return the spans whose name matches, in the order of their first captured event.
 
-        Events belong to one operation if their names differ in `start`, `stop` or `exception` only
-        and they carry the same span context.
+        Events belong to the same span if they have the same span context, and their names differ
+        only in the final `start`, `stop` or `exception`.
 
         Raises:
             EventNameError: The pattern is malformed.
         """
         matches = matcher(name)
         found: list[CapturedSpan] = []
-        for snapshot in self._all():
+        for snapshot in self._copy():
             prefix, _, kind = snapshot.event.rpartition(".")
             if kind not in _SPAN_EVENTS or SPAN_CONTEXT not in snapshot.metadata:
                 continue
@@ -164,7 +164,7 @@ class Captured(Sequence[Snapshot]):
             if kind == "start":
                 found.append(CapturedSpan(prefix, context, snapshot, None))
                 continue
-            # By comparing, for a context may be anything; the innermost of equals ends first.
+            # A context may be unhashable, so search linearly. The innermost match ends first.
             for index in reversed(range(len(found))):
                 span = found[index]
                 if span.end is None and span.name == prefix and span.context == context:
@@ -175,7 +175,7 @@ class Captured(Sequence[Snapshot]):
         return found
 
     def clear(self) -> None:
-        """Forget what was captured so far; capturing goes on."""
+        """Discard the events captured so far, and continue capturing."""
         self._snapshots.clear()
 
     def __repr__(self) -> str:
@@ -192,29 +192,29 @@ class Captured(Sequence[Snapshot]):
         measurements: Mapping[str, Any] | None = None,
         metadata: Mapping[str, Any] | None = None,
     ) -> Snapshot:
-        """Return the first event whose name matches and which carries what is expected.
+        """Return the first event that matches the pattern and has the expected values.
 
         Raises:
-            AssertionError: There is none; the text says what came nearest and what was captured.
+            AssertionError: No event matches. The message shows the nearest match and all events.
             EventNameError: The pattern is malformed.
         """
         __tracebackhide__ = True
         expected = Expectation(pattern, measurements, metadata)
-        snapshots = self._all()
+        snapshots = self._copy()
         for snapshot in snapshots:
             if expected.met_by(snapshot):
                 return snapshot
         raise AssertionError(expected.unmet(snapshots))
 
     def assert_sequence(self, *patterns: str) -> list[Snapshot]:
-        """Return the events that match the patterns in this order; others may come in between.
+        """Return events that match the patterns in order. Other events may occur in between.
 
         Raises:
-            AssertionError: There is no such sequence; the text says how far it went.
+            AssertionError: There is no such sequence. The message shows the part that matched.
             EventNameError: A pattern is malformed.
         """
         __tracebackhide__ = True
-        snapshots = self._all()
+        snapshots = self._copy()
         found: list[int] = []
         for pattern in patterns:
             matches = matcher(pattern)
@@ -226,20 +226,22 @@ class Captured(Sequence[Snapshot]):
             else:
                 if not found:
                     raise AssertionError(Expectation(pattern).unmet(snapshots))
-                way = ", then ".join(f"{snapshots[index].event} at {index}" for index in found)
-                raise AssertionError(f"{way}, but no {pattern!r} after that\n{listing(snapshots)}")
+                progress = ", then ".join(f"{snapshots[index].event} at {index}" for index in found)
+                raise AssertionError(
+                    f"{progress}, but no {pattern!r} after that\n{listing(snapshots)}"
+                )
         return [snapshots[index] for index in found]
 
     def assert_none(self, *patterns: str) -> None:
-        """Make sure that no event's name matches any of the patterns; without one, that none came.
+        """Assert that no event matches any pattern, or that there are no events if none is given.
 
         Raises:
-            AssertionError: There are some; the text lists them.
+            AssertionError: Some events match. The message lists them.
             EventNameError: A pattern is malformed.
         """
         __tracebackhide__ = True
         matchers = [matcher(pattern) for pattern in patterns or ("**",)]
-        snapshots = self._all()
+        snapshots = self._copy()
         found = [each for each in snapshots if any(matches(each.event) for matches in matchers)]
         if found:
             unwanted = " or ".join(map(repr, patterns)) or "event"
@@ -256,20 +258,20 @@ class Captured(Sequence[Snapshot]):
         count: int = 1,
         timeout: float = TIMEOUT_S,
     ) -> Snapshot:
-        """Return an event that another thread executes, waiting for it if need be.
+        """Return a matching event, waiting for another thread to emit it if necessary.
 
-        What was captured before counts, so that it can't come too early. In async code use `until`:
-        this blocks the event loop.
+        Events captured earlier also count, so there is no race. This method blocks, so use `until`
+        in async code.
 
         Args:
-            pattern: What its name must match.
-            measurements: What it must carry, among others.
-            metadata: What it must carry, among others.
-            count: Wait until there are so many such events, and return the last of these.
-            timeout: Seconds, by Python's own clock even where `frozen_clock` holds.
+            pattern: The pattern that the event's name must match.
+            measurements: Measurements that the event must include.
+            metadata: Metadata that the event must include.
+            count: Wait for this many matching events, and return the last of them.
+            timeout: The timeout in seconds. `frozen_clock` does not affect it.
 
         Raises:
-            AssertionError: It did not come in time; the text is that of `assert_event`.
+            AssertionError: The timeout expired. The message is that of `assert_event`.
             EventNameError: The pattern is malformed.
             ValueError: `count` is less than 1.
         """
@@ -277,18 +279,18 @@ class Captured(Sequence[Snapshot]):
         expected = Expectation(pattern, measurements, metadata)
         deadline = time.monotonic() + timeout
         arrival = threading.Event()
-        self._arrivals.append(arrival.set)
+        self._waiters.append(arrival.set)
         try:
             while True:
                 found, failure = self._find(expected, count, timeout)
                 if found is not None:
                     return found
                 if time.monotonic() >= deadline:
-                    raise AssertionError(failure() + _blocked())
+                    raise AssertionError(failure() + _blocked_loop_hint())
                 arrival.wait(deadline - time.monotonic())
-                arrival.clear()  # what comes from now on is found by looking again
+                arrival.clear()  # the next iteration finds any event added before this point
         finally:
-            self._arrivals.remove(arrival.set)
+            self._waiters.remove(arrival.set)
 
     async def until(
         self,
@@ -297,16 +299,17 @@ class Captured(Sequence[Snapshot]):
         metadata: Mapping[str, Any] | None = None,
         *,
         count: int = 1,
-        timeout: float = TIMEOUT_S,  # noqa: ASYNC109 - the failure says what came instead; a scope can't
+        timeout: float = TIMEOUT_S,  # noqa: ASYNC109 - unlike a cancel scope, it lists the captured events
     ) -> Snapshot:
-        """Return an event that another task or thread executes, letting them run meanwhile.
+        """Return a matching event, waiting for another task or thread to emit it if necessary.
 
-        It is `wait_for` in a task of asyncio or trio. `timeout` is by that library's clock.
+        This is the async version of `wait_for`, for asyncio and trio. `timeout` uses the event
+        loop's clock.
 
         Raises:
-            AssertionError: It did not come in time; the text is that of `assert_event`.
+            AssertionError: The timeout expired. The message is that of `assert_event`.
             EventNameError: The pattern is malformed.
-            RuntimeError: This is a task of neither library.
+            RuntimeError: The caller is not an asyncio or trio task.
             ValueError: `count` is less than 1.
         """
         __tracebackhide__ = True
@@ -314,35 +317,35 @@ class Captured(Sequence[Snapshot]):
         name, library = running()
         if name == "trio":
             with library.move_on_after(timeout):
-                return await self._arrival(expected, count)
+                return await self._wait_async(expected, count)
         else:
             with suppress(TimeoutError):
                 async with library.timeout(timeout):
-                    return await self._arrival(expected, count)
+                    return await self._wait_async(expected, count)
         found, failure = self._find(expected, count, timeout)
         if found is None:
             raise AssertionError(failure())
         return found
 
-    async def _arrival(self, expected: Expectation, count: int) -> Snapshot:
+    async def _wait_async(self, expected: Expectation, count: int) -> Snapshot:
         while True:
             arrival, wake = signal()
-            self._arrivals.append(wake)
+            self._waiters.append(wake)
             try:
                 found, _ = self._find(expected, count)
                 if found is not None:
                     return found
                 await arrival()
             finally:
-                self._arrivals.remove(wake)
+                self._waiters.remove(wake)
 
     def _find(
         self, expected: Expectation, count: int, timeout: float = 0
     ) -> tuple[Snapshot | None, Callable[[], str]]:
-        """Return the count-th matching event, or the text of the failure."""
+        """Return the `count`-th matching event, or None and a function that builds the message."""
         if count < 1:
             raise ValueError(f"count is {count}; wait for at least 1 event")
-        snapshots = self._all()
+        snapshots = self._copy()
         met = list(islice(filter(expected.met_by, snapshots), count))
         if len(met) == count:
             return met[-1], str
@@ -351,49 +354,49 @@ class Captured(Sequence[Snapshot]):
             within = f" within {timeout:g} s"
             if not met:
                 return expected.unmet(snapshots, within)
-            came = f"{len(met)} of {count} {expected.pattern!r} came{within}"
-            return f"{came}\n{listing(snapshots)}"
+            summary = f"{len(met)} of {count} {expected.pattern!r} arrived{within}"
+            return f"{summary}\n{listing(snapshots)}"
 
         return None, failure
 
-    def _all(self) -> list[Snapshot]:
-        """Return a copy, which emitters in other threads don't change."""
+    def _copy(self) -> list[Snapshot]:
+        """Return a copy that emitters in other threads can't change."""
         return self._snapshots.copy()
 
 
 _SPAN_EVENTS: Final = frozenset({"start", "stop", "exception"})
 
 
-def _blocked() -> str:
-    """Name a likely reason why nothing came."""
+def _blocked_loop_hint() -> str:
+    """Return a hint for the failure message if `wait_for` was called on an event loop."""
     try:
         running()
     except RuntimeError:
         return ""
-    return "\nwait_for blocked this event loop meanwhile; use `await captured.until(...)` in a task"
+    return "\nwait_for blocked the event loop; use `await captured.until(...)` in a task"
 
 
 @contextmanager
 def capture(*patterns: str, telemetry: Telemetry | None = None) -> Iterator[Captured]:
-    """Capture every event executed in the block, in whatever thread or task.
+    """Capture every event that any thread or task emits during the block.
 
         with capture("shop.order.*") as events:
             place_order(amount=5)
 
         events.assert_event("shop.order.placed", measurements={"amount": 5})
 
-    Snapshots are kept, so the application may change the mappings later. An event whose mappings
-    can't be read raises a `TypeError` at its emitter.
+    Events are stored as snapshots, so the application may change its mappings afterward. An event
+    whose measurements or metadata are not mappings raises `TypeError` in the emitting code.
 
     Args:
-        *patterns: What names must match, one of them; every event if there is none.
-        telemetry: The dispatcher; the default one if None.
+        *patterns: Capture only events that match one of these patterns. Defaults to all events.
+        telemetry: The dispatcher, or None for the default one.
 
     Raises:
         EventNameError: A pattern is malformed.
-        TypeError: A pattern is no string.
+        TypeError: A pattern is not a string.
     """
     captured = Captured(patterns)
     dispatcher = default() if telemetry is None else telemetry
-    with dispatcher.observe(captured._keep, on_failure="raise"):
+    with dispatcher.observe(captured._record, on_failure="raise"):
         yield captured

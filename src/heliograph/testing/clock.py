@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Time that passes only when a test says so, and span contexts that count from 1."""
+"""A fake clock that advances only when a test tells it to, with sequential span contexts."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 NEW_YEAR_2026_NS: Final = 1_767_225_600_000_000_000
-"""2026-01-01T00:00:00Z, in nanoseconds since the epoch: a date that reads well in a failure."""
+"""2026-01-01T00:00:00Z in nanoseconds since the epoch, which is easy to recognize in output."""
 
 
 class FrozenClock:
-    """Both clocks of the toolkit, standing still; `frozen_clock` puts one in place.
+    """A manually advanced monotonic clock and wall clock. `frozen_clock` installs one.
 
-    It may be read and moved by any thread.
+    It is thread-safe.
 
     Attributes:
-        step_ns: How far each reading of the monotonic clock moves both clocks on, after it was
-            read; 0 if they move by `advance` alone.
+        step_ns: How far both clocks advance after each read of the monotonic clock. With 0, only
+            `advance` moves them.
     """
 
     step_ns: int
@@ -37,32 +37,32 @@ class FrozenClock:
         self.step_ns = step_ns
         self._monotonic_ns = monotonic_ns
         self._time_ns = time_ns
-        self._moving = Lock()
+        self._lock = Lock()
 
     def monotonic_ns(self) -> int:
-        """Return what stands in for `time.monotonic_ns`, and move on by `step_ns`."""
-        with self._moving:
+        """Return the fake `time.monotonic_ns`, and then advance by `step_ns`."""
+        with self._lock:
             reading = self._monotonic_ns
             self._monotonic_ns += self.step_ns
             self._time_ns += self.step_ns
             return reading
 
     def time_ns(self) -> int:
-        """Return what stands in for `time.time_ns`: nanoseconds since the epoch."""
+        """Return the fake `time.time_ns`, in nanoseconds since the epoch."""
         return self._time_ns
 
     def advance(self, seconds: float = 0, *, ns: int = 0) -> None:
-        """Move both clocks on by `seconds` and `ns` nanoseconds together.
+        """Advance both clocks by `seconds` plus `ns` nanoseconds.
 
         Raises:
-            ValueError: That would be backwards.
+            ValueError: The total is negative.
         """
-        moved = round(seconds * 1_000_000_000) + ns
-        if moved < 0:
-            raise ValueError(f"can't advance by {moved} ns: a monotonic clock can't go back")
-        with self._moving:
-            self._monotonic_ns += moved
-            self._time_ns += moved
+        delta_ns = round(seconds * 1_000_000_000) + ns
+        if delta_ns < 0:
+            raise ValueError(f"can't advance by {delta_ns} ns: a monotonic clock can't go back")
+        with self._lock:
+            self._monotonic_ns += delta_ns
+            self._time_ns += delta_ns
 
     def __repr__(self) -> str:
         return f"<frozen clock at {self._monotonic_ns} ns>"
@@ -72,7 +72,7 @@ class FrozenClock:
 def frozen_clock(
     *, monotonic_ns: int = 0, time_ns: int = NEW_YEAR_2026_NS, step_ns: int = 0
 ) -> Iterator[FrozenClock]:
-    """Freeze the clocks that the toolkit reads, and number span contexts 1, 2, 3 and so on.
+    """Freeze the clocks that heliograph reads, and number span contexts 1, 2, 3 and so on.
 
         with frozen_clock() as clock, capture() as events:
             with heliograph.span("shop.checkout"):
@@ -80,16 +80,15 @@ def frozen_clock(
 
         assert events.one("shop.checkout.stop").measurements["duration"] == 250_000_000
 
-    It holds for every dispatcher and thread of the process: the times in spans and in failure
-    events, and the pauses of quarantined handlers. Python's own clocks go on, and so do timeouts.
-    Inside another one it is a fresh clock with contexts from 1; on leaving, what was before is
-    back.
+    It applies to every dispatcher and thread in the process, and affects the timestamps of spans
+    and failure events, and the backoff of quarantined handlers. Python's own clocks and timeouts
+    are not affected. A nested call installs a new clock, and restores the outer one on exit.
 
     Args:
-        monotonic_ns: Where the monotonic clock stands at first, in nanoseconds.
-        time_ns: Where the wall clock stands at first, in nanoseconds since the epoch.
-        step_ns: How far each reading of the monotonic clock moves both; a span in which nothing
-            else reads it then lasts exactly so long.
+        monotonic_ns: The initial value of the monotonic clock, in nanoseconds.
+        time_ns: The initial value of the wall clock, in nanoseconds since the epoch.
+        step_ns: How far each read of the monotonic clock advances both clocks. A span in which
+            nothing else reads the clock has exactly this duration.
 
     Raises:
         ValueError: `step_ns` is negative.

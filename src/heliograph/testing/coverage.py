@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which of the catalogued events a run of tests has emitted, and which it has not."""
+"""Event coverage: which of the catalogs' events a test run has emitted."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class CatalogCoverage:
-    """What was emitted of one catalog. Old names are left out: their present ones count."""
+    """The event coverage of one catalog. Deprecated aliases are not counted."""
 
     document: Document
     emitted: tuple[EventSpec, ...]
@@ -24,11 +24,11 @@ class CatalogCoverage:
     @classmethod
     def of(cls, document: Document, names: Collection[str]) -> CatalogCoverage:
         """Compare a catalog with the names that were emitted."""
-        present = [event for event in document.events.values() if event.alias_of is None]
+        current = [event for event in document.events.values() if event.alias_of is None]
         return cls(
             document,
-            tuple(event for event in present if event.name in names),
-            tuple(event for event in present if event.name not in names),
+            tuple(event for event in current if event.name in names),
+            tuple(event for event in current if event.name not in names),
         )
 
     @property
@@ -37,40 +37,40 @@ class CatalogCoverage:
 
 
 class Coverage:
-    """What was emitted of several catalogs.
+    """The event coverage of several catalogs.
 
-    With `untouched_count`, catalogs count of which nothing was emitted. They don't where the
-    catalogs are simply all that are installed: most of those are not what is tested.
+    With `count_untouched`, catalogs without any emitted event are counted too. Turn it off when
+    using all installed catalogs, because most of those are not under test.
     """
 
     counted: tuple[CatalogCoverage, ...]
     untouched: tuple[CatalogCoverage, ...]
-    """Left out, because nothing of them was emitted."""
+    """The catalogs that are not counted, because none of their events was emitted."""
 
     def __init__(
-        self, documents: Iterable[Document], names: Collection[str], *, untouched_count: bool
+        self, documents: Iterable[Document], names: Collection[str], *, count_untouched: bool
     ) -> None:
-        all_of_them = [CatalogCoverage.of(document, names) for document in documents]
-        self.counted = tuple(each for each in all_of_them if each.emitted or untouched_count)
-        self.untouched = tuple(each for each in all_of_them if each not in self.counted)
+        per_catalog = [CatalogCoverage.of(document, names) for document in documents]
+        self.counted = tuple(each for each in per_catalog if each.emitted or count_untouched)
+        self.untouched = tuple(each for each in per_catalog if each not in self.counted)
 
     @property
     def events(self) -> int:
-        """How many events the counted catalogs have."""
+        """The number of events in the counted catalogs."""
         return sum(each.events for each in self.counted)
 
     @property
     def emitted(self) -> int:
-        """How many of them were emitted."""
+        """The number of those events that were emitted."""
         return sum(len(each.emitted) for each in self.counted)
 
     @property
     def percent(self) -> float:
-        """How many in a hundred were emitted; 0 where no event is counted."""
+        """The percentage of events that were emitted, or 0 if there are no events."""
         return 100 * self.emitted / self.events if self.events else 0.0
 
     def lines(self, shorten: Callable[[str], str] = str) -> Iterator[str]:
-        """Render a table, and below it what no test emitted with where it is declared."""
+        """Render a table, followed by the missing events and where they are declared."""
         width = max([7, *(len(each.document.name) for each in self.counted)])
         yield f"{'catalog':{width}}  events  emitted  cover"
         for each in self.counted:
@@ -88,11 +88,11 @@ class Coverage:
         if self.untouched:
             names = ", ".join(each.document.name for each in self.untouched)
             yield ""
-            yield f"not counted, as nothing of them was emitted: {names}"
-            yield "(telemetry_catalogs in pytest's configuration says which catalogs count)"
+            yield f"not counted, because none of their events was emitted: {names}"
+            yield "(set telemetry_catalogs in pytest's configuration to choose the catalogs)"
 
     def to_json(self) -> str:
-        """Render the same for programs; `version` changes when the form does."""
+        """Render the report as JSON. `version` changes whenever the format does."""
         catalogs: dict[str, Any] = {
             each.document.name: {
                 "file": each.document.file,

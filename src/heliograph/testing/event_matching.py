@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Match captured events with expectations, and describe why none matches."""
+"""Matching of captured events against expectations, with descriptions of mismatches."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from heliograph.stream import Snapshot
 
-# Our choice: what a screen holds. Values are cut too, so that one of them can't bury the others.
+# About one screen. Values are truncated too, so that a large one doesn't bury the others.
 LISTED_EVENTS: Final = 20
 LISTED_NAMES: Final = 8
 
@@ -25,7 +25,7 @@ _short.maxdict = _short.maxlist = _short.maxtuple = _short.maxset = 12
 
 
 def matcher(pattern: str) -> Callable[[str], bool]:
-    """Return a function that matches events' names: `*` is a segment, `**` any number."""
+    """Return a predicate for event names. `*` matches one segment, and `**` any number."""
     if not isinstance(pattern, str):
         raise TypeError(f"pattern {pattern!r} is not a string; write 'shop.order.*'")
     return _matcher(pattern)
@@ -34,7 +34,7 @@ def matcher(pattern: str) -> Callable[[str], bool]:
 @lru_cache(maxsize=256)
 def _matcher(pattern: str) -> Callable[[str], bool]:
     try:
-        check_name(pattern.replace("*", "x"))  # the stars stand for letters
+        check_name(pattern.replace("*", "x"))  # validate everything except the wildcards
     except EventNameError:
         raise EventNameError(
             f"pattern {pattern!r} can match no event: it must be segments of a-z, 0-9, _ and *, "
@@ -49,7 +49,7 @@ def _matcher(pattern: str) -> Callable[[str], bool]:
 
 
 class Expectation:
-    """An event by its name's pattern and what it must carry; a class stands for its instances."""
+    """An expected event: a name pattern and required values. A class matches its instances."""
 
     def __init__(
         self,
@@ -80,16 +80,16 @@ class Expectation:
         return found
 
     def unmet(self, snapshots: Sequence[Snapshot], within: str = "") -> str:
-        """Describe the expectation, the nearest event, and all captured ones.
+        """Describe the unmet expectation, the nearest match and all captured events.
 
-        `within` says how long was waited, such as ` within 5 s`.
+        `within` describes the timeout, such as ` within 5 s`.
         """
         named = [(n, each) for n, each in enumerate(snapshots) if self.named(each.event)]
         if not named:
             lines = [f"no {self.pattern!r} was captured{within}{_suggest(self.pattern, snapshots)}"]
         else:
-            lines = [f"no {self.pattern!r} with what is expected was captured{within}"]
-            # The fewest differences are nearest; of equals the latest.
+            lines = [f"no {self.pattern!r} with the expected values was captured{within}"]
+            # The nearest match has the fewest differences. Ties go to the latest event.
             differences = [self._differences(each) for _, each in named]
             fewest = min(map(len, differences))
             nearest = max(n for n, found in enumerate(differences) if len(found) == fewest)
@@ -99,7 +99,7 @@ class Expectation:
 
 
 def listing(snapshots: Sequence[Snapshot]) -> str:
-    """List events with their position and what they carry, the latest if there are many."""
+    """List events with their index and contents, or only the latest ones if there are many."""
     if not snapshots:
         return "captured: nothing"
     total = len(snapshots)
@@ -119,7 +119,7 @@ def _equal(wanted: Any, got: Any) -> bool:
     numpy = sys.modules.get("numpy")
     if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (wanted, got)):
         return bool(numpy.array_equal(wanted, got))  # == compares them item by item
-    is_nan = wanted != wanted and got != got  # noqa: PLR0124 - NaN alone differs from itself
+    is_nan = wanted != wanted and got != got  # noqa: PLR0124 - only NaN differs from itself
     return bool(wanted == got or is_nan)
 
 
@@ -130,7 +130,7 @@ def _show(wanted: Any) -> str:
 
 
 def _suggest(pattern: str, snapshots: Sequence[Snapshot]) -> str:
-    """Offer a captured name that looks like the one expected."""
+    """Suggest a captured name that resembles the expected one."""
     from heliograph._util.files.problems import did_you_mean
 
     near = did_you_mean(pattern, dict.fromkeys(each.event for each in snapshots))

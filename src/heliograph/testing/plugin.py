@@ -1,22 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pytest plugin: fixtures for events and a frozen clock, and checks against the catalogs.
+"""The pytest plugin: fixtures for events and a frozen clock, and validation against catalogs.
 
-It is active as soon as heliograph is installed, and does nothing by itself:
+pytest loads it whenever heliograph is installed, but it does nothing until you use one of these:
 
-*   The fixture `telemetry_events` holds every event executed during the test, `telemetry_clock`
-    freezes the clocks.
-*   `--telemetry-strict` fails a test that emitted an event which no catalog knows or which does not
-    conform to its catalog.
-*   `--telemetry-coverage` lists at the end which catalogued events no test emitted; strict does so
-    too. `--telemetry-coverage-json FILE` writes it down, `--telemetry-fail-under PERCENT` fails
-    the run.
-*   `telemetry_catalogs` in pytest's configuration names the catalogs: installed ones by name, files
-    by paths relative to the root folder. Without it all installed catalogs are known.
-*   `@pytest.mark.telemetry_lenient(*patterns, reason=...)` lets a test emit what it likes, or what
-    the patterns match.
+*   The fixture `telemetry_events` captures every event emitted during the test, and
+    `telemetry_clock` freezes the clocks.
+*   `--telemetry-strict` fails a test that emits an undeclared event, or one that violates its
+    catalog.
+*   `--telemetry-coverage` lists the declared events that no test emitted, as strict mode also
+    does. `--telemetry-coverage-json FILE` writes that report to a file, and
+    `--telemetry-fail-under PERCENT` fails the run below a threshold.
+*   `telemetry_catalogs` in pytest's configuration selects the catalogs: installed ones by name, and
+    files by their path relative to the root directory. The default is all installed catalogs.
+*   `@pytest.mark.telemetry_lenient(*patterns, reason=...)` exempts a test's events, or those that
+    match the patterns, from validation.
 
-It observes the default dispatcher, in every thread. An event counts for the test that runs when it
-is emitted, fixtures included; what is emitted while none runs, as at an import, fails the run.
+The plugin observes the default dispatcher in every thread. An event is attributed to the test that
+is running, including its fixtures. A violation outside any test, such as on import, fails the run.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
     from heliograph.testing.clock import FrozenClock
     from heliograph.testing.coverage import Coverage
 
-_OUTPUT = "heliograph"
-"""The key under which a worker of pytest-xdist hands its part to the controller."""
+_XDIST_OUTPUT_KEY = "heliograph"
+"""The key under which a pytest-xdist worker passes its results to the controller."""
 
 # Every pytest run imports this module, so the import must succeed with an old pluggy too.
 _HAS_HOOK_WRAPPERS = "wrapper" in signature(pytest.hookimpl).parameters
@@ -54,14 +54,14 @@ _hook_wrapper = (
 
 @pytest.fixture
 def telemetry_events() -> Iterator[Captured]:
-    """Every event executed during this test, with assertions; see `heliograph.testing.Captured`."""
+    """Capture every event emitted during this test. See `heliograph.testing.Captured`."""
     with capture() as events:
         yield events
 
 
 @pytest.fixture
 def telemetry_clock() -> Iterator[FrozenClock]:
-    """Time that the test moves on, and span contexts from 1; see `heliograph.testing`."""
+    """Freeze heliograph's clocks for this test. See `heliograph.testing.frozen_clock`."""
     with frozen_clock() as clock:
         yield clock
 
@@ -69,11 +69,11 @@ def telemetry_clock() -> Iterator[FrozenClock]:
 def _percent(text: str) -> float:
     value = float(text)
     if not 0 <= value <= 100:
-        raise ValueError  # argparse makes its message of it
+        raise ValueError  # argparse turns this into its error message
     return value
 
 
-_percent.__name__ = "percentage from 0 to 100"  # the word in that message
+_percent.__name__ = "percentage from 0 to 100"  # argparse uses the name in that message
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -88,7 +88,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--telemetry-coverage",
         action="store_true",
-        help="list at the end which catalogued events no test emitted",
+        help="list the declared events that no test emitted",
     )
     group.addoption(
         "--telemetry-coverage-json",
@@ -99,47 +99,47 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--telemetry-fail-under",
         metavar="PERCENT",
         type=_percent,
-        help="fail if fewer of the catalogued events were emitted; implies --telemetry-coverage",
+        help="fail if fewer of the declared events were emitted; implies --telemetry-coverage",
     )
     parser.addini(
         "telemetry_catalogs",
-        "catalogs by name or path from the root folder; all installed ones by default",
+        "catalog names, or paths relative to the root directory (default: all installed catalogs)",
         type="args",
         default=[],
     )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Begin to observe events, if an option asks for it."""
+    """Register the marker, and start observing events if an option requires it."""
     config.addinivalue_line(
         "markers",
         "telemetry_lenient(*patterns, reason=None): let the test emit events that match one of "
-        "the patterns, or any event, against --telemetry-strict",
+        "the patterns, or any event, despite --telemetry-strict",
     )
-    asked = ("strict", "coverage", "coverage_json", "fail_under")
+    options = ("strict", "coverage", "coverage_json", "fail_under")
     if (path := config.getoption("telemetry_coverage_json")) is not None:
-        with suppress(OSError):  # which fails the run at its end
+        with suppress(OSError):  # writing the report fails later, and reports the error
             (config.invocation_params.dir / path).parent.mkdir(parents=True, exist_ok=True)
-    if any(config.getoption(f"telemetry_{option}") not in (False, None) for option in asked):
+    if any(config.getoption(f"telemetry_{option}") not in (False, None) for option in options):
         if not _HAS_HOOK_WRAPPERS:
             raise pytest.UsageError("the --telemetry options require pluggy 1.2 or later")
-        config.pluginmanager.register(_Run(config), "heliograph-run")
+        config.pluginmanager.register(_SessionPlugin(config), "heliograph-run")
 
 
-class _Run:
+class _SessionPlugin:
     def __init__(self, config: pytest.Config) -> None:
-        from heliograph.testing.strict_checks import Findings, Watch
+        from heliograph.testing.strict_checks import Findings, RunObserver
 
         self._config = config
         self._catalogs: Sequence[str] = config.getini("telemetry_catalogs")
         self._catalog = _load(config, self._catalogs)
         strict = bool(config.getoption("telemetry_strict"))
-        self._watch = Watch(self._catalog, strict=strict, root=config.rootpath)
+        self._observer = RunObserver(self._catalog, strict=strict, root=config.rootpath)
         self._new_findings: Callable[[], Findings] = Findings
         self._outside = Findings()
-        self._faults: list[str] = []
+        self._errors: list[str] = []
         self._coverage: Coverage | None = None
-        self._observation = default().observe(self._watch.see)
+        self._observation = default().observe(self._observer.observe)
 
     def pytest_unconfigure(self) -> None:
         self._observation.close()
@@ -148,17 +148,17 @@ class _Run:
 
     @_hook_wrapper
     def pytest_runtest_protocol(self) -> Generator[None, object, object]:
-        findings = self._watch.current = self._new_findings()
+        findings = self._observer.current = self._new_findings()
         try:
             return (yield)
         finally:
-            self._watch.current = None
-            # Between its last phase and now another thread may have gone on emitting.
+            self._observer.current = None
+            # Another thread may have emitted events after the test's last phase.
             self._outside.merge(findings.found)
 
     @_hook_wrapper
     def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
-        # What was found in setting up fails the call, so that the test itself is still run.
+        # Violations during setup fail the call phase instead, so that the test still runs.
         try:
             yield
         except BaseException:
@@ -182,40 +182,42 @@ class _Run:
         if text := self._take(item):
             pytest.fail(
                 f"{text}\n"
-                "fix the code that emits it, or the catalog; mark a test that means it by "
+                "fix the emitting code or the catalog; if this is intentional, mark the test with "
                 "@pytest.mark.telemetry_lenient",
                 pytrace=False,
             )
 
     def _add_section(self, item: pytest.Item, when: str) -> None:
-        """Add to a failure that has another reason."""
+        """Attach the violations to the report of a test that failed for another reason."""
         if text := self._take(item):
             item.add_report_section(when, "telemetry", text)
 
     def _take(self, item: pytest.Item) -> str:
-        assert self._watch.current is not None  # a phase is part of a protocol
+        assert self._observer.current is not None  # every phase runs inside pytest_runtest_protocol
         try:
             lenient = _lenient(item)
         except (TypeError, ValueError) as failure:
             return f"telemetry_lenient: {failure}"
-        return self._watch.current.take(lenient)
+        return self._observer.current.take(lenient)
 
-    # -- The end ----------------------------------------------------------------------------------
+    # -- End of the session -----------------------------------------------------------------------
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
-        """Take over what a worker of pytest-xdist has seen."""
-        # A worker that crashed has left nothing.
-        part = getattr(node, "workeroutput", {}).get(_OUTPUT, {"emitted": [], "outside": []})
-        self._watch.emitted.update(part["emitted"])
-        self._outside.load(part["outside"])  # each has imported the same modules
+        """Merge the results of a pytest-xdist worker."""
+        # A crashed worker has no output.
+        part = getattr(node, "workeroutput", {}).get(
+            _XDIST_OUTPUT_KEY, {"emitted": [], "outside": []}
+        )
+        self._observer.emitted.update(part["emitted"])
+        self._outside.load(part["outside"])  # all workers report the same import-time events
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        self._outside.merge(self._watch.outside.found)
+        self._outside.merge(self._observer.outside.found)
         output = getattr(self._config, "workeroutput", None)
         if output is not None:
-            output[_OUTPUT] = {
-                "emitted": sorted(self._watch.emitted),
+            output[_XDIST_OUTPUT_KEY] = {
+                "emitted": sorted(self._observer.emitted),
                 "outside": self._outside.dump(),
             }
             return
@@ -227,19 +229,19 @@ class _Run:
         wanted = self._config.getoption("telemetry_fail_under")
         if wanted is not None and self._coverage.percent < wanted:
             got = f"{self._coverage.percent:.2f} %"
-            self._faults.append(f"telemetry coverage is {got}, less than the {wanted:g} % wanted")
-        if (self._faults or self._outside.found) and session.exitstatus == pytest.ExitCode.OK:
+            self._errors.append(f"telemetry coverage is {got}, below the required {wanted:g} %")
+        if (self._errors or self._outside.found) and session.exitstatus == pytest.ExitCode.OK:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _measure(self) -> Coverage:
         from heliograph.catalog.find import own_names
         from heliograph.testing.coverage import Coverage
 
-        # heliograph's own events are always known, but to be covered only where they are named.
+        # heliograph's own events are always valid, but count toward coverage only if named.
         named = {Path(each).stem for each in self._catalogs}
-        left_out = own_names() - named if named else {"heliograph"}
-        documents = [each for each in self._catalog.documents if each.name not in left_out]
-        return Coverage(documents, self._watch.emitted, untouched_count=bool(self._catalogs))
+        excluded = own_names() - named if named else {"heliograph"}
+        documents = [each for each in self._catalog.documents if each.name not in excluded]
+        return Coverage(documents, self._observer.emitted, count_untouched=bool(self._catalogs))
 
     def _write(self, path: Path, text: str) -> None:
         from heliograph._util.files.reading_and_writing import write_bytes
@@ -248,7 +250,7 @@ class _Run:
             path.parent.mkdir(parents=True, exist_ok=True)
             write_bytes(path, text.encode())
         except OSError as failure:
-            self._faults.append(f"telemetry coverage could not be written: {failure}")
+            self._errors.append(f"telemetry coverage could not be written: {failure}")
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if text := self._outside.take():
@@ -256,25 +258,25 @@ class _Run:
             terminalreporter.write_line(text)
         if self._coverage is not None:
             terminalreporter.write_sep("=", "telemetry coverage")
-            for line in self._coverage.lines(self._watch.shorten):
+            for line in self._coverage.lines(self._observer.shorten):
                 terminalreporter.write_line(line)
-        for fault in self._faults:
-            terminalreporter.write_line(fault, red=True)
+        for error in self._errors:
+            terminalreporter.write_line(error, red=True)
 
 
 def _load(config: pytest.Config, catalogs: Sequence[str]) -> Catalog:
     from heliograph.catalog import Catalog, CatalogError, load
     from heliograph.catalog.find import own_names
 
-    def place(each: str) -> str | Path:
+    def resolve(each: str) -> str | Path:
         is_path = each.endswith((".yaml", ".yml")) or "/" in each or os.sep in each
         return config.rootpath / each if is_path else each
 
     try:
         if not catalogs:
             return load()
-        # What is tested may use any part of heliograph, so the events of all its parts are known.
-        given = load(*map(place, catalogs)).documents
+        # The code under test may use any part of heliograph, so load all built-in catalogs too.
+        given = load(*map(resolve, catalogs)).documents
         taken = {document.name for document in given}
         others = [name for name in own_names() if name not in taken]
         return Catalog([*given, *(load(*others).documents if others else ())])
@@ -283,10 +285,10 @@ def _load(config: pytest.Config, catalogs: Sequence[str]) -> Catalog:
 
 
 def _lenient(item: pytest.Item) -> list[Callable[[str], bool]]:
-    """Tell which events a test may emit as it likes."""
+    """Return predicates for the events that the test's markers exempt from validation."""
     allowed: list[Callable[[str], bool]] = []
     for mark in item.iter_markers("telemetry_lenient"):
         if unknown := mark.kwargs.keys() - {"reason"}:
-            raise TypeError(f"unknown argument {min(unknown)!r}; there are patterns and reason=")
+            raise TypeError(f"unknown argument {min(unknown)!r}; expected patterns and reason=")
         allowed += map(matcher, mark.args) if mark.args else [lambda _: True]
     return allowed

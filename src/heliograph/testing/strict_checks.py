@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Check every emitted event against its catalog, and find the test and the line that emitted it."""
+"""Validation of emitted events against their catalogs, with the line that emitted each one."""
 
 from __future__ import annotations
 
@@ -14,56 +14,55 @@ if TYPE_CHECKING:
 
     from heliograph.catalog import Catalog
 
-# Our choice: an emitter that makes up names must end somewhere, and more is not read in one go.
+# Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000
 MAX_LISTED: Final = 30
-
-# The code that executes an event is found above these in the stack.
-_OURS: Final = frozenset(
-    f"heliograph.{name}" for name in ("telemetry", "_active_span", "_attached_handler", "_decorate")
-)
 
 
 @dataclass(frozen=True, slots=True)
 class _StrictFinding:
     event: str
     problems: tuple[str, ...]
-    place: str
+    location: str
 
 
 @dataclass(slots=True)
 class Findings:
-    """The events that differed from their catalog during one test, or outside of all tests.
+    """The catalog violations of one test, or those outside any test.
 
-    Emitters add to it from any thread without a lock. Of two that add the same at the same moment
-    one may go uncounted; it is there nevertheless.
+    Any thread may add to it without a lock. Concurrent additions of the same finding may undercount
+    it, but never lose it.
     """
 
     found: dict[_StrictFinding, int] = field(default_factory=dict)
 
-    def add(self, event: str, problems: Iterable[str], place: str) -> None:
-        finding = _StrictFinding(event, tuple(problems), place)
+    def add(self, event: str, problems: Iterable[str], location: str) -> None:
+        finding = _StrictFinding(event, tuple(problems), location)
         if finding in self.found or len(self.found) < MAX_FINDINGS:
             self.found[finding] = self.found.get(finding, 0) + 1
 
     def merge(self, found: Mapping[_StrictFinding, int]) -> None:
-        """Add what was found elsewhere; what both have found is one finding."""
+        """Merge findings from elsewhere. A finding in both keeps the higher count."""
         for finding, times in found.items():
             if finding in self.found or len(self.found) < MAX_FINDINGS:
                 self.found[finding] = max(times, self.found.get(finding, 0))
 
     def dump(self) -> list[tuple[str, list[str], str, int]]:
-        """Return everything as data that a worker of pytest-xdist can send."""
-        return [(f.event, [*f.problems], f.place, times) for f, times in self.found.items()]
+        """Serialize the findings, so that a pytest-xdist worker can send them."""
+        return [
+            (f.event, [*f.problems], f.location, times) for f, times in self.found.copy().items()
+        ]
 
     def load(self, dumped: Iterable[tuple[str, list[str], str, int]]) -> None:
         """Merge what `dump` has returned in another process."""
-        self.merge({_StrictFinding(e, tuple(p), place): times for e, p, place, times in dumped})
+        self.merge(
+            {_StrictFinding(e, tuple(p), location): times for e, p, location, times in dumped}
+        )
 
     def take(self, lenient: Sequence[Callable[[str], bool]] = ()) -> str:
-        """Return what was found as text, and forget it; empty if all was well.
+        """Return a report of the findings, or an empty string if there are none, and clear them.
 
-        `lenient` are functions that return whether an event of a name may be anything.
+        Events for which a predicate in `lenient` returns true are ignored.
         """
         found, self.found = self.found, {}
         counted = [
@@ -75,26 +74,28 @@ class Findings:
             return ""
         lines = ["emitted, but not as the catalog declares:"]
         for finding, times in counted[:MAX_LISTED]:
-            often = f" ({times} times)" if times > 1 else ""
-            lines.append(f"{finding.event}, emitted at {finding.place}{often}")
+            repeats = f" ({times} times)" if times > 1 else ""
+            lines.append(f"{finding.event}, emitted at {finding.location}{repeats}")
             lines += [f"  {problem}" for problem in finding.problems]
         if len(counted) > MAX_LISTED:
             lines.append(f"and {len(counted) - MAX_LISTED} more")
         return "\n".join(lines)
 
 
-class Watch:
-    """Observes a run of tests: notes the names emitted and, if `strict`, checks the events."""
+class RunObserver:
+    """Records the event names of a test run and, if `strict`, validates the events."""
 
     def __init__(self, catalog: Catalog, *, strict: bool, root: Path) -> None:
         self.emitted: set[str] = set()
-        self.outside: Findings = Findings()  # what was found while no test ran
-        self.current: Findings | None = None  # in the test that runs, by whatever thread
+        self.outside: Findings = Findings()  # violations outside any test
+        self.current: Findings | None = None  # violations in the running test, from any thread
         self._catalog = catalog
         self._strict = strict
         self._root = root
 
-    def see(self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
+    def observe(
+        self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+    ) -> None:
         if event in self._catalog.events:
             self.emitted.add(event)
         if not self._strict:
@@ -113,26 +114,26 @@ class Watch:
                 f"declared at {self.shorten(declared.where.file)}:{declared.where.line}"
             )
         findings = self.outside if self.current is None else self.current
-        findings.add(event, problems, self._place())
+        findings.add(event, problems, self._location())
 
-    def _place(self) -> str:
+    def _location(self) -> str:
         frame = emitter()
-        place = frame and f"{self.shorten(frame.f_code.co_filename)}:{frame.f_lineno}"
-        return place or "an unknown place"
+        location = frame and f"{self.shorten(frame.f_code.co_filename)}:{frame.f_lineno}"
+        return location or "an unknown location"
 
     def shorten(self, file: str) -> str:
-        """Return a file's path relative to the root, if it lies below."""
+        """Return a file's path relative to the root directory, if it is inside it."""
         path = Path(file)
         return str(path.relative_to(self._root)) if path.is_relative_to(self._root) else file
 
 
 def emitter() -> FrameType | None:
-    """Return the frame that executes the event being observed; None if it is no Python function."""
+    """Return the frame that emitted the observed event, or None if it is not Python code."""
     frame: FrameType | None = sys._getframe(1)
-    while frame is not None and _is_ours(frame.f_globals.get("__name__", "")):
+    while frame is not None and _is_dispatch_module(frame.f_globals.get("__name__", "")):
         frame = frame.f_back
     return frame
 
 
-def _is_ours(module: str) -> bool:
-    return module in _OURS or module.startswith("heliograph.testing.")
+def _is_dispatch_module(module: str) -> bool:
+    return module.startswith(("heliograph._core.", "heliograph.testing.", "heliograph.telemetry"))

@@ -17,7 +17,7 @@ import uvloop
 from heliograph import Telemetry
 from heliograph.catalog import Catalog, load
 from heliograph.telemetry import default
-from heliograph.testing.strict_checks import Findings, Watch
+from heliograph.testing.strict_checks import Findings, RunObserver
 
 Main = Callable[[], Coroutine[Any, Any, Any]]
 Run = Callable[[Main], Any]
@@ -71,15 +71,15 @@ def catalog() -> Catalog:
 
 
 @pytest.fixture(autouse=True)
-def strict(request: pytest.FixtureRequest) -> Iterator[Watch]:
+def strict(request: pytest.FixtureRequest) -> Iterator[RunObserver]:
     """Holds every event to its catalog."""
     telemetry: Telemetry = default()
-    watch = Watch(catalog(), strict=True, root=Path.cwd())
+    watch = RunObserver(catalog(), strict=True, root=Path.cwd())
     watch.current = Findings()
     if "unwatched" in request.fixturenames:
         yield watch
         return
-    with telemetry.observe(watch.see):
+    with telemetry.observe(watch.observe):
         yield watch
     faults = watch.current.take([lambda name: not name.startswith("partisan.")])
     assert not faults, faults

@@ -30,7 +30,7 @@ from heliograph.partisan.wire import NodeSpec, encode
 from heliograph.partisan.wire.messages import Shuffle
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured, capture
-from heliograph.testing.strict_checks import Watch
+from heliograph.testing.strict_checks import RunObserver
 from tests.partisan.node.clusters import (
     MILLISECOND,
     QUICK,
@@ -207,7 +207,7 @@ async def disk(folder: Path) -> None:
 
 @pytest.mark.slow
 def test_each_event_is_executed_by_its_cause(
-    run: Run, strict: Watch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run: Run, strict: RunObserver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(statefile, "_RETRY", 0.02)
 
