@@ -131,7 +131,7 @@ def test_log_lines_about_failures_have_the_class_alone(
 
     assert [record.getMessage() for record in caplog.records] == [
         "handler 'faulty' failed on shop.queue: FileNotFoundError; it stays attached",
-        "measurement 'shop.queue' failed: FileNotFoundError; it is tried again when it is next due",
+        "measurement 'shop.queue' failed: FileNotFoundError; it will run again on schedule",
     ]
     assert SECRET not in caplog.text
 

@@ -60,7 +60,7 @@ class Planning:
         return Planner("Scattered", schema.mappings, schema.read_limits, schema.write_limits)
 
     def _planned(self, planner: Planner) -> ReadPlan:
-        mappings = planner.asked(self._names)
+        mappings = planner.readable(self._names)
         return planner.reads.put((self._names, MAX_GAP), planner.read_plan(mappings, MAX_GAP))
 
     def cold(self, times: int) -> None:
@@ -71,7 +71,7 @@ class Planning:
     def kept(self, times: int) -> None:
         """Find the plan."""
         for _ in repeat(None, times):
-            self._planner.kept(self._names, MAX_GAP)
+            self._planner.cached_by_identity(self._names, MAX_GAP)
 
 
 def cases() -> Iterator[Case]:

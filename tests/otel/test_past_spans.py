@@ -91,12 +91,12 @@ def test_it_may_fail_or_end_with_an_expected_exception(telemetry: Telemetry) -> 
 @pytest.mark.parametrize(
     ("start", "end", "error", "problem"),
     [
-        (datetime(2025, 3, 1), None, ValueError, "in no time zone; add one"),  # noqa: DTZ001
-        (1.5, None, TypeError, "give a datetime, or whole nanoseconds"),
-        (START, True, TypeError, "end is True"),
+        (datetime(2025, 3, 1), None, ValueError, "has no time zone; add one"),  # noqa: DTZ001
+        (1.5, None, TypeError, "must be a datetime or integer nanoseconds"),
+        (START, True, TypeError, "end must be .*, got True"),
         (-1, None, ValueError, "between the years 1970 and 2262"),
         (datetime(1900, 1, 1, tzinfo=UTC), None, ValueError, "between the years"),
-        (START, START - 1, ValueError, "is before the start"),
+        (START, START - 1, ValueError, "is before start"),
     ],
 )
 def test_times_that_can_not_be_are_refused(

@@ -255,7 +255,7 @@ def test_what_is_coarser_than_what_was_typed_is_shown(call: Call, url: str) -> N
     ("arguments", "complaint"),
     [
         (["read", "URL"], "say what to read: addresses such as holding:100:float32"),
-        (["read", "URL", "-s", "boiler:Boiler", "humidity"], "no mappings of these names"),
+        (["read", "URL", "-s", "boiler:Boiler", "humidity"], "no mappings with these names"),
         (["read", "URL", "-s", "boiler:Boiler", "command"], "cannot read these mappings"),
         (["read", "URL", "register:1"], "'register' is not an object type"),
         (["read", "URL", "holding"], "'holding' is not an address"),

@@ -71,7 +71,7 @@ def test_every_code_of_a_refused_value_is_there() -> None:
     assert named("What is refused") == given
 
 
-RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._refusal")
+RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error")
 
 
 def test_every_key_and_column_of_a_file_is_there() -> None:

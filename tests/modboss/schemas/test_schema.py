@@ -489,9 +489,9 @@ def test_one_fault_is_one_line() -> None:
         ),
         ({"uint": "Cel"}, "unknown_mapping_option", "no option 'uint'; did you mean 'unit'"),
         ({5: "Cel"}, "unknown_mapping_option", "no option 5; there are codec, mode,"),
-        ({"codec": 5}, "bad_argument", "codec is 5; write a codec's name"),
+        ({"codec": 5}, "bad_argument", "codec is 5; expected a codec name"),
         ({"codec": b"raw"}, "bad_argument", "codec is b'raw'"),
-        ({"codec": Utf8}, "bad_argument", "codec is the class Utf8; give an instance of it"),
+        ({"codec": Utf8}, "bad_argument", "codec is the class Utf8; pass an instance of it"),
         ({"codec": "nope"}, "codec_missing", "there is no built-in codec 'nope'"),
         ({"codec": "unit16"}, "codec_missing", "did you mean 'uint16'"),
         ({"codec": "nope[]"}, "codec_missing", r"there is no built-in codec 'nope\[\]'"),
@@ -511,7 +511,7 @@ def test_one_fault_is_one_line() -> None:
             "invalid_codec_option",
             "codec utf8 exists already; set pad when",
         ),
-        ({"codec": "utf8", "enum": {1: "a"}}, "invalid_codec_option", "gives a meaning to int"),
+        ({"codec": "utf8", "enum": {1: "a"}}, "invalid_codec_option", "applies to int"),
         ({"enum": {}}, "invalid_codec_option", "enum has names by number"),
         ({"enum": {1: "a"}, "flags": {1: "a"}}, "invalid_codec_option", "takes no"),
         ({"bits": {"a": 16}}, "wrong_address_count", "which uint16 cannot hold"),
@@ -749,7 +749,7 @@ def test_a_value_that_was_not_read_is_no_attribute() -> None:
 
 
 def test_a_record_has_no_values_of_other_names() -> None:
-    with pytest.raises(UnknownNamesError, match="Thermostat has no mappings of these names: 'x'"):
+    with pytest.raises(UnknownNamesError, match="Thermostat has no mappings with these names: 'x'"):
         Thermostat.record({"outdoor_temp": 21.5, "x": 1})
 
 

@@ -168,7 +168,7 @@ def test_the_pause_after_connecting_is_that_of_a_shared_link() -> None:
     link = AsyncDevice(Meter, Tcp("127.0.0.1")).link
 
     assert AsyncDevice(Meter, link).link.connect_delay == 1
-    with pytest.raises(OptionError, match="give them to the Link"):
+    with pytest.raises(OptionError, match="pass them to the Link"):
         AsyncDevice(Meter, link, connect_delay=2)
 
 

@@ -9,8 +9,8 @@ from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
-from heliograph._core.active_span import named_in_modules
 from heliograph._util.files.problems import did_you_mean
+from heliograph._util.libraries import find_loaded
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -36,7 +36,7 @@ def unknown_exceptions(span: SpanSpec) -> Iterator[str]:
         elif module.partition(".")[0] in sys.stdlib_module_names - _JOKES:
             with suppress(ImportError):  # a class within another one, or a module of another system
                 known = _exceptions(vars(import_module(module)).items())
-                if not _is_exception(named_in_modules(name)):
+                if not _is_exception(find_loaded(name)):
                     fix = did_you_mean(last, known, "correct its name")
                     yield f"{module!r} has no exception {last!r}; {fix}"
 

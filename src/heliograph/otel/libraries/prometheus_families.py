@@ -81,7 +81,7 @@ class CollectorReader:
         """Return what the collectors say now."""
         found: list[Any] = []
         left_out = set(self._slow)
-        for key, late in list(self._slow.items()):
+        for key, late in self._slow.copy().items():
             if not late.is_alive():
                 found += late.found
                 self._slow.pop(key, None)

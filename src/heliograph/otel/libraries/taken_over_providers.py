@@ -57,9 +57,9 @@ def _take_meters(present: Any, made: Any) -> None:
     present.renew_lock()  # with the SDK's own lock, the bridge's end would wait for itself
     present.instruments = made.instruments
     present._metric_readers = ()
-    for scope, meter in list(meters.items()):
+    for scope, meter in meters.copy().items():
         present.get_meter(*_named(scope))
-        for instrument in meter._instrument_id_instrument.values():
+        for instrument in meter._instrument_id_instrument.copy().values():
             present.instruments.add(instrument)
 
     def end() -> None:

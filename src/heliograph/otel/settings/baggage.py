@@ -71,7 +71,7 @@ class Baggage:
     def attach(self) -> None:
         _users.append(self)
         if self._accepted:
-            ever_bound.append(True)
+            ever_bound.set()
             received.append(self._receive)
         present = get_global_textmap()
         if not isinstance(present, _WithBound):
