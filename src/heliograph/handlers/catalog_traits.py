@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
@@ -58,7 +59,7 @@ _CLOCKS: Final = frozenset({"monotonic_time", "system_time"})
 class Declared:
     """The traits of every event in a catalog; without one, what a name shows."""
 
-    __slots__ = ("_class_only", "_reports", "_sensitive", "_specs", "_traits")
+    __slots__ = ("_class_only", "_reports", "_sensitive", "_specs", "_traits", "_url_keys")
     _class_only: Callable[[Mapping[str, EventSpec], str, object], bool]
 
     def __init__(self, catalog: CatalogLike | None = None) -> None:
@@ -66,23 +67,46 @@ class Declared:
         self._reports: Mapping[str, str] = {}
         self._traits: dict[str, Traits] = {}
         self._sensitive: frozenset[str] = frozenset()
+        self._url_keys: dict[str, str] = {}  # field key -> attribute name
         if catalog is not None:
             from heliograph.catalog.exported import REPORTS, class_only, sensitive_keys
             from heliograph.catalog.model import Document
+            from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
 
             loaded = _loaded(catalog)
             self._specs = loaded.events
-            self._sensitive = sensitive_keys(
-                [loaded] if isinstance(loaded, Document) else loaded.documents
-            )
+            documents = [loaded] if isinstance(loaded, Document) else loaded.documents
+            self._sensitive = sensitive_keys(documents)
+            self._url_keys = {
+                each.key: each.attribute
+                for document in documents
+                for each in document.fields.values()
+                if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
+            }
             self._reports, self._class_only = REPORTS, class_only
             self._traits[FAILURE] = _FAILURE
             if FAILURE in self._specs:
                 self._traits[FAILURE] = _traits(self._specs[FAILURE])
 
-    def described(self, metadata: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return an event's metadata with the fields that are bound to its context."""
-        return with_bound(metadata, lambda name: name not in self._sensitive)
+    def described(
+        self, metadata: Mapping[str, Any], others: Iterable[Declared] = ()
+    ) -> Mapping[str, Any]:
+        """Return an event's metadata plus the bound fields, with declared URLs redacted.
+
+        The declarations of `others` apply in addition to this object's own.
+        """
+        sensitive, url_keys = self._sensitive, self._url_keys
+        for other in others:
+            sensitive, url_keys = sensitive | other._sensitive, other._url_keys | url_keys
+        found = with_bound(metadata, lambda name: name not in sensitive)
+        with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
+            if keys := [key for key in url_keys if found.get(key) is not None]:
+                from heliograph.catalog.redaction import redacted_urls
+
+                urls = redacted_urls({url_keys[key]: str(found[key]) for key in keys})
+                changed = {key: urls[name] for key in keys if (name := url_keys[key]) in urls}
+                return {**found, **changed}
+        return found
 
     def of(self, event: str, metadata: object = EMPTY) -> Traits:
         """Return the traits of an event; an unknown one hides nothing.

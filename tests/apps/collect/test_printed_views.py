@@ -393,3 +393,18 @@ def test_log_records_for_programs() -> None:
     assert (found["body"], found["trace_id"], found["span_id"]) == ("ff", TRACE, None)
     assert found["scope"]["name"] == SOURCE.scope.name
     assert json.dumps(found, allow_nan=False)
+
+
+def test_printed_output_is_redacted() -> None:
+    attributes = {"http.route": "/join/{token}", "url.path": "/join/hunter2", "cookie": "hunter2"}
+    batch = Batch(
+        spans=(span("root", attributes=attributes, status_message="[parameters: ('hunter2',)]"),),
+        metrics=(metric(number(1, token="hunter2")),),
+        logs=(log(body="GET /join/hunter2"),),
+    )
+    viewer = Viewer(MOMENTS)
+
+    printed = [*objects(batch)]
+
+    assert printed[0]["attributes"] == attributes | {"url.path": "/join/***", "cookie": "***"}
+    assert "hunter2" not in str([printed, viewer.add(batch, 0), viewer.rest()])

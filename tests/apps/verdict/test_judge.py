@@ -404,3 +404,17 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
     judge.add(counter("shop.orders", {}, origin=origin))
 
     assert [each.rule for each in judge.findings.all()] == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "reported"),
+    [
+        ("http.request.header.x-csrftoken", "x", True),
+        ("user.password_confirmation", "x", True),
+        ("password", "***", False),
+        ("session.id", "x", False),
+        ("max_tokens", 5, False),
+    ],
+)
+def test_secret_names_come_from_the_shared_list(name, value, reported) -> None:
+    assert bool(found(log("", {name: value}))) is reported

@@ -214,3 +214,15 @@ def test_a_catalog_without_events_makes_a_module() -> None:
 
     exec(text, {})
     assert "if TYPE_CHECKING:\n    from contextlib" not in text
+
+
+def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
+    catalog = (
+        "{catalog: shop, version: 1.0.0, brief: A shop, events: {shop.got: {brief: A, metadata: "
+        "[url]}}, fields: {url: {type: string, brief: A URL, attribute: %s}}}"
+    )
+    text = standalone.render(load_text(catalog % "url.full"))
+
+    assert "def redact_url(" in text
+    assert [line for line in text.splitlines() if len(line) > 88] == []
+    assert "redact" not in standalone.render(load_text(catalog % "shop.url"))

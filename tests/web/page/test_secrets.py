@@ -97,11 +97,3 @@ def test_names_may_be_known_later_and_none_is_forgotten() -> None:
         known.pop(0)
 
     assert found == [["shop.name", "shop.order"], ["shop.order"], ["shop.order"]]
-
-
-def test_so_many_names_are_remembered_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("heliograph.catalog.secrets._MOST_NAMES", 2)
-    secrets = Secrets()
-    for _ in range(2):
-        assert secrets.without({"a": 1, "b": 2, "token": 3}) == {"a": 1, "b": 2}
-        assert len(secrets._known) <= 2

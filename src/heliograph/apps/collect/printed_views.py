@@ -8,17 +8,22 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.apps.collect.model import ExponentialPoint, SpanEvent, SpanLink, SummaryPoint
+from heliograph.apps.collect.redacted_batches import redact_batch
 from heliograph.apps.collect.terminal_text import log_line, metric_row, trace_lines
 from heliograph.apps.collect.traces import Moments, Traces
+from heliograph.catalog.redaction import Secrets
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from heliograph.apps.collect.model import Batch, Metric, Point, Source
     from heliograph.apps.collect.terminal_text import Line
+
+# Shared by all batches, because it remembers which routes have a secret parameter.
+_SECRETS: Final = Secrets()
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +56,7 @@ class Viewer:
 
     def add(self, batch: Batch, now: float) -> list[View]:
         """Take what arrived; return what is to be shown of it at once."""
+        batch = redact_batch(batch, _SECRETS)
         for span in batch.spans:
             self._traces.add(span, now)
         views: list[View] = []
@@ -104,6 +110,7 @@ def _series(metric: Metric, point: Point) -> tuple[str, ...]:
 
 def objects(batch: Batch) -> Iterator[dict[str, Any]]:
     """One object for each span, each point of a metric, and each log record."""
+    batch = redact_batch(batch, _SECRETS)
     for span in batch.spans:
         yield {"kind": "span", **_fields(span), **_source(span.source)}
     for metric in batch.metrics:

@@ -18,12 +18,14 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
-from heliograph.apps.verdict.expected import TYPES, nearest, squeezed
+from heliograph.apps.verdict.expected import TYPES, nearest
 from heliograph.apps.verdict.findings import LIMIT, Findings
+from heliograph.catalog import semconv
 from heliograph.catalog.exported import ORPHAN, TRUNCATED
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog.model import Severity
 from heliograph.catalog.patterns import compile_pattern
+from heliograph.catalog.redaction import REDACTED, is_secret
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -35,11 +37,6 @@ if TYPE_CHECKING:
 _AMBIENT: Final = ("code.", "exception.", "log.", "otel.", "telemetry.", "thread.")
 _MARKS: Final = frozenset({"error.type", "event.name", TRUNCATED, ORPHAN})
 
-# The live page leaves out more, such as `session.id`: OpenTelemetry's conventions declare that one.
-_SECRETS: Final = frozenset(
-    {"accesstoken", "apikey", "authorization", "clientsecret", "cookie", "passwd", "password"}
-    | {"privatekey", "refreshtoken", "secret", "setcookie", "token"}
-)
 _INSTRUMENTS: Final = {
     ("sum", True): "counter",
     ("sum", False): "updowncounter",
@@ -447,7 +444,7 @@ class Judge:
         """Report attributes that are sensitive by the catalog or by their name."""
         withheld = frozenset() if isinstance(of, tuple) else of.withheld
         for key in attributes:
-            if (self._secret(key) or key in withheld) and "REDACTED" not in str(attributes[key]):
+            if (self._secret(key) or key in withheld) and not _is_redacted(attributes[key]):
                 signal, name = of if isinstance(of, tuple) else (of.signal, of.received_as)
                 self.findings.add(
                     "sensitive",
@@ -463,7 +460,12 @@ class Judge:
     def _is_secret(self, name: str) -> bool:
         if name in self.expected.sensitive:
             return True
-        return squeezed(name.rpartition(".")[2]) in _SECRETS
+        # The semantic conventions define a few such attributes for export, such as `session.id`.
+        return is_secret(name) and name not in semconv.load().attributes
+
+
+def _is_redacted(value: Value) -> bool:
+    return value == REDACTED or "REDACTED" in str(value)
 
 
 def _sensitive(name: str) -> tuple[str, str]:

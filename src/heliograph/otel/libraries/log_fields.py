@@ -16,6 +16,7 @@ from typing import Any, Final
 from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
+from heliograph.catalog.redaction import REDACTED, sensitive_log_fields
 from heliograph.otel.recording.exceptions import span_left_by
 
 _OUTSIDE: Final[dict[str, Any]] = {
@@ -68,8 +69,11 @@ def _complete(record: logging.LogRecord) -> None:
             fields["otelSpanID"] = f"{context.span_id:016x}"
             fields["otelTraceSampled"] = context.trace_flags.sampled
     if ever_bound:
+        # Any handler may export the record. Sensitive fields are masked rather than omitted,
+        # because a format that names a missing field loses the whole line.
+        sensitive = sensitive_log_fields()
         for name, value in bound().items():
-            fields.setdefault(name, value)
+            fields.setdefault(name, REDACTED if name in sensitive else value)
 
 
 def set_format() -> None:

@@ -30,7 +30,7 @@ from heliograph.catalog.exported import (
     EXCEPTION_STACKTRACE,
     EXCEPTION_TYPE,
 )
-from heliograph.catalog.secrets import is_secret, without_secrets
+from heliograph.catalog.redaction import REDACTED, is_secret, redact_text, sensitive_log_fields
 from heliograph.otel.libraries.log_fields import NAMES
 from heliograph.otel.process.forks import HOME, begin_anew
 from heliograph.otel.recording.attributes import add_text, free_value
@@ -147,11 +147,12 @@ class LoggingRecords:
             for key, value in vars(record).items()
             if key not in _USUAL and (key not in fields or value is not fields[key])
         } | dict(logged)
+        sensitive = sensitive_log_fields()
         for key, value in islice(extra.items(), limits.items):
             name = encodable(str(key))
-            if value is not None and not is_secret(name):
+            if value is not None and name not in sensitive and not is_secret(name):
                 kept = free_value(value, limits)
-                found[name] = without_secrets(kept) if isinstance(kept, str) else kept
+                found[name] = redact_text(kept) if isinstance(kept, str) else kept
         if record.stack_info:
             add_text(found, "code.stacktrace", encodable(record.stack_info), limits.stacktrace)
         if raised is not None:
@@ -171,6 +172,12 @@ def _said(
         return _message(record), EMPTY, raised
     fields = dict(logged)
     text = next((fields.pop(key) for key in _TEXTS if key in fields), logged)
+    if text is logged:  # without a message, the fields themselves become the body
+        sensitive = sensitive_log_fields()
+        text = {
+            key: REDACTED if key in sensitive or is_secret(str(key)) else value
+            for key, value in logged.items()
+        }
     failed = fields.pop("exc_info", None)  # structlog's: true, or what was raised
     if failed is True:
         failed = sys.exc_info()

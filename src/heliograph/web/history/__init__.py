@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.catalog.secrets import Secrets, sensitive_attributes
+from heliograph.catalog.redaction import Secrets, sensitive_attributes
 from heliograph.web.history.history import History, Series
 from heliograph.web.history.worker import Worker
 

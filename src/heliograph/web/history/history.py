@@ -16,7 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.catalog.secrets import Secrets
+from heliograph.catalog.redaction import Secrets
 from heliograph.metrics.shared.folder import FolderError
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover

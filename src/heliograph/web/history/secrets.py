@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names of `heliograph.catalog.secrets` that programs may import from here."""
+"""Re-exports of `heliograph.catalog.redaction`, which keep this import path working."""
 
-from heliograph.catalog.secrets import Secrets, sensitive_attributes
+from heliograph.catalog.redaction import Secrets, sensitive_attributes
 
 __all__ = ["Secrets", "sensitive_attributes"]

@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redaction of received batches before `heliograph collect` prints them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from heliograph.apps.collect.model import Batch
+from heliograph.catalog.redaction import REDACTED
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from heliograph.apps.collect.model import Source, Value
+    from heliograph.catalog.redaction import Secrets
+
+
+def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
+    """Return a copy of a batch with the same redaction as on the live page.
+
+    An attribute with a secret name keeps its name, so that the user sees that it was sent.
+    """
+    sources: dict[int, Source] = {}
+
+    def masked(attributes: Mapping[str, Value]) -> dict[str, Value]:
+        return dict.fromkeys(attributes, REDACTED) | secrets.without(attributes)
+
+    def each_masked(items: Iterable[Any]) -> tuple[Any, ...]:
+        return tuple(replace(item, attributes=masked(item.attributes)) for item in items)
+
+    def source(original: Source) -> Source:
+        if id(original) not in sources:
+            sources[id(original)] = replace(original, resource=masked(original.resource))
+        return sources[id(original)]
+
+    # Spans come first, because their routes identify the secrets in the paths that logs mention.
+    spans = tuple(
+        replace(
+            span,
+            source=source(span.source),
+            attributes=masked(span.attributes),
+            name=secrets.text(span.name),
+            status_message=secrets.text(span.status_message),
+            events=each_masked(replace(each, name=secrets.text(each.name)) for each in span.events),
+            links=each_masked(span.links),
+        )
+        for span in batch.spans
+    )
+    metrics = tuple(
+        replace(metric, source=source(metric.source), points=each_masked(metric.points))
+        for metric in batch.metrics
+    )
+    logs = tuple(
+        replace(
+            log,
+            source=source(log.source),
+            attributes=masked(log.attributes),
+            body=secrets.cleaned({"body": log.body})["body"],
+        )
+        for log in batch.logs
+    )
+    return Batch(spans, metrics, logs)

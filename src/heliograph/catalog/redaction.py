@@ -1,0 +1,364 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redaction (scrubbing) of passwords, tokens and other secrets, by pattern matching.
+
+This module holds the only list of secret names. From the narrowest to the widest, it offers:
+
+*   `is_secret`, which classifies the name of a field or attribute;
+*   `redact_url` and `redacted_urls`, which also apply to everything that is exported;
+*   `redact_text`, for values that no catalog declares;
+*   `Secrets`, for what the live page stores and `heliograph collect` prints.
+
+The input is often controlled by a client, so every function must take linear time. Each pattern
+therefore starts at a delimiter that the rest of the pattern can't consume, or always succeeds.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph._core.declared_catalogs import bridges
+from heliograph.catalog.installed_catalogs import builtin_folder, reach
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from heliograph.catalog.catalog import Catalog
+
+# Standalone modules that have a URL attribute get a copy of the following section. It must run on
+# Python 3.10, fit in 88 columns, and use only the imports of `outputs/standalone_runtime.py`.
+# fmt: off
+# -- Redaction of URLs -----------------------------------------------------------------
+
+REDACTED: Final = "***"
+HTTP_ROUTE: Final = "http.route"
+URL_ATTRIBUTES: Final = frozenset({
+    "url.full", "url.original", "url.path", "url.query", "url.fragment",
+    "http.url", "http.target", "browser.document.url.full", "vcs.repository.url.full",
+    "cicd.pipeline.run.url.full", "cicd.pipeline.task.run.url.full",
+    "cicd.worker.url.full", "http.request.header.referer",
+    "http.response.header.location",
+})
+
+# Matches names in snake case. Most words may end a longer word (`csrftoken`), but none
+# may start one (`max_tokens`, `secretary`).
+_SECRET_NAME: Final = re.compile(
+    r"(?:pass_?(?:word|wd|phrase|code)s?|secrets?|cookies?|credentials?|authorization"
+    r"|(?<!_first_)(?<!_max_)(?<!_per_)token|(?:access|api|auth|refresh)_?tokens"
+    r"|(?:api|access|account|encryption|hmac|private|secret|session|signing)_?keys?"
+    r"|sess(?:ion)?_?id|saml_?response|credit_?card|card_?number|social_?security"
+    r"|_(?:pwd|jwt|bearer|[cx]srf|t?otp|cv[cv]|ssn))"
+    r"_(?!(?:count|expires|expiry|length|limit|ttl|type|usage)_)"
+    r"|(?:_auth|_signature|^_session|(?:admin|db|mail|smtp|user)_?pass)_$"
+)
+# Too common to count as secrets anywhere but in a URL.
+_SECRET_IN_URLS: Final = frozenset({"code", "key", "pass", "sid", "sig"})
+_WORD_BOUNDARY: Final = re.compile(
+    r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])"
+)
+_USERINFO: Final = re.compile(r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@')
+# Also matches in a percent-encoded URL, such as the value of `?next=`.
+_PARAMETER: Final = re.compile(
+    r"(?:[?&;#]|%(?:25)?(?:3[Ff]|26))"
+    r"([\w.\[\]-]{0,128}(?:%5[BDbd][\w.-]{0,64}){0,8})(?:=|%(?:25)?3[Dd])"
+)
+_PARAMETER_VALUE: Final = re.compile(r"[^&]+")
+_URL_PARTS: Final = re.compile(r"(\w+://[^/?]*|)([^?]*)(.*)", re.DOTALL)
+# Route templates: `{token}`, `<str:token>`, `(?P<token>[^/]+)` and `:token`.
+_PLACEHOLDER: Final = re.compile(r"[{<(*]|^:")
+_REGEX_SYNTAX: Final = re.compile(r"\[[^][]*\]|[$^\\]|(?<=/)\?")
+_VARIABLE_DEPTH: Final = re.compile(r"path:|:path|\.[*+]|/\*|\)\?|\(\?:")
+_ONE_TIME_LINK: Final = re.compile(r"activat|confirm|invit|reset|verif")
+
+
+@lru_cache(4096)
+def is_secret(name: str) -> bool:
+    """Return whether a name suggests a password, a token or a similar secret."""
+    return bool(_SECRET_NAME.search(_WORD_BOUNDARY.sub("_", f" {name} ").lower()))
+
+
+def redact_url(url: str, route: str = "") -> str:
+    """Redact credentials, secret query parameters and secret path segments.
+
+    Args:
+        url: An absolute URL, or a path with an optional query.
+        route: The template that the path matched, such as `/reset/{token}`.
+    """
+    if "@" in url:
+        url = _USERINFO.sub(f"://{REDACTED}@", url)
+    if "=" in url or "%" in url:
+        url = _redact_parameters(url, _PARAMETER_VALUE)
+    if route and (template := _secret_route(route)):
+        origin, path, query = _URL_PARTS.split(url, maxsplit=1)[1:4]
+        redacted = None
+        if not _VARIABLE_DEPTH.search(route):
+            redacted = _redact_path(path, template)
+        if redacted is None:  # the secret could be any segment that is not a literal
+            literals = {"", *template}
+            parts = path.split("/")
+            redacted = "/".join(p if p in literals else REDACTED for p in parts)
+        url = origin + redacted + query
+    return url
+
+
+def redacted_urls(attributes: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the redacted values of those URL attributes that contain a secret."""
+    changed: dict[str, Any] = {}
+    for name in URL_ATTRIBUTES.intersection(attributes):
+        value = redacted = attributes[name]
+        route = str(attributes.get(HTTP_ROUTE, ""))
+        if isinstance(value, str) and name in {"url.query", "url.fragment"}:
+            redacted = redact_url(f"?{value}")[1:]
+        elif isinstance(value, str):
+            redacted = redact_url(value, route)
+        elif type(value) in {list, tuple}:  # a captured header
+            redacted = value.__class__(redact_url(str(each), route) for each in value)
+        if redacted is not value and redacted != value:
+            changed[name] = redacted
+    return changed
+
+
+@lru_cache(4096)
+def _is_secret_parameter(name: str) -> bool:
+    return is_secret(re.sub("%5[BDbd]", "_", name)) or name.lower() in _SECRET_IN_URLS
+
+
+def _redact_parameters(text: str, value_pattern: re.Pattern[str]) -> str:
+    if not any(map(_is_secret_parameter, _PARAMETER.findall(text))):
+        return text  # the common case, which is faster than the loop
+    parts: list[str] = []
+    copied = position = 0
+    while found := _PARAMETER.search(text, position):
+        secret, position = _is_secret_parameter(found[1]), found.end()
+        if secret and (value := value_pattern.match(text, position)):
+            parts += text[copied:position], REDACTED
+            copied = position = value.end()
+    return "".join(parts) + text[copied:]
+
+
+@lru_cache(1024)
+def _secret_route(route: str) -> tuple[str, ...]:
+    """Return the segments of a route, or nothing if it has no secret parameter.
+
+    A secret parameter becomes `REDACTED`, and any other parameter an empty string.
+    """
+    ambiguous = _SECRET_IN_URLS if _ONE_TIME_LINK.search(route) else frozenset[str]()
+    segments = _REGEX_SYNTAX.sub("", route).strip("/").split("/")
+    for position, segment in enumerate(segments):
+        if _PLACEHOLDER.search(segment):
+            names = re.findall(r"\w+", segment)
+            secret = any(is_secret(name) or name in ambiguous for name in names)
+            segments[position] = REDACTED if secret else ""
+    return tuple(segments) if REDACTED in segments else ()
+
+
+def _redact_path(path: str, template: tuple[str, ...]) -> str | None:
+    """Redact the secret segments of a path, or return None if it doesn't match.
+
+    Matching starts at the end, because a mounted application's routes lack its prefix.
+    """
+    stripped = path.rstrip("/")
+    segments = stripped.split("/")
+    if len(segments) < len(template):
+        return None
+    for position, expected in enumerate(template, len(segments) - len(template)):
+        if expected == REDACTED:
+            segments[position] = REDACTED
+        elif expected and expected != segments[position]:
+            return None
+    return "/".join(segments) + path[len(stripped) :]
+
+
+# -- Redaction of free text ------------------------------------------------------------
+# fmt: on
+
+# Only single characters get possessive quantifiers: on groups, they are buggy in early Python 3.11.
+# A string literal, which may be truncated. Its quotes are escaped if it is inside another literal.
+_QUOTED: Final = (
+    r"""[bru]?(?:"(?:[^"\\]|\\.)*"?|'(?:[^'\\]|\\.)*'?"""
+    r"""|\\++"(?:[^\\]|\\++[^"])*(?:\\++")?|\\++'(?:[^\\]|\\++[^'])*(?:\\++')?)"""
+)
+# Punctuation only ends an unquoted value where it looks like a separator, since passwords have it.
+_UNQUOTED: Final = r"""(?:[^\s&;,"']|[;,"'](?=[^\s&;,"')\]}>])(?![\w.-]++=))+"""
+_BRACKETED: Final = rf"""\w*+[\[({{](?:{_QUOTED}|[^\])}}"'\n])*[\])}}]?"""
+_SCHEME: Final = r"(?i:bearer|basic|token|jwt|api-?key|negotiate|ntlm) ++"
+_VALUE: Final = re.compile(rf"{_QUOTED}|(?:{_SCHEME})?(?:{_BRACKETED})?(?:{_UNQUOTED})?")
+_QUERY_VALUE: Final = re.compile(_UNQUOTED)
+# A cookie header or a digest consists of several values, so it extends to the end of the line.
+_HEADER_NAMES: Final = ("authorization", "cookie")
+_HEADER_VALUE: Final = re.compile(
+    rf"{_QUOTED}|{_BRACKETED}|{_SCHEME}{_UNQUOTED}|\*++(?!\S)|[^\r\n]*"
+)
+_SQL_PLACEHOLDER: Final = re.compile(r"(?:\?|%s|%\(\w++\)s|\$\d++|:[a-z_]\w*+)(?![^\s,)])")
+_NAMED_VALUE: Final = re.compile(
+    r"""
+    (?<![\w.-]) (?:
+        (--[\w-]++) [ ]++ (?!-)                             # --password x
+      | ([\w.-]++) (?:
+            [\\"'\]]*+ [ \t]*+ (?:=>|=(?!=[ ])|:) [ \t]*+   # password=x, "password": "x"
+          | \)= | %5[Dd]=                                   # (password)=(x), a%5Bpassword%5D=x
+          | \\?" (?:\r\n|\\r\\n){2}                         # a field of a multipart form
+        )
+    )
+    | [(\[] b?["'] ([\w.-]++) ["'],[ ]?                     # ("password", "x")
+      (?= b?(?:"[^"]*+"|'[^']*+') [)\]] )
+    """,
+    re.VERBOSE,
+)
+_BEARER: Final = re.compile(
+    r"(?i)\b(bearer|basic) ++(?!authentication|authorization)[\w.~+/=-]{8,}"
+)
+# JSON Web Tokens and Flask's session cookies start with `{"` in Base64.
+_SIGNED_JSON: Final = re.compile(r"(?<![\w-])eyJ[\w-]{8,}+\.[\w-]++\.[\w-]*+")
+_PRIVATE_KEY: Final = re.compile(r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?:[^-]|-(?!----))*")
+_SQL_PARAMETERS: Final = re.compile(r"(\[parameters: ).*")  # in SQLAlchemy's errors
+# In PostgreSQL's constraint violations and SQLAlchemy's statement log.
+_SQL_VALUES: Final = re.compile(
+    r"(Failing row contains |\[(?:generated in|cached since|no key|raw sql)[^\]\n]{0,80}\] ).*"
+)
+_NAME: Final = re.compile(r"[\w.-]{1,128}")
+_PATH_IN_TEXT: Final = re.compile(r"""/[^\s"'?]*+""")
+
+# The keys of a span, log record or series that hold the application's data.
+_DATA_KEYS: Final = frozenset({"attributes", "body", "message", "name"})
+_MAX_NAME_LENGTH: Final = 128
+_MAX_CACHED_TEXT_LENGTH: Final = 1024
+_MAX_SECRET_ROUTES: Final = 64
+
+
+def redact_text(text: str) -> str:
+    """Redact values that follow a secret name or have the format of a credential."""
+    return _redact_cached(text) if len(text) <= _MAX_CACHED_TEXT_LENGTH else _redact_text(text)
+
+
+def _redact_text(text: str) -> str:
+    text = _PRIVATE_KEY.sub(rf"\1{REDACTED}", text)
+    text = _USERINFO.sub(f"://{REDACTED}@", text)
+    text = _redact_parameters(_redact_named_values(text), _QUERY_VALUE)
+    if "eyJ" in text:
+        text = _SIGNED_JSON.sub(REDACTED, text)
+    return _BEARER.sub(rf"\1 {REDACTED}", text)
+
+
+_redact_cached: Final = lru_cache(4096)(_redact_text)  # queries, hosts and paths repeat
+
+
+def _redact_named_values(text: str) -> str:
+    parts: list[str] = []
+    copied = position = 0
+    while found := _NAMED_VALUE.search(text, position):
+        name, position = (found[1] or found[2] or found[3])[-_MAX_NAME_LENGTH:], found.end()
+        if not is_secret(name) or _SQL_PLACEHOLDER.match(text, position):
+            continue
+        pattern = _HEADER_VALUE if name.lower().endswith(_HEADER_NAMES) else _VALUE
+        if (value := pattern.match(text, position)) and value[0]:
+            parts += text[copied:position], REDACTED
+            copied = position = value.end()
+    return "".join(parts) + text[copied:]
+
+
+class Secrets:
+    """Redacts spans, log records and metric series before they are stored or printed.
+
+    In addition to `redact_text`, it redacts SQL parameters. It also remembers routes that have a
+    secret parameter, because access logs and error messages repeat a path without its route.
+
+    Args:
+        names: Additional attributes to omit, such as a catalog's sensitive ones, or a function
+            that returns them if they can still change.
+    """
+
+    def __init__(self, names: Iterable[str] | Callable[[], frozenset[str]] = ()) -> None:
+        self._names = names
+        self._sensitive = names() if callable(names) else frozenset(names)
+        self._routes: frozenset[tuple[str, ...]] = frozenset()  # replaced, as threads share it
+
+    def cleaned(self, made: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a redacted copy of a span, log record or series from `panels.display_data`."""
+        if callable(self._names) and not (names := self._names()) <= self._sensitive:
+            # Names are never removed, because the last spans arrive after their bridge shut down.
+            self._sensitive |= names
+        found = {key: self._redact(made[key]) if key in _DATA_KEYS else made[key] for key in made}
+        if "events" in made:
+            found["events"] = [self.cleaned(each) for each in made["events"]]
+        return found
+
+    def without(self, attributes: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the attributes whose names are not secret, with their values redacted."""
+        if HTTP_ROUTE in attributes:
+            self._remember_route(str(attributes[HTTP_ROUTE]))
+        return {
+            key: value if key == HTTP_ROUTE else self._redact(value)
+            for key, value in {**attributes, **redacted_urls(attributes)}.items()
+            if key not in self._sensitive and not is_secret(key)
+        }
+
+    def text(self, text: str) -> str:
+        """Return a string with the secrets in it redacted."""
+        text = _SQL_PARAMETERS.sub(rf"\1{REDACTED}]", text)
+        text = _SQL_VALUES.sub(rf"\1{REDACTED}", text)
+        if self._routes:
+            text = _PATH_IN_TEXT.sub(self._redact_known_path, text)
+        return redact_text(text)
+
+    def _redact(self, value: Any) -> Any:
+        if isinstance(value, str):
+            return self.text(value)
+        if isinstance(value, dict):
+            return self.without(value)
+        if not isinstance(value, list):
+            return value
+        name = value[0] if len(value) == 2 else None
+        if isinstance(name, str) and _NAME.fullmatch(name) and is_secret(name):
+            return [name, REDACTED]  # a header or form field as a pair
+        return [self._redact(each) for each in value]
+
+    def _remember_route(self, route: str) -> None:
+        template = _secret_route(route)
+        # A route without a literal segment, such as `/{token}`, would match every path.
+        if set(template) - {"", REDACTED} and len(self._routes) < _MAX_SECRET_ROUTES:
+            self._routes |= {template}
+
+    def _redact_known_path(self, found: re.Match[str]) -> str:
+        path = found[0].rstrip(".,:;)]")
+        if path.endswith(".py") or any(map(_PLACEHOLDER.search, path.split("/"))):
+            return found[0]  # a frame of a stack trace, or the route itself
+        suffix = found[0][len(path) :]
+        for template in self._routes:
+            path = _redact_path(path, template) or path
+        return path + suffix
+
+
+def sensitive_attributes(catalog: Catalog) -> frozenset[str]:
+    """Return the attribute names of a catalog's sensitive fields."""
+    return frozenset(
+        use.field.attribute
+        for event in catalog.events.values()
+        for use in (*event.measurements, *event.metadata)
+        if use.field.sensitive and use.field.attribute is not None
+    )
+
+
+def sensitive_log_fields() -> frozenset[str]:
+    """Return the keys and attribute names that the running bridges' catalogs mark sensitive.
+
+    The catalogs that ship with heliograph don't count: their sensitive keys, such as `params` and
+    `context`, mean something else in an application's log records.
+    """
+    running: list[Any] = bridges
+    return _sensitive_names(*[bridge.catalog for bridge in running])
+
+
+@lru_cache(1)
+def _sensitive_names(*catalogs: Catalog) -> frozenset[str]:
+    built_in = reach(builtin_folder())  # `own_names` would scan all entry points
+    return frozenset(
+        name
+        for catalog in catalogs
+        for document in catalog.documents
+        if not (built_in / f"{document.name}.yaml").is_file()
+        for field in document.fields.values()
+        if field.sensitive
+        for name in (field.key, field.attribute or field.key)
+    )

@@ -1,0 +1,200 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redaction of secret names, URLs and free text."""
+
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from heliograph.catalog import Catalog, load, load_text, redaction, secrets
+from heliograph.catalog.redaction import (
+    Secrets,
+    is_secret,
+    redact_text,
+    redact_url,
+    redacted_urls,
+    sensitive_log_fields,
+)
+
+SECRET_NAMES = """
+    password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken
+    X-CSRFToken XSRF-TOKEN jwt JSESSIONID session session_key auth basic_auth SECRET_KEY api_keys
+    aws_secret_access_key X-Amz-Signature AccountKey refresh_tokens otp ssn credit_card SAMLResponse
+"""
+HARMLESS_NAMES = """
+    max_tokens tokenizer token_count llm.token_count.prompt gen_ai.token.type time_to_first_token
+    author auth.method secretary key cache_key code status_code pass bypass sid sessions footprint
+"""
+
+
+@pytest.mark.parametrize("name", SECRET_NAMES.split())
+def test_secret_names(name):
+    assert is_secret(name)
+
+
+@pytest.mark.parametrize("name", HARMLESS_NAMES.split())
+def test_harmless_names(name):
+    assert not is_secret(name)
+
+
+@pytest.mark.parametrize(
+    ("url", "route", "expected"),
+    [
+        ("https://ada:p@ss@host/x?a=1", "", "https://***@host/x?a=1"),
+        ("https://host/@ada?to=a@b.example", "", "https://host/@ada?to=a@b.example"),
+        ("/a?sig=x&X-Amz-Signature=y&n=1", "", "/a?sig=***&X-Amz-Signature=***&n=1"),
+        ("/a?code=x&key=y&token=&max_tokens=5", "", "/a?code=***&key=***&token=&max_tokens=5"),
+        ("/a?user%5Bpassword%5D=x y#z&n=1", "", "/a?user%5Bpassword%5D=***&n=1"),
+        ("/a?next=%2Fb%3Ftoken%3Dx&n=1", "", "/a?next=%2Fb%3Ftoken%3D***&n=1"),
+        ("/a#access_token=x", "", "/a#access_token=***"),
+        ("/a;jsessionid=x", "", "/a;jsessionid=***"),
+        ("/reset/17/x?n=1", "/reset/{user}/{token}", "/reset/17/***?n=1"),
+        ("http://h/reset/MQ/x/", "reset/<uidb64>/<token>/", "http://h/reset/MQ/***/"),
+        ("/mounted/p/join/x", "/<project>/join/<string:token>", "/mounted/p/join/***"),
+        ("/t/x/7/", r"^t/(?P<token>[^/.]+)/(?P<pk>\d+)/?$", "/t/***/7/"),
+        ("/t/x", "/t/:apiKey", "/t/***"),
+        ("/confirm-email/x/", "confirm-email/<key>/", "/confirm-email/***/"),
+        ("/countries/de", "/countries/{code}", "/countries/de"),
+        ("/token/7", "/token/{id}", "/token/7"),
+        # The position of the secret is uncertain, so only literal segments remain.
+        ("/f/x/a/b", "/f/{token}/{rest:path}", "/f/***/***/***"),
+        ("/f/x", "/f/{token}/done", "/f/***"),
+        ("/x", "/a/b/{token}", "/***"),
+    ],
+)
+def test_url_redaction(url, route, expected):
+    assert redact_url(url, route) == expected
+
+
+def test_only_changed_url_attributes_are_returned():
+    attributes = {
+        "http.route": "/reset/{token}",
+        "url.path": "/reset/x",
+        "url.query": "token=x&n=1",
+        "url.full": 7,
+        "http.target": "/reset/***",
+        "http.request.header.referer": ("http://h/reset/x",),
+        "note": "/a?token=x",
+    }
+    assert redacted_urls(attributes) == {
+        "url.path": "/reset/***",
+        "url.query": "token=***&n=1",
+        "http.request.header.referer": ("http://h/reset/***",),
+    }
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("{'password': ['a]b', 'c'], 'n': ['1']}", "{'password': ***, 'n': ['1']}"),
+        ("user=a&password1=x&password2=y&n=1", "user=a&password1=***&password2=***&n=1"),
+        ("[('password', 'a b'), ('n', '1')]", "[('password', ***), ('n', '1')]"),
+        ("[(b'authorization', b'Token x')]", "[(b'authorization', ***)]"),
+        (r'{"password": "a\"b", "n": 1}', '{"password": ***, "n": 1}'),
+        (r'"{\"password\": \"a b\", \"n\": 1}"', r'"{\"password\": ***, \"n\": 1}"'),
+        ("User(password=Secret('a b'), n=1)", "User(password=***, n=1)"),
+        ("auth=('ada', 'x') n=1", "auth=*** n=1"),
+        ("password=a,b;c'd(e) n=1", "password=*** n=1"),
+        ("PWD=a;UID=ada", "PWD=***;UID=ada"),
+        ("{'password': 'truncat", "{'password': ***"),
+        ("user[password]=x user%5Bpassword%5D=y", "user[password]=*** user%5Bpassword%5D=***"),
+        ("Authorization: Token x next", "Authorization: *** next"),
+        ('Authorization: Digest user="a", response="x"\nHost: h', "Authorization: ***\nHost: h"),
+        ("Cookie: a=x; b=y\r\nHost: h", "Cookie: ***\r\nHost: h"),
+        ('name="password"\r\n\r\nx\r\n--', 'name="password"\r\n\r\n***\r\n--'),
+        ("run --password x --user ada", "run --password *** --user ada"),
+        ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
+        ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
+        ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
+        ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
+        ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
+    ],
+)
+def test_text_redaction(text, expected):
+    assert redact_text(text) == expected
+    assert redact_text(expected) == expected
+    assert redact_text(f"{'x' * 2000} {text}").endswith(f" {expected}")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "max_tokens=5 token_count: 7",
+        "exit code=1 key=orders",
+        "Basic authentication failed",
+        'UPDATE users SET "password" = %s, token = ? WHERE id = 1',
+        "    if not token:\n  File x",
+        "if token == expected",
+    ],
+)
+def test_harmless_text_is_unchanged(text):
+    assert Secrets().text(text) == text
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("[SQL: x]\n[parameters: ('a]', 'b')]\n(Help)", "[SQL: x]\n[parameters: ***]\n(Help)"),
+        ("[parameters: ('truncat", "[parameters: ***]"),
+        ("[generated in 0.0001s] ('a', 'b')", "[generated in 0.0001s] ***"),
+        ("DETAIL:  Failing row contains (1, b).", "DETAIL:  Failing row contains ***"),
+    ],
+)
+def test_sql_parameters_are_redacted_for_display_only(text, expected):
+    assert Secrets().text(text) == expected
+    assert redact_text(text) == text
+
+
+def test_pairs_in_structured_values_are_redacted():
+    pairs = [["X-Api-Key", "x"], ["host", "h"], ["a password", "b"]]
+    assert Secrets().without({"headers": pairs}) == {"headers": [["X-Api-Key", "***"], *pairs[1:]]}
+
+
+def test_paths_in_text_are_redacted_once_their_route_is_known():
+    redactor = Secrets()
+    for route in "/reset/<token>", "/<token>", "/orders/<id>":
+        assert redactor.without({"http.route": route}) == {"http.route": route}
+
+    assert redactor.text("GET http://h/reset/x?n=1") == "GET http://h/reset/***?n=1"
+    assert redactor.text("failed (/reset/x).") == "failed (/reset/***)."
+    for text in "GET /reset/<token>", 'File "/app/reset/views.py"', "GET /orders/7":
+        assert redactor.text(text) == text
+
+
+def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
+    own = load_text(
+        "{catalog: bank, version: 1.0.0, brief: A bank, fields: "
+        "{iban: {type: string, brief: An account, sensitivity: sensitive}}}"
+    )
+    catalog = Catalog([own, *load("modboss").documents])
+    monkeypatch.setattr(redaction, "bridges", [SimpleNamespace(catalog=catalog)])
+    assert sensitive_log_fields() == {"iban", "bank.iban"}
+
+
+def test_former_import_path_still_works():
+    assert secrets.without_secrets("token=x") == "token=***"
+
+
+REPEATED_UNITS = r"""
+    a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
+    token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "unit",
+    [*REPEATED_UNITS.split(), " ", "a ", "bearer ", "[no key", "-----BEGIN PRIVATE KEY-----"],
+)
+def test_redaction_takes_linear_time(unit):
+    def cpu_seconds(length):
+        text = unit * (length // len(unit))
+        redactor = Secrets()
+        redactor.without({"http.route": "/reset/{token}"})
+        started = time.thread_time()
+        for each in text, f"token={text}", f"token=[{text}", f"://{text}@=":
+            redactor.without({"url.full": each, "http.route": f"/{{token}}/{each}"})
+        return time.thread_time() - started
+
+    # Quadratic behavior would take 256 times as long.
+    assert cpu_seconds(32_000) < 80 * cpu_seconds(2_000) + 0.05
