@@ -130,4 +130,4 @@ def test_nothing_ends_before_it_begins() -> None:
 def test_what_nothing_can_encode_is_said() -> None:
     answer = encode("logs", [ReadableLogRecord(LogRecord(timestamp=-1), None)])  # type: ignore[arg-type]
     assert not isinstance(answer, bytes)
-    assert answer.word == "unencodable"
+    assert answer.code == "unencodable"
