@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The `Client` protocol that a link sends requests through, and the Modbus function codes."""
+"""The `Client` protocol that a link sends requests through, and its method names."""
 
 from __future__ import annotations
 
 from abc import abstractmethod
 from typing import TYPE_CHECKING, Final, Literal, Protocol, TypeAlias
+
+from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -13,28 +15,28 @@ End: TypeAlias = Literal["closed", "ended", "reset", "silence", "corrupt"]
 """The reason why a connection was closed."""
 
 FUNCTIONS: Final[dict[int, str]] = {
-    1: "read_coils",
-    2: "read_discrete_inputs",
-    3: "read_holding_registers",
-    4: "read_input_registers",
-    5: "write_coil",
-    6: "write_register",
-    15: "write_coils",
-    16: "write_registers",
-    22: "mask_write_register",
-    43: "read_identification",
+    fc.READ_COILS: "read_coils",
+    fc.READ_DISCRETE_INPUTS: "read_discrete_inputs",
+    fc.READ_HOLDING_REGISTERS: "read_holding_registers",
+    fc.READ_INPUT_REGISTERS: "read_input_registers",
+    fc.WRITE_SINGLE_COIL: "write_coil",
+    fc.WRITE_SINGLE_REGISTER: "write_register",
+    fc.WRITE_MULTIPLE_COILS: "write_coils",
+    fc.WRITE_MULTIPLE_REGISTERS: "write_registers",
+    fc.MASK_WRITE_REGISTER: "mask_write_register",
+    fc.READ_DEVICE_IDENTIFICATION: "read_identification",
 }
 """The name of the client method for each function code."""
 OBJECTS: Final = {
-    1: "coil",
-    2: "discrete_input",
-    3: "holding_register",
-    4: "input_register",
-    5: "coil",
-    6: "holding_register",
-    15: "coil",
-    16: "holding_register",
-    22: "holding_register",
+    fc.READ_COILS: "coil",
+    fc.READ_DISCRETE_INPUTS: "discrete_input",
+    fc.READ_HOLDING_REGISTERS: "holding_register",
+    fc.READ_INPUT_REGISTERS: "input_register",
+    fc.WRITE_SINGLE_COIL: "coil",
+    fc.WRITE_SINGLE_REGISTER: "holding_register",
+    fc.WRITE_MULTIPLE_COILS: "coil",
+    fc.WRITE_MULTIPLE_REGISTERS: "holding_register",
+    fc.MASK_WRITE_REGISTER: "holding_register",
 }
 """The object type that each data access function code reads or writes."""
 

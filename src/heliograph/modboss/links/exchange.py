@@ -19,6 +19,7 @@ from heliograph.modboss.faults import (
     ReplyTimeoutError,
     UnreachableError,
 )
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.frames import check_response, frames, response_size
 from heliograph.modboss.links.late_responses import (
     LateResponses,
@@ -41,6 +42,7 @@ _log: Final = logging.getLogger("heliograph.modboss")
 _MAX_BYTES_SHOWN: Final = 16
 # A frame has up to 516 bytes, and late responses can arrive together with the expected one.
 _MAX_BUFFERED_BYTES: Final = 4096
+_GATEWAY_TARGET_FAILED: Final = b"\x0b"  # exception code 11
 
 
 class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
@@ -290,8 +292,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._sent = []
         unit, function, address, count = self._last_request
         refused = pdu[0] != function
-        # Exception code 11 comes from a gateway, so the unit itself may still respond.
-        if unit in self._late and not (refused and pdu[1:] == b"\x0b"):
+        # This exception response comes from a gateway, so the unit itself may still respond.
+        if unit in self._late and not (refused and pdu[1:] == _GATEWAY_TARGET_FAILED):
             self._late.responded(unit, function, count, address, refused=refused)
         self._response.set_result(pdu)
 
@@ -317,7 +319,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             return False
         if response.size is None:
             return True
-        if function <= 4:
+        if function in fc.READS:
             return response.size == response_byte_count(function, count)
         return int.from_bytes(frame.pdu[1:3], "big") == address
 
@@ -381,7 +383,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         timed_out = isinstance(exc, ReplyTimeoutError | DesyncError)
         # A gateway may deliver a write's response on the next connection. Reads are not recorded,
         # because some devices disconnect instead of rejecting one, and would fail the probe too.
-        if timed_out or not self._has_transaction_ids or self._last_request[1] > 4:
+        if timed_out or not self._has_transaction_ids or self._last_request[1] not in fc.READS:
             self._record_missed_response()
         if response is self._abandoned:
             response.set_result(None)  # its caller was cancelled

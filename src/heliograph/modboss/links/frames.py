@@ -13,6 +13,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
+from heliograph.modboss.links import function_codes as fc
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -20,7 +22,13 @@ if TYPE_CHECKING:
 
 _MBAP_HEADER: Final = struct.Struct(">HHHB")  # transaction ID, protocol ID (0), length, unit ID
 _MAX_RTU_FRAME_BYTES: Final = 256  # older bytes that have not formed a frame are noise
-EXCEPTION_BIT: Final = 0x80  # set in the function code of an exception response
+_WRITE_RESPONSE_BYTES: Final = {
+    fc.WRITE_SINGLE_COIL: 5,
+    fc.WRITE_SINGLE_REGISTER: 5,
+    fc.WRITE_MULTIPLE_COILS: 5,
+    fc.WRITE_MULTIPLE_REGISTERS: 5,
+    fc.MASK_WRITE_REGISTER: 7,
+}
 
 
 class Frame(NamedTuple):
@@ -85,7 +93,7 @@ class Rtu:
         """Decode the first frame, skipping any leading noise."""
         for start in range(len(data) - 3):
             unit, function = data[start], data[start + 1]
-            if start and wanted is not None and (unit, function & ~EXCEPTION_BIT) != wanted:
+            if start and wanted is not None and (unit, function & ~fc.EXCEPTION_BIT) != wanted:
                 continue
             size = self._size(data[start + 1 :])
             end = start + size + 3
@@ -124,16 +132,16 @@ def frames(framing: Framing, size: Callable[[bytes], int]) -> Frames:
 def response_size(pdu: bytes) -> int:
     """Return the expected length of a partly received response PDU, or 0 for an unknown code."""
     function = pdu[0]
-    if function > EXCEPTION_BIT:
+    if function > fc.EXCEPTION_BIT:
         return 2
-    if function <= 4 or function == 23:
+    if function in fc.READS or function == fc.READ_WRITE_MULTIPLE_REGISTERS:
         return 2 + pdu[1]
-    if function == 43:
+    if function == fc.READ_DEVICE_IDENTIFICATION:
         size = 7
         for _ in range(pdu[6] if len(pdu) > 6 else 0):
             size += 2 + (pdu[size + 1] if len(pdu) > size + 1 else 0xFF)
         return size
-    return {5: 5, 6: 5, 15: 5, 16: 5, 22: 7}.get(function, 0)
+    return _WRITE_RESPONSE_BYTES.get(function, 0)
 
 
 def check_response(pdu: bytes) -> str:
@@ -143,7 +151,7 @@ def check_response(pdu: bytes) -> str:
         return f"the response has unknown function code {pdu[0]}"
     if len(pdu) < size:
         return "the response is too short"
-    return "the response has half a register" if pdu[0] in {3, 4} and pdu[1] & 1 else ""
+    return "the response has half a register" if pdu[0] in fc.REGISTER_READS and pdu[1] & 1 else ""
 
 
 def _crc(data: bytes) -> bytes:

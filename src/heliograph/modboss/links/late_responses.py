@@ -16,6 +16,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from heliograph.modboss.links import function_codes as fc
+
 # An offline unit is probed indefinitely, but no more responses than this ever arrive late.
 _MAX_OUTSTANDING: Final = 4
 
@@ -39,22 +41,25 @@ class ResponseSignature(NamedTuple):
 
 def signature_of(pdu: bytes) -> ResponseSignature:
     """Return the signature of a received response."""
-    function = pdu[0] & 0x7F
-    return ResponseSignature(function, None if pdu[0] > 0x7F else pdu[1] if function <= 4 else 0)
+    function = pdu[0] & ~fc.EXCEPTION_BIT
+    if pdu[0] & fc.EXCEPTION_BIT:
+        return ResponseSignature(function, None)
+    return ResponseSignature(function, pdu[1] if function in fc.READS else 0)
 
 
 def response_byte_count(function: int, count: int) -> int:
     """Return the byte count in the response to a read, or 0 for a write."""
-    if function <= 2:
+    if function in fc.BIT_READS:
         return (count + 7) // 8
-    return 2 * count if function <= 4 else 0
+    return 2 * count if function in fc.READS else 0
 
 
 def response_may_equal_request(function: int, address: int, count: int) -> bool:
     """Return whether the response can be identical to the request, as it is for some writes."""
-    if function <= 2:  # the address's high byte is in the position of the response's byte count
+    if function in fc.BIT_READS:
+        # The high byte of the address is in the position of the response's byte count.
         return response_byte_count(function, count) == 3 == address >> 8
-    return function in {5, 6, 22}
+    return function in fc.SINGLE_WRITES or function == fc.MASK_WRITE_REGISTER
 
 
 class LateResponses:
@@ -97,7 +102,7 @@ class LateResponses:
         """
         outstanding = self.outstanding.get(device_id, ())
         same = ResponseSignature(function, response_byte_count(function, count), (address, count))
-        written = any(each.function > 4 for each in outstanding)
+        written = any(each.function not in fc.READS for each in outstanding)
         return any(each.function == function and (written or each != same) for each in outstanding)
 
     def record_unsolicited(self, device_id: int, response: ResponseSignature) -> bool:
@@ -130,12 +135,14 @@ class LateResponses:
         probe the next one uses the pending request's function code with a different count.
         """
         outstanding = self.outstanding[device_id]
-        if function in {5, 15}:
-            function = 1  # a relay board may only support coils
-        if self._failed_probes.get(device_id, 0) % 2 == 0 or function > 4:
-            return (4 if outstanding[0].function == 3 else 3), 1
+        if function in fc.COIL_WRITES:
+            function = fc.READ_COILS  # a relay board may only support coils
+        if self._failed_probes.get(device_id, 0) % 2 == 0 or function not in fc.READS:
+            if outstanding[0].function == fc.READ_HOLDING_REGISTERS:
+                return fc.READ_INPUT_REGISTERS, 1
+            return fc.READ_HOLDING_REGISTERS, 1
         sizes = {each.size for each in outstanding if each.function == function}
-        step = 8 if function <= 2 else 1
+        step = 8 if function in fc.BIT_READS else 1
         return function, next(
             count
             for count in range(1, 99, step)

@@ -18,6 +18,7 @@ from heliograph.modboss.faults import (
     OtherValueError,
     exception_reply,
 )
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.exchange import Exchange, describe_request
 
 if TYPE_CHECKING:
@@ -39,31 +40,42 @@ class ModbusClient(Exchange):
 
     async def read_coils(self, address: int, count: int, device_id: int) -> list[int]:
         """Read coils, function 1."""
-        return _bits(await self._request(device_id, 1, address, count, "H", count), count)
+        return _bits(
+            await self._request(device_id, fc.READ_COILS, address, count, "H", count), count
+        )
 
     async def read_discrete_inputs(self, address: int, count: int, device_id: int) -> list[int]:
         """Read discrete inputs, function 2."""
-        return _bits(await self._request(device_id, 2, address, count, "H", count), count)
+        return _bits(
+            await self._request(device_id, fc.READ_DISCRETE_INPUTS, address, count, "H", count),
+            count,
+        )
 
     async def read_holding_registers(self, address: int, count: int, device_id: int) -> list[int]:
         """Read holding registers, function 3."""
-        return _registers(await self._request(device_id, 3, address, count, "H", count))
+        return _registers(
+            await self._request(device_id, fc.READ_HOLDING_REGISTERS, address, count, "H", count)
+        )
 
     async def read_input_registers(self, address: int, count: int, device_id: int) -> list[int]:
         """Read input registers, function 4."""
-        return _registers(await self._request(device_id, 4, address, count, "H", count))
+        return _registers(
+            await self._request(device_id, fc.READ_INPUT_REGISTERS, address, count, "H", count)
+        )
 
     async def write_coil(self, address: int, value: int, device_id: int) -> None:
         """Write one coil, function 5."""
         [wanted] = _coil_values([value])
-        response = await self._request(device_id, 5, address, 0, "H", _COIL_ON * wanted)
+        response = await self._request(
+            device_id, fc.WRITE_SINGLE_COIL, address, 0, "H", _COIL_ON * wanted
+        )
         self._check_confirmation(
             response, address, wanted, int(_confirmed_value(response) == _COIL_ON)
         )
 
     async def write_register(self, address: int, value: int, device_id: int) -> None:
         """Write one holding register, function 6."""
-        response = await self._request(device_id, 6, address, 0, "H", value)
+        response = await self._request(device_id, fc.WRITE_SINGLE_REGISTER, address, 0, "H", value)
         self._check_confirmation(response, address, value, _confirmed_value(response))
 
     async def write_coils(self, address: int, values: Sequence[int], device_id: int) -> None:
@@ -73,7 +85,7 @@ class ModbusClient(Exchange):
             size, "little"
         )
         response = await self._request(
-            device_id, 15, address, count, f"HB{size}s", count, size, bits
+            device_id, fc.WRITE_MULTIPLE_COILS, address, count, f"HB{size}s", count, size, bits
         )
         self._check_confirmation(
             response, address, f"{count} coils", f"{_confirmed_value(response)} coils"
@@ -83,7 +95,9 @@ class ModbusClient(Exchange):
         """Write holding registers, function 16."""
         count = len(values)
         fields = count, 2 * count, *values
-        response = await self._request(device_id, 16, address, count, f"HB{count}H", *fields)
+        response = await self._request(
+            device_id, fc.WRITE_MULTIPLE_REGISTERS, address, count, f"HB{count}H", *fields
+        )
         self._check_confirmation(
             response, address, f"{count} registers", f"{_confirmed_value(response)} registers"
         )
@@ -92,7 +106,7 @@ class ModbusClient(Exchange):
         self, address: int, masks: tuple[int, int], device_id: int
     ) -> None:
         """Modify bits of a holding register, function 22."""
-        response = await self._request(device_id, 22, address, 0, "HH", *masks)
+        response = await self._request(device_id, fc.MASK_WRITE_REGISTER, address, 0, "HH", *masks)
         confirmed = struct.unpack_from(">HH", response, 3)
         wanted, found = (f"masks {each[0]:#06x} and {each[1]:#06x}" for each in (masks, confirmed))
         self._check_confirmation(response, address, wanted, found)
@@ -107,7 +121,9 @@ class ModbusClient(Exchange):
         """
         # The MEI type and the Read Device ID code occupy the address field of other requests.
         mei_and_code = _MEI_READ_DEVICE_ID << 8 | kind
-        response = await self._request(device_id, 43, mei_and_code, 0, "B", first)
+        response = await self._request(
+            device_id, fc.READ_DEVICE_IDENTIFICATION, mei_and_code, 0, "B", first
+        )
         objects, at = {}, 7
         while at + 1 < len(response):
             end = at + 2 + response[at + 1]
@@ -122,7 +138,7 @@ class ModbusClient(Exchange):
     ) -> bytes:
         """Send a request and return the response PDU. `layout` packs the fields after `address`."""
         broadcast = not (device_id or self._has_transaction_ids)
-        if broadcast and function < 5:
+        if broadcast and function in fc.READS:
             raise ValueError(
                 f"{self._endpoint}: device 0 is the broadcast address; it cannot be read"
             )
@@ -142,13 +158,13 @@ class ModbusClient(Exchange):
         if response[0] == function:
             return response
         what = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
-        if response[0] == function | 0x80:
+        if response[0] == function | fc.EXCEPTION_BIT:
             refusal = exception_reply(response[1], what)
             if isinstance(refusal, GatewayTargetError):
                 # The gateway gave up, but the device may still respond.
                 self._record_missed_response()
             raise refusal
-        raise DesyncError(f"{what}: the response is for function {response[0] & 0x7F}")
+        raise DesyncError(f"{what}: the response is for function {response[0] & ~fc.EXCEPTION_BIT}")
 
     def _check_confirmation(
         self, response: bytes, address: int, written: object, confirmed: object

@@ -9,12 +9,21 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from heliograph.modboss.links import function_codes as fc
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 ON: Final = 0xFF00
 """The value that means ON in a Write Single Coil request."""
-_MAX_QUANTITY: Final = {1: 2000, 2: 2000, 3: 125, 4: 125, 15: 1968, 16: 123}
+_MAX_QUANTITY: Final = {
+    fc.READ_COILS: 2000,
+    fc.READ_DISCRETE_INPUTS: 2000,
+    fc.READ_HOLDING_REGISTERS: 125,
+    fc.READ_INPUT_REGISTERS: 125,
+    fc.WRITE_MULTIPLE_COILS: 1968,
+    fc.WRITE_MULTIPLE_REGISTERS: 123,
+}
 """The maximum quantity of values per request, by function code."""
 
 
@@ -45,24 +54,24 @@ def parse(pdu: bytes) -> Asked:
 def _parse(pdu: bytes) -> Asked:
     function = pdu[0]
     address, word = struct.unpack_from(">HH", pdu, 1)
-    if function == 23:
+    if function == fc.READ_WRITE_MULTIPLE_REGISTERS:
         at, count = struct.unpack_from(">HH", pdu, 5)
         if not (0 < word <= 125 and 0 < count <= 121):
             raise ValueError
         return Asked(at, count, _registers(pdu, 9, count), range(address, address + word))
-    if function == 22:
+    if function == fc.MASK_WRITE_REGISTER:
         return Asked(address, 1, struct.unpack_from(">HH", pdu, 3))
-    if function == 5:
+    if function == fc.WRITE_SINGLE_COIL:
         if word not in {0, ON}:
             raise ValueError
         return Asked(address, 1, [int(word == ON)])
-    if function == 6:
+    if function == fc.WRITE_SINGLE_REGISTER:
         return Asked(address, 1, [word])
     if not 0 < word <= _MAX_QUANTITY[function]:
         raise ValueError
-    if function == 16:
+    if function == fc.WRITE_MULTIPLE_REGISTERS:
         return Asked(address, word, _registers(pdu, 5, word))
-    if function == 15:
+    if function == fc.WRITE_MULTIPLE_COILS:
         size = (word + 7) // 8
         if pdu[5] != size or len(pdu) != 6 + size:
             raise ValueError
@@ -79,7 +88,7 @@ def _registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
 
 def answer_read(function: int, values: Sequence[int]) -> bytes:
     """Build the response PDU for a read that returned these registers or bits."""
-    if function > 2:
+    if function not in fc.BIT_READS:
         return struct.pack(f">BB{len(values)}H", function, 2 * len(values), *values)
     size = (len(values) + 7) // 8
     bits = sum(bit << at for at, bit in enumerate(values))
@@ -88,4 +97,4 @@ def answer_read(function: int, values: Sequence[int]) -> bytes:
 
 def refuse(pdu: bytes, code: int) -> bytes:
     """Build the exception response to a request."""
-    return bytes([pdu[0] | 0x80, code])
+    return bytes([pdu[0] | fc.EXCEPTION_BIT, code])

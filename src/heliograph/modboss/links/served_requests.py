@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.events import SERVE
 from heliograph.modboss.faults import exception_reply
+from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.client_interface import FUNCTIONS, OBJECTS
 from heliograph.modboss.links.request_pdus import parse
 from heliograph.spans import EMPTY
@@ -51,7 +52,7 @@ def reported(place: Mapping[str, Any] | None, unit: int, pdu: bytes) -> Iterator
         yield responses
         if not responses and unit:  # a broadcast (unit 0) expects no response
             call.fill(EMPTY, {"result": Error("unanswered")})
-        elif responses and responses[0][0] & 0x80:
+        elif responses and responses[0][0] & fc.EXCEPTION_BIT:
             fault = exception_reply(responses[0][1], "")
             call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
         else:
