@@ -114,7 +114,7 @@ def make(request: pytest.FixtureRequest, server: VirtualServer) -> Iterator[Make
             device.close()
 
 
-def test_one_name_gives_a_value_several_a_dictionary(make: Make) -> None:
+def test_read_returns_value_for_one_name_and_dict_for_several(make: Make) -> None:
     device = make()
 
     assert device.read("outdoor_temp") == -7
@@ -124,7 +124,7 @@ def test_one_name_gives_a_value_several_a_dictionary(make: Make) -> None:
 
 
 @pytest.mark.parametrize("schema", ["Boiler", None, int, {"a": 1}])
-def test_what_is_no_schema_is_refused_at_once(schema: Any) -> None:
+def test_device_rejects_invalid_schema(schema: Any) -> None:
     with pytest.raises(TypeError, match="is not a schema; expected a subclass of Schema"):
         Device(schema, Tcp("127.0.0.1"))
 
@@ -196,7 +196,7 @@ def test_a_refusal_tells_its_code_in_the_event_of_the_request(
     assert "exception_code" not in read.metadata
 
 
-def test_what_may_pass_is_tried_again_what_is_refused_is_not(
+def test_transient_errors_are_retried_but_rejections_are_not(
     make: Make, virtual: VirtualDevice, server: VirtualServer
 ) -> None:
     device = make(retry=NOW)
@@ -260,7 +260,7 @@ def test_a_device_that_keeps_something_else_is_found_out(
     assert len(events) == 1
 
 
-def test_what_cannot_be_read_cannot_be_verified_and_is_not_written(
+def test_verify_rejects_write_only_mapping_before_writing(
     make: Make, virtual: VirtualDevice
 ) -> None:
     device = make()
@@ -300,9 +300,7 @@ def test_bits_of_what_is_only_read_are_not() -> None:
         Device(Fixed, Tcp("127.0.0.1")).change_bits("version", set_bits=1)
 
 
-def test_one_refused_mapping_does_not_take_its_neighbours_down(
-    make: Make, virtual: VirtualDevice
-) -> None:
+def test_rejected_mapping_does_not_fail_its_neighbors(make: Make, virtual: VirtualDevice) -> None:
     device = make(on_refusal="split")
     virtual.inject(Refuse(2), addresses=11)
 
@@ -399,7 +397,7 @@ def test_a_link_of_devices_is_none_of_asyncio(server: VirtualServer) -> None:
             asyncio.run(read())
 
 
-def test_who_is_interrupted_leaves_the_link_in_order(
+def test_interrupted_caller_leaves_link_usable(
     server: VirtualServer, virtual: VirtualDevice, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from concurrent.futures import Future

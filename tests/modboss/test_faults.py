@@ -23,13 +23,13 @@ EVERY: list[DeviceError] = [
 IDS = [type(error).__name__ for error in EVERY]
 
 
-def test_each_says_a_word_of_its_own() -> None:
+def test_error_classes_have_distinct_reasons() -> None:
     assert len({error.reason for error in EVERY}) == len(EVERY)
     assert all(str(error.reason).isidentifier() for error in EVERY)
 
 
 @pytest.mark.parametrize("error", EVERY, ids=IDS)
-def test_each_survives_being_copied_and_sent(error: DeviceError) -> None:
+def test_errors_survive_copying_and_pickling(error: DeviceError) -> None:
     for again in (copy.copy(error), pickle.loads(pickle.dumps(error))):
         assert type(again) is type(error)
         assert (str(again), again.reason, again.details) == (
@@ -40,7 +40,7 @@ def test_each_survives_being_copied_and_sent(error: DeviceError) -> None:
 
 
 @pytest.mark.parametrize("error", EVERY, ids=IDS)
-def test_each_says_what_was_written_before_it(error: DeviceError) -> None:
+def test_error_message_lists_written_mappings(error: DeviceError) -> None:
     again = copy.copy(error)
     again.written, again.not_written = ("setpoint",), ("mode",)
 

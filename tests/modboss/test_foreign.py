@@ -57,7 +57,7 @@ def foreign(bank: DataBank) -> Iterator[Tcp]:
         server.stop()
 
 
-def test_all_four_tables_are_read(foreign: Tcp) -> None:
+def test_client_reads_all_four_object_types(foreign: Tcp) -> None:
     with Device(Boiler, foreign, max_gap=8) as device:
         boiler = device.record()
 
@@ -70,7 +70,7 @@ def test_all_four_tables_are_read(foreign: Tcp) -> None:
     )
 
 
-def test_what_is_written_is_there(foreign: Tcp, bank: DataBank) -> None:
+def test_written_values_reach_the_server(foreign: Tcp, bank: DataBank) -> None:
     values = {
         "setpoint": -0.5,
         "label": "Heizöl",
@@ -87,7 +87,7 @@ def test_what_is_written_is_there(foreign: Tcp, bank: DataBank) -> None:
     assert bank.get_coils(8, 3) == [True, False, True]
 
 
-def test_what_it_refuses_has_the_codes_class(foreign: Tcp) -> None:
+def test_exception_response_raises_class_of_its_code(foreign: Tcp) -> None:
     async def main() -> None:
         async with AsyncDevice(Boiler, foreign) as device:
             with pytest.raises(IllegalDataAddressError, match="exception 2"):
@@ -97,7 +97,7 @@ def test_what_it_refuses_has_the_codes_class(foreign: Tcp) -> None:
     asyncio.run(main())
 
 
-def test_its_snapshot_is_served_by_a_virtual_device(foreign: Tcp) -> None:
+def test_server_snapshot_is_replayed_by_virtual_device(foreign: Tcp) -> None:
     async def main() -> None:
         async with AsyncDevice(Boiler, foreign) as device:
             original = await device.read()
@@ -111,7 +111,7 @@ def test_its_snapshot_is_served_by_a_virtual_device(foreign: Tcp) -> None:
     asyncio.run(main())
 
 
-def test_its_ranges_are_found_by_halving(foreign: Tcp) -> None:
+def test_server_address_ranges_are_found_by_bisection(foreign: Tcp) -> None:
     async def main() -> None:
         async with AsyncDevice(Boiler, foreign) as device:
             taken = await adump({"holding_register": [range(90, 110)]}, device.unit.read)

@@ -28,7 +28,7 @@ DEMANDED = [scenario for scenario in SCENARIOS if scenario["demand"] != "no"]
 
 
 @pytest.mark.thorough
-def test_all_scenarios_pass_as_their_demand_asks() -> None:
+def test_golden_scenarios_match_their_recordings() -> None:
     verdicts = list(check_file(FILE))
 
     assert {each.scenario: each.differences for each in verdicts if each.differences} == {}
@@ -291,7 +291,7 @@ def test_a_batch_of_one_type_may_not_come_in_another_order() -> None:
     assert compare(scenario, Ran(ran.result, trace, ran.warnings))
 
 
-def test_what_cannot_be_run_has_failed() -> None:
+def test_invalid_scenario_counts_as_failure() -> None:
     scenario = copy.deepcopy(DEMANDED[0])
     scenario["schema"]["mappings"][0]["mode"] = "x"
     assert "cannot be run" in check(scenario).differences[0]

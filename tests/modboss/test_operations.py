@@ -84,7 +84,7 @@ def outcomes(captured: Captured) -> list[str]:
 # -- Names ----------------------------------------------------------------------------------------
 
 
-def test_one_name_gives_a_value_and_several_give_a_dict_in_their_order() -> None:
+def test_read_returns_bare_value_or_dict_in_request_order() -> None:
     assert read(Boiler, "target", echo) == 1
     assert read(Boiler, ["target"], echo) == {"target": 1}
     assert list(read(Boiler, ["limit", "pressure", "power"], echo).items()) == [
@@ -95,7 +95,7 @@ def test_one_name_gives_a_value_and_several_give_a_dict_in_their_order() -> None
     assert read(Boiler, iter(("power", "limit")), echo) == {"power": 0, "limit": 2}
 
 
-def test_all_gives_everything_readable_in_the_order_of_definition() -> None:
+def test_read_all_returns_readable_mappings_in_definition_order() -> None:
     read_names = list(read(Boiler, "all", echo, decode=False))
 
     assert read_names == ["power", "target", "limit", "name", "pressure", "running"]
@@ -138,7 +138,7 @@ def test_unknown_names_are_refused_before_any_event(names: Any) -> None:
 
 
 @pytest.mark.parametrize("names", [5, None, 1.5])
-def test_what_is_no_name_is_refused(names: Any) -> None:
+def test_invalid_names_are_rejected(names: Any) -> None:
     with capture() as captured, pytest.raises(OptionError, match="names is"):
         read(Boiler, names, echo)
 
@@ -174,7 +174,7 @@ def test_modes_are_heeded_before_any_event() -> None:
 
 
 @pytest.mark.parametrize("values", [5, ["power"], [("power",)], "power"])
-def test_what_is_no_values_is_refused(values: Any) -> None:
+def test_invalid_values_argument_is_rejected(values: Any) -> None:
     with pytest.raises(OptionError, match="values is"):
         write(Boiler, values, fails(AssertionError()))
 
@@ -188,7 +188,7 @@ def test_a_name_that_is_no_text_cannot_be_written() -> None:
 
 
 @pytest.mark.parametrize("reply", [[7], 7, (7,), array("H", [7]), range(7, 8)])
-def test_one_value_may_come_as_it_is_or_in_a_sequence(reply: Any) -> None:
+def test_single_value_may_be_bare_or_in_a_sequence(reply: Any) -> None:
     assert read(Boiler, "power", lambda *_: reply) == 7
 
 
@@ -234,7 +234,7 @@ def test_values_beyond_16_bits_are_left_to_the_codec() -> None:
     assert values == {"power": 7, "target": -1}
 
 
-def test_what_is_no_register_is_said_by_the_codec() -> None:
+def test_invalid_register_raises_bad_value_error() -> None:
     with capture() as captured, pytest.raises(BadValueError) as raised:
         read(Boiler, ["power", "target"], lambda *_: [7, "x"])
 
@@ -360,7 +360,7 @@ def test_an_iterator_that_ends_in_a_read_function_is_an_error() -> None:
 
 
 @pytest.mark.parametrize("on_refusal", ["raise", "split"])
-def test_what_was_done_before_an_exception_is_measured_with_it(
+def test_exception_event_measures_earlier_batches(
     on_refusal: Literal["raise", "split"],
 ) -> None:
     def call(object_type: ObjectType, _start: int, _value: Any) -> Any:
@@ -435,7 +435,7 @@ def test_values_are_encoded_before_anything_is_written() -> None:
     assert list(captured) == []
 
 
-def test_what_was_written_before_a_device_error_is_said() -> None:
+def test_device_error_lists_mappings_already_written() -> None:
     def write_func(object_type: ObjectType, start: int, _values: Any) -> None:
         if start == 2:
             raise DeviceError("down")
@@ -461,7 +461,7 @@ def test_what_was_written_before_a_device_error_is_said() -> None:
     }
 
 
-def test_what_was_written_before_any_other_error_is_noted() -> None:
+def test_other_errors_get_note_of_mappings_already_written() -> None:
     def write_func(_type: ObjectType, start: int, _values: Any) -> None:
         if start == 2:
             raise KeyError("bug")
@@ -475,7 +475,7 @@ def test_what_was_written_before_any_other_error_is_noted() -> None:
     assert not hasattr(early.value, "__notes__")
 
 
-def test_what_a_write_function_returns_is_ignored() -> None:
+def test_write_function_return_value_is_ignored() -> None:
     with capture() as captured:
         write(Boiler, {"power": 1}, lambda *_: 17)
 
@@ -777,7 +777,7 @@ def test_whoever_listens_to_one_event_gets_it_whole(operation: str, suffix: str,
 
 
 @pytest.mark.parametrize("suffix", ["start", "stop", "exception"])
-def test_what_goes_well_is_told_to_whoever_listens_to_it(suffix: str) -> None:
+def test_successful_operations_emit_to_handler_of_one_suffix(suffix: str) -> None:
     heard: list[str] = []
     names = [f"modboss.{span}.{suffix}" for span in ("read", "read_callback", "write_callback")]
     heliograph.attach_many("some", names, lambda event, *_: heard.append(event))

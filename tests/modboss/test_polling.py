@@ -242,7 +242,7 @@ async def test_every_cycle_is_seen_whatever_readers_do() -> None:
 
 
 @in_loop
-async def test_each_value_has_the_time_of_its_own_request() -> None:
+async def test_values_have_the_time_of_their_own_request() -> None:
     clock, client, seen = Time(), Client(), list[Update]()
     polling = Polling(clock=clock, on_cycle=seen.append)
     group = polling.add(boiler(client), every=1.0)
@@ -256,7 +256,7 @@ async def test_each_value_has_the_time_of_its_own_request() -> None:
 
 
 @in_loop
-async def test_who_reads_later_is_first_told_what_is_known() -> None:
+async def test_late_consumer_first_receives_current_values() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
     polling.add(boiler(client), every=1.0)
@@ -497,7 +497,7 @@ async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken(
 
 
 @in_loop
-async def test_whatever_a_codec_raises_is_a_failure_of_its_cycle() -> None:
+async def test_codec_exception_fails_the_cycle() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock, rest=0)
     group = polling.add(boiler(client), ["flow"], every=1.0)
@@ -562,7 +562,7 @@ async def test_run_polls_until_it_is_cancelled() -> None:
         ({"every": 1, "max_gap": -1}, OptionError, "max_gap is -1"),
     ],
 )
-def test_what_makes_no_group_is_refused(
+def test_invalid_group_is_rejected(
     options: dict[str, Any], error: type[Exception], complaint: str
 ) -> None:
     device = AsyncDevice(Boiler, Tcp("127.0.0.1"))

@@ -24,7 +24,7 @@ def run(pytester: pytest.Pytester, test: str) -> pytest.RunResult:
 
 
 @pytest.mark.thorough
-def test_it_serves_a_device_made_of_a_schema(pytester: pytest.Pytester) -> None:
+def test_fixture_serves_device_created_from_schema(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
         """
@@ -41,7 +41,7 @@ def test_it(modbus_server):
 
 
 @pytest.mark.slow
-def test_it_serves_devices_with_the_servers_options(pytester: pytest.Pytester) -> None:
+def test_fixture_passes_options_to_server(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
         """
@@ -59,7 +59,7 @@ def test_it(modbus_server):
         device.read("setpoint")
     globals()["left"] = server
 
-def test_it_has_ended():
+def test_server_has_stopped():
     assert not left.serving
 """,
     )
@@ -83,7 +83,7 @@ def test_it(modbus_server):
     result.stdout.fnmatch_lines(["*scripts failed:*", "*ZeroDivisionError('division by zero')*"])
 
 
-def test_it_imports_neither_pymodbus_nor_the_servers_until_it_is_used() -> None:
+def test_plugin_defers_importing_pymodbus_and_servers() -> None:
     probe = (
         "import sys; import heliograph.modboss.pytest_plugin; "
         "print([each for each in sys.modules if each.startswith(('pymodbus', 'serial')) "

@@ -92,7 +92,7 @@ def test_several_bits_may_be_a_scaled_number(pump: Device[Pump], virtual: Virtua
         pump.write({"power": 1e9})
 
 
-def test_what_the_device_refuses_is_named(pump: Device[Pump], virtual: VirtualDevice) -> None:
+def test_rejected_bit_is_listed_as_not_written(pump: Device[Pump], virtual: VirtualDevice) -> None:
     virtual.inject(Refuse(2), addresses=[16])
 
     with pytest.raises(IllegalDataAddressError) as raised:

@@ -143,7 +143,7 @@ def test_a_wrong_count_is_an_error() -> None:
 
 
 @pytest.mark.parametrize("bad", [range(5, 5), range(0, 10, 2), range(-1, 3), range(65530, 65537)])
-def test_what_is_no_range_of_addresses_is_refused(bad: range) -> None:
+def test_invalid_address_range_is_rejected(bad: range) -> None:
     with pytest.raises(ValueError, match="is not a range of addresses"):
         dump({"coil": [bad]}, lambda *_: [])
     with pytest.raises(ValueError, match="'coils' is not an object type"):
@@ -212,7 +212,7 @@ def test_every_snapshot_comes_back_from_its_text(
         ),
     )
 )
-def test_whatever_is_no_snapshot_is_one_clear_error(document: Any) -> None:
+def test_arbitrary_invalid_input_raises_snapshot_error(document: Any) -> None:
     if isinstance(document, dict):
         document |= {"format": "heliograph modbus snapshot", "version": 1}
     with suppress(SnapshotError):  # what else is raised fails the test
@@ -251,7 +251,7 @@ def text_of(**changes: Any) -> str:
         ),
     ],
 )
-def test_what_is_wrong_with_a_file_is_said(text: str, complaint: str) -> None:
+def test_invalid_file_error_names_the_problem(text: str, complaint: str) -> None:
     with pytest.raises(SnapshotError) as raised:
         Snapshot.loads(text, "x.json")
     assert complaint in str(raised.value)
@@ -275,7 +275,7 @@ def test_a_file_may_come_from_a_shell_of_windows(tmp_path: Path) -> None:
         assert Snapshot.load(path).objects == OBJECTS
 
 
-def test_what_overlapping_ranges_refuse_is_noted_once(device: VirtualDevice) -> None:
+def test_address_rejected_in_overlapping_ranges_is_recorded_once(device: VirtualDevice) -> None:
     device.remove("holding_register", [11])
     taken = dump({"holding_register": [range(10, 13), range(11, 12)]}, Reader(device))
 
@@ -338,7 +338,7 @@ def test_neighbours_without_a_name_are_one_change() -> None:
     ]
 
 
-def test_what_cannot_be_decoded_is_told_as_integers() -> None:
+def test_undecodable_values_are_reported_raw() -> None:
     before = Snapshot({"holding_register": {11: 1, 12: 2}})
     after = Snapshot({"holding_register": {11: 0x6161, 12: 0xFFFF}})
 

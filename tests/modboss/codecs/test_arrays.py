@@ -69,7 +69,7 @@ def test_an_array_may_be_named(name: str) -> None:
 
 
 @pytest.mark.parametrize("value", [[], [1], [1, 2, 3, 4]])
-def test_all_elements_are_written(value: list[int]) -> None:
+def test_array_write_requires_all_elements(value: list[int]) -> None:
     with pytest.raises(
         CodecError, match=f"{len(value)} elements were given, but the registers hold 3"
     ) as caught:

@@ -85,7 +85,7 @@ def test_a_timestamp_of_another_zone_is_the_same_moment() -> None:
         ("datetime", [2026, 13, 1, 0, 0, 0]),
     ],
 )
-def test_what_is_on_no_calendar_has_no_meaning(name: str, registers: list[int]) -> None:
+def test_invalid_date_fails_to_decode(name: str, registers: list[int]) -> None:
     with pytest.raises(CodecError, match=f"{registers[0]}, .* is not a {name}: ") as caught:
         codec(name).decode(registers, about(len(registers)))
 

@@ -96,7 +96,7 @@ def test_a_number_that_is_no_member_has_no_meaning() -> None:
 
 
 @pytest.mark.parametrize("value", [5, "OFF", None, Alarm.HOT])
-def test_what_is_no_member_is_not_encoded(value: object) -> None:
+def test_non_member_is_not_encoded(value: object) -> None:
     error = refused(Enumeration(Fan), value)
 
     assert (error.code, str(error).endswith("is not a member of Fan")) == ("not_a_member", True)
@@ -265,7 +265,7 @@ def test_a_part_must_fit_its_bits(value: object) -> None:
 
 
 @pytest.mark.parametrize("value", [{}, {"running": 1, "other": 2}])
-def test_all_parts_are_written(value: dict[str, int]) -> None:
+def test_bit_field_write_requires_all_parts(value: dict[str, int]) -> None:
     assert "must have exactly 'running'" in str(refused(BitField({"running": 0}), value))
 
 
@@ -329,7 +329,7 @@ def test_the_first_bit_of_a_register_is_the_least_significant_one() -> None:
 
 
 @pytest.mark.parametrize("value", [[True], [True] * 17])
-def test_all_bits_are_written(value: list[bool]) -> None:
+def test_bits_write_requires_all_bits(value: list[bool]) -> None:
     assert refused(Bits(), value).parameters == {"expected": 16, "received": len(value)}
 
 

@@ -57,7 +57,9 @@ MISSING: list[tuple[dict[str, Any], list[int]]] = [
 
 
 @pytest.mark.parametrize(("options", "registers"), MISSING, ids=repr)
-def test_what_is_missing_is_none_both_ways(options: dict[str, Any], registers: list[int]) -> None:
+def test_missing_sentinel_round_trips_as_none(
+    options: dict[str, Any], registers: list[int]
+) -> None:
     each = mapping(**options)
 
     assert each.decode(registers) is None
@@ -105,7 +107,7 @@ def test_the_other_values_are_as_they_were() -> None:
     ],
     ids=repr,
 )
-def test_what_cannot_be_missing_is_refused(options: dict[str, Any], text: str) -> None:
+def test_invalid_missing_option_is_rejected(options: dict[str, Any], text: str) -> None:
     with pytest.raises(SchemaError, match=text):
         mapping(**options)
 

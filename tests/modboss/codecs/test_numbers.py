@@ -344,7 +344,7 @@ def test_a_float_that_has_fewer_digits_on_the_wire_can_stand_for_no_value() -> N
     assert trip(each, 1.5) == 1.5
 
 
-def test_what_means_no_value_is_not_written_as_one() -> None:
+def test_value_equal_to_missing_sentinel_is_rejected() -> None:
     error = refused(codec("uint16", missing=0xFFFF), 0xFFFF)
 
     assert (error.code, str(error)) == (
@@ -384,7 +384,7 @@ def test_the_range_is_told_as_it_is_scaled() -> None:
 
 
 @pytest.mark.parametrize("value", [1.0, "1", True, None, [1], Decimal(1)], ids=repr)
-def test_what_is_no_integer_is_refused(value: Any) -> None:
+def test_non_integer_is_rejected(value: Any) -> None:
     error = refused(codec("uint32"), value)
 
     assert error.code == "not_an_integer"
@@ -393,7 +393,7 @@ def test_what_is_no_integer_is_refused(value: Any) -> None:
 
 @pytest.mark.parametrize("value", ["1", True, None, b"1", [1], 1j], ids=repr)
 @pytest.mark.parametrize("options", [{}, {"scale": "0.1"}])
-def test_what_is_no_number_is_refused(value: Any, options: dict[str, Any]) -> None:
+def test_non_number_is_rejected(value: Any, options: dict[str, Any]) -> None:
     error = refused(codec("float32", **options), value)
 
     assert (error.code, "is not a number" in str(error)) == ("not_a_number", True)
@@ -403,7 +403,7 @@ def test_what_is_no_number_is_refused(value: Any, options: dict[str, Any]) -> No
     "value", [math.nan, math.inf, -math.inf, Decimal("NaN"), Decimal("-inf")], ids=repr
 )
 @pytest.mark.parametrize("each", [codec("float32"), codec("float64"), codec("int16", scale=0.1)])
-def test_what_is_not_finite_is_refused(value: Any, each: Codec[Any]) -> None:
+def test_non_finite_number_is_rejected(value: Any, each: Codec[Any]) -> None:
     error = refused(each, value)
 
     assert (error.code, "is not a finite number" in str(error)) == ("not_finite", True)
@@ -465,6 +465,6 @@ def test_a_number_takes_as_many_registers_as_it_has(count: int) -> None:
 @pytest.mark.parametrize(
     "value", [70000, -1, 1.5, "x", None, [1, -1], [1, 70000], [1.0, 2]], ids=repr
 )
-def test_what_is_no_register_is_not_decoded(value: Any) -> None:
+def test_invalid_register_is_not_decoded(value: Any) -> None:
     with pytest.raises(NotAValueError, match="is not made of 16 bit registers"):
         codec("int32").decode(value, about(2))

@@ -157,12 +157,12 @@ def test_bytes_that_are_no_utf8_have_no_meaning() -> None:
 
 @pytest.mark.parametrize("value", [None, 5, b"AB", ["A"]])
 @pytest.mark.parametrize("name", ["ascii", "utf8", "mac"])
-def test_what_is_no_string_is_no_text(name: str, value: object) -> None:
+def test_text_codecs_reject_non_strings(name: str, value: object) -> None:
     with pytest.raises(NotAValueError, match=r"is encoded from a string, not"):
         codec(name).encode(value, about(3))
 
 
-def test_one_register_may_come_as_a_number() -> None:
+def test_single_register_may_be_a_bare_integer() -> None:
     assert codec("utf8").decode(0x4142, about(1)) == "AB"
 
 
@@ -246,7 +246,7 @@ def test_mac_addresses_come_back(data: bytes) -> None:
         ("mac", "0g:1a:2b:3c:4d:5e"),
     ],
 )
-def test_what_is_no_address_is_refused(name: str, value: str) -> None:
+def test_invalid_network_address_is_rejected(name: str, value: str) -> None:
     each = codec(name)
 
     assert refused(each, value, each.registers or 0).code == "not_an_address"
@@ -264,7 +264,7 @@ def test_an_address_of_the_other_version_is_no_value() -> None:
         codec("ipv4").encode(ipaddress.IPv6Address("::1"), about(2))
 
 
-def test_there_is_no_room_for_a_scope() -> None:
+def test_ipv6_scope_is_rejected() -> None:
     assert refused(codec("ipv6"), "fe80::1%eth0", 8).code == "has_scope"
 
 

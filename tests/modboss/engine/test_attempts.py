@@ -15,6 +15,6 @@ def test_a_coroutine_that_never_suspends_runs_without_a_loop():
     assert at_once(read()) == 7
 
 
-def test_one_that_waits_is_refused():
+def test_suspending_coroutine_is_rejected():
     with pytest.raises(RuntimeError, match="waits for an event loop, and none runs here"):
         at_once(asyncio.sleep(0))

@@ -191,7 +191,7 @@ def test_writes_bridge_nothing(request: Request) -> None:
     assert all(batch.gap_addresses == 0 == batch.largest_gap for batch in batches)
 
 
-def test_nothing_asked_for_needs_no_batches() -> None:
+def test_empty_request_has_no_batches() -> None:
     assert plan([], LIMITS) == []
 
 

@@ -97,7 +97,7 @@ def test_options_that_there_are_not_are_refused_by_name() -> None:
         read(Meter, "power", never, retries=3)  # type: ignore[call-overload]  # on purpose
 
 
-def test_all_forms_of_gaps_are_taken() -> None:
+def test_max_gap_accepts_all_forms() -> None:
     assert check_gaps(None) == 0
     assert check_gaps(7) == 7
     assert check_gaps({}) == (0, 0, 0, 0)

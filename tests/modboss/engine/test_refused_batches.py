@@ -90,7 +90,7 @@ def split(device: Device, memory: Refusals | None = None, names: Any = "all", **
 # -- Reading --------------------------------------------------------------------------------------
 
 
-def test_one_bad_register_does_not_take_its_neighbours_down() -> None:
+def test_bad_register_does_not_fail_its_neighbors() -> None:
     device = Device(bad=[3])
 
     values = split(device)
@@ -108,7 +108,7 @@ def test_a_refusal_is_raised_by_default() -> None:
     assert device.requests == [(0, 10)]
 
 
-def test_what_is_refused_is_remembered_and_left_out() -> None:
+def test_rejected_mapping_is_remembered_and_skipped() -> None:
     device, memory = Device(bad=[3]), Refusals()
 
     first = split(device, memory)
@@ -122,7 +122,7 @@ def test_what_is_refused_is_remembered_and_left_out() -> None:
     assert len(memory) == 1
 
 
-def test_what_is_refused_does_not_bridge_a_gap() -> None:
+def test_rejected_mapping_does_not_bridge_a_gap() -> None:
     device, memory = Device(bad=[3]), Refusals()
     split(device, memory)
     device.requests.clear()
@@ -285,7 +285,7 @@ def test_refused_names_come_in_the_order_of_the_request() -> None:
     assert list(values.refused) == ["n6", "n4", "n2"]
 
 
-def test_each_part_is_a_callback_and_batches_count_once() -> None:
+def test_split_parts_are_callbacks_and_batches_count_once() -> None:
     device = Device(bad=[9])
 
     with capture() as captured:
@@ -461,7 +461,7 @@ def test_a_refused_write_is_raised_after_the_rest_was_written() -> None:
     assert stop.measurements["objects_requested"] == 10
 
 
-def test_what_was_refused_is_then_written_in_a_request_of_its_own() -> None:
+def test_rejected_mapping_is_later_written_separately() -> None:
     device, memory = Device(bad=[3]), Refusals()
     for _ in range(2):
         device.requests.clear()
@@ -476,7 +476,7 @@ def test_what_was_refused_is_then_written_in_a_request_of_its_own() -> None:
     assert device.requests == [(0, 10)]
 
 
-def test_what_cannot_be_written_can_still_be_read() -> None:
+def test_write_rejection_does_not_affect_reads() -> None:
     device, memory = Device(bad=[3]), Refusals()
     with pytest.raises(IllegalAddress):
         write(TEN, VALUES, device.write, on_refusal="split", refusals=memory)

@@ -93,12 +93,12 @@ def test_a_value_that_is_none_is_refused_by_its_name(options: dict[str, Any]) ->
 
 
 @pytest.mark.parametrize("code", [1, 2, 3, 4, 5, 7, 8, 9])
-def test_these_codes_do_not_pass(code: int) -> None:
+def test_permanent_exception_codes_are_not_transient(code: int) -> None:
     assert not is_transient(exception_reply(code, "x"))
 
 
 @pytest.mark.parametrize("code", [6, 10, 11])
-def test_these_codes_may_pass(code: int) -> None:
+def test_busy_and_gateway_codes_are_transient(code: int) -> None:
     assert is_transient(exception_reply(code, "x"))
 
 

@@ -88,9 +88,7 @@ async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
 @pytest.mark.parametrize("fault", [Silence(), Reset()], ids=repr)
 @pytest.mark.parametrize(("name", "value"), [("speed", 70), ("pump", True)])
 @in_loop
-async def test_where_the_answer_is_lost_the_value_is_read_back(
-    name: str, value: Any, fault: Any
-) -> None:
+async def test_write_with_lost_response_is_read_back(name: str, value: Any, fault: Any) -> None:
     async with motor() as (virtual, device):
         virtual.inject(fault, only="write")
 
@@ -135,7 +133,7 @@ async def test_a_busy_device_is_asked_again() -> None:
 
 
 @in_loop
-async def test_what_was_written_in_several_requests_is_told_part_by_part() -> None:
+async def test_multi_request_write_reports_outcome_per_part() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Refuse(5), addresses=10)
 

@@ -63,7 +63,7 @@ def written(draw: st.DrawFn) -> tuple[type[Schema], dict[str, Any]]:
 
 @pytest.mark.thorough
 @given(written())
-def test_what_is_written_can_be_read(given_: tuple[type[Schema], dict[str, Any]]) -> None:
+def test_written_values_round_trip(given_: tuple[type[Schema], dict[str, Any]]) -> None:
     schema, values = given_
     memory = Memory()
 

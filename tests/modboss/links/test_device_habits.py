@@ -73,7 +73,7 @@ ONE_ANSWER = Closed(1, 1)
         pytest.param([Closed(0, 0), Closed(0, 0)], False, id="closed without a request"),
     ],
 )
-def test_what_a_device_needs_shows_in_how_its_connections_end(
+def test_quirks_are_detected_from_disconnects(
     connections: list[Closed], closes_after_response: bool
 ) -> None:
     quirks = ConnectionQuirks()

@@ -28,7 +28,7 @@ answers = st.one_of(
 @pytest.mark.medium
 @pytest.mark.parametrize("framing", ["mbap", "rtu", "ascii"])
 @given(unit=units, number=st.integers(0, 0xFFFF), pdu=answers)
-def test_both_libraries_make_and_read_the_same_frames(
+def test_frames_match_those_of_pymodbus(
     framing: Framing, unit: int, number: int, pdu: bytes
 ) -> None:
     ours, theirs = frames(framing, response_size), THEIRS[framing](DecodePDU(False))

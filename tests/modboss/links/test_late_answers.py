@@ -55,7 +55,7 @@ async def right(read: Callable[[], Awaitable[Any]], wanted: Any) -> None:
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("late", [1.3, 2.6], ids=["soon", "after the next time-out"])
 @in_loop
-async def test_all_values_are_right_after_a_late_answer(
+async def test_values_are_correct_after_late_response(
     way: str, late: float, certificates: dict[str, Path]
 ) -> None:
     device = Slow(way, late * PATIENCE)

@@ -43,7 +43,7 @@ NUMBERED: tuple[Over, ...] = ("tcp", "tls", "udp")
 
 @pytest.mark.parametrize("over", OVER)
 @in_loop
-async def test_all_object_types_are_read(over: Over, certificates: dict[str, Path]) -> None:
+async def test_link_reads_all_object_types(over: Over, certificates: dict[str, Path]) -> None:
     async with served(over, certificates) as (_, transport), Link(transport) as link:
         unit = link.unit()
 

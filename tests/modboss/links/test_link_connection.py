@@ -42,7 +42,7 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
 
 @in_loop
-async def test_it_connects_when_it_is_needed_and_says_so(certificates: dict[str, Path]) -> None:
+async def test_link_connects_lazily_and_emits_event(certificates: dict[str, Path]) -> None:
     with capture("modboss.link.**") as events:
         async with served("tcp", certificates) as (server, transport):
             async with Link(transport, name="plant") as link:
@@ -77,7 +77,7 @@ async def test_it_connects_when_it_is_needed_and_says_so(certificates: dict[str,
 
 
 @in_loop
-async def test_nobody_there_is_unreachable_until_somebody_is(
+async def test_link_is_unreachable_until_server_starts(
     certificates: dict[str, Path],
 ) -> None:
     async with served("tcp", certificates) as (server, transport):
@@ -110,7 +110,7 @@ async def test_nobody_there_is_unreachable_until_somebody_is(
 
 
 @in_loop
-async def test_who_waits_for_a_connection_that_fails_need_not_wait_for_another(
+async def test_failed_connect_also_fails_queued_requests(
     certificates: dict[str, Path],
 ) -> None:
     async with served("tcp", certificates) as (_, transport):
@@ -221,7 +221,7 @@ async def test_connecting_takes_no_longer_than_its_time() -> None:
 
 
 @in_loop
-async def test_who_gives_up_connecting_leaves_the_link_usable() -> None:
+async def test_cancelled_connect_leaves_link_usable() -> None:
     async with mute() as (transport, came), Link(transport) as link:
         connecting = asyncio.create_task(link.connect())
         waiting = asyncio.create_task(link.connect())
@@ -360,7 +360,7 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
 
 
 @in_loop
-async def test_who_gives_up_waiting_holds_up_nobody(certificates: dict[str, Path]) -> None:
+async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
         await link.connect()
@@ -379,7 +379,7 @@ async def test_who_gives_up_waiting_holds_up_nobody(certificates: dict[str, Path
 
 
 @in_loop
-async def test_who_is_cancelled_when_it_is_ones_turn_passes_it_on(
+async def test_waiter_cancelled_on_its_turn_passes_the_link_on(
     certificates: dict[str, Path],
 ) -> None:
     async with served("tcp", certificates) as (_, transport), Link(transport) as link:
@@ -451,7 +451,7 @@ def test_an_id_that_is_none_is_refused(device_id: Any, error: type[Exception]) -
 
 
 @pytest.mark.parametrize("where", ["tcp://127.0.0.1", ("127.0.0.1", 502), None, object()])
-def test_what_is_neither_a_transport_nor_a_client_is_refused_at_once(where: Any) -> None:
+def test_link_rejects_object_that_is_neither_transport_nor_client(where: Any) -> None:
     with pytest.raises(TypeError, match=r"transport_from_url\(text\), nor a client: it has none"):
         Link(where)
 

@@ -152,7 +152,7 @@ async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> 
 
 @pytest.mark.slow
 @in_loop
-async def test_that_a_device_needs_time_is_found_out() -> None:
+async def test_connect_delay_is_detected() -> None:
     async with (
         dongle(needs=1.0) as (device, transport),
         AsyncDevice(Inverter, transport) as found,
@@ -226,7 +226,7 @@ def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> N
 
 
 @in_loop
-async def test_each_unit_has_its_own_time() -> None:
+async def test_timeout_is_per_unit() -> None:
     units = [VirtualDevice(raw={"holding_register": {1: n}}, unit=n) for n in (1, 2)]
     async with VirtualServer(*units) as server:
         transport = replace(server.transport, timeout=30)
@@ -243,7 +243,7 @@ async def test_each_unit_has_its_own_time() -> None:
 
 
 @in_loop
-async def test_each_unit_has_its_own_spacing() -> None:
+async def test_message_spacing_is_per_unit() -> None:
     virtual = make()
     other = VirtualDevice(raw={"holding_register": {1: 1}}, unit=2)
     async with VirtualServer(virtual, other) as server, Link(server.transport) as link:
@@ -264,7 +264,7 @@ def test_a_time_that_is_none_is_refused() -> None:
         Device(Inverter, Tcp("127.0.0.1"), timeout=0)
 
 
-def test_one_port_is_one_place(tmp_path: Any) -> None:
+def test_transports_to_same_endpoint_have_equal_place(tmp_path: Any) -> None:
     port = tmp_path / "ttyUSB0"
     port.touch()
     (tmp_path / "by-id").symlink_to(port)

@@ -101,7 +101,7 @@ def good_rtu(request: bytes) -> list[bytes]:
     ids=range(13),
 )
 @in_loop
-async def test_each_wrong_answer_is_told_and_the_next_request_succeeds(
+async def test_invalid_response_raises_and_next_request_succeeds(
     answer: Answer, error: type[DeviceError], complaint: str
 ) -> None:
     async with answering(answer, good) as port, Link(Tcp("127.0.0.1", port, SHORT)) as link:
@@ -114,7 +114,7 @@ async def test_each_wrong_answer_is_told_and_the_next_request_succeeds(
 
 
 @in_loop
-async def test_nothing_is_asked_where_there_is_no_connection() -> None:
+async def test_request_is_not_sent_without_connection() -> None:
     client = ModbusClient(Tcp("127.0.0.1"), lambda *_: None)
 
     for request in (client.read_holding_registers(0, 1, 1), client.write_register(0, 1, 1)):
@@ -152,7 +152,7 @@ async def test_an_answer_may_come_in_parts() -> None:
 
 
 @in_loop
-async def test_what_precedes_the_answer_is_skipped_if_it_answers_something_else() -> None:
+async def test_unrelated_frames_before_the_response_are_skipped() -> None:
     def late(request: bytes) -> list[bytes]:
         [frame] = good(request)
         return [b"\x7f\xff" + frame[2:] + frame]
@@ -171,7 +171,7 @@ async def test_too_many_values_are_for_the_operation_to_judge() -> None:
 
 
 @in_loop
-async def test_where_frames_have_no_number_an_answer_of_another_size_is_passed_over() -> None:
+async def test_response_of_other_size_is_skipped_without_transaction_id() -> None:
     more = rtu(b"\x03\x06\x00\x01\x00\x02\x00\x03")
     async with (
         answering(lambda r: [more + good_rtu(r)[0]], lambda _: [more], good_rtu) as port,
@@ -210,7 +210,7 @@ async def test_a_write_is_confirmed_as_it_was_or_not_at_all(
     st.booleans(),
     st.sampled_from(["mbap", "rtu", "ascii"]),
 )
-def test_whatever_comes_there_is_a_value_or_one_error(
+def test_arbitrary_bytes_yield_a_value_or_one_error(
     parts: list[bytes], framed: bool, framing: str
 ) -> None:
     def answer(request: bytes) -> list[bytes]:

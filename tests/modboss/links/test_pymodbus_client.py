@@ -134,7 +134,7 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
     assert found == [[20, 2]] * 50
 
 
-def test_what_the_client_repeats_is_not_repeated_again(server: VirtualServer) -> None:
+def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
     server.inject(Silence(), addresses=0)
     server.inject(Refuse(6), addresses=10, times=1)
     with (

@@ -41,7 +41,7 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
     ],
 )
 @in_loop
-async def test_each_exception_code_has_its_class(
+async def test_exception_codes_map_to_their_classes(
     code: int, kind: type[ExceptionReplyError], reason: str, certificates: dict[str, Path]
 ) -> None:
     async with served("tcp", certificates) as (server, transport), Link(transport) as link:
@@ -69,9 +69,7 @@ def test_refusals_are_those_of_addresses_and_values() -> None:
 
 @pytest.mark.parametrize("value", [-1, 65536, 1.5, "x", None])
 @in_loop
-async def test_what_no_register_holds_is_not_sent(
-    value: Any, certificates: dict[str, Path]
-) -> None:
+async def test_out_of_range_value_is_not_sent(value: Any, certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
         unit = link.unit()
@@ -86,7 +84,7 @@ async def test_what_no_register_holds_is_not_sent(
 
 
 @pytest.mark.parametrize("object_type", ["input_register", "discrete_input"])
-def test_what_cannot_be_written_is_refused(object_type: Any) -> None:
+def test_invalid_write_is_rejected(object_type: Any) -> None:
     unit = Link(Tcp("127.0.0.1")).unit()
 
     with pytest.raises(ValueError, match="only holding registers and coils"):
