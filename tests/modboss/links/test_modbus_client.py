@@ -84,7 +84,11 @@ def good_rtu(request: bytes) -> list[bytes]:
         (lambda r: [mbap(r, b"\x04\x02\x00\x07")], DesyncError, "the response is for function 4"),
         (lambda r: [mbap(r, b"\x84\x02")], DesyncError, "the response is for function 4"),
         (lambda r: [mbap(r, b"\x03\x02\x00\x07", unit=9)], DesyncError, "unit ID 9"),
-        (lambda r: [b"\xff\xfe" + mbap(r, b"\x03\x02\x00\x07")[2:]], DesyncError, "number 65534"),
+        (
+            lambda r: [b"\xff\xfe" + mbap(r, b"\x03\x02\x00\x07")[2:]],
+            DesyncError,
+            "transaction ID 65534",
+        ),
         (
             lambda r: [r[:2] + b"\x12\x34\x00\x05\x01\x03\x02\x00\x07"],
             CorruptReplyError,
