@@ -1,15 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pages for readers: whoever does what they say, in an empty folder, sees what they show.
+"""Follow each page of the manual in an empty directory, and compare the output that it shows.
 
-What a fenced block means is told by its language:
+The language of a fenced block determines its meaning:
 
-*   `console`: lines with `$` are commands, the lines below are what they print; a line `...` stands
-    for any number of lines. Every command must succeed.
-*   `heliograph modbus serve` is a command that goes on, in a terminal of its own, while others read
-    from it; a block `text` is what it shows until it is interrupted.
-*   `diff`: an edit of the file named in its first line.
-*   Any other whose first line is `# path`: that file.
-*   `python` otherwise: part of the page's program, which is run when all else is done.
+*   `console`: lines that start with `$` are commands, followed by their output. `...` matches
+    any number of lines. Every command must succeed.
+*   `heliograph modbus serve` keeps running in the background while later commands connect to it. A
+    `text` block then interrupts it, and shows its remaining output.
+*   `diff`: an edit of the file named in the first line.
+*   Any other block whose first line is `# path`: the contents of that file.
+*   Any other `python` block: a part of the page's program, which runs last.
 """
 
 from __future__ import annotations
@@ -26,50 +26,33 @@ from typing import Self
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = (
-    "README.md",
-    "docs/index.md",
-    "docs/start/add-to-a-service.md",
-    "docs/start/install.md",
-    "docs/start/is-this-for-me.md",
-    "docs/start/tutorial.md",
-    "docs/contributing/modbus-protocol.md",
-    "docs/explanation/opentelemetry.md",
-    "docs/contributing/otlp.md",
-    "docs/contributing/partisan-protocol.md",
-    "docs/how-to/attach-handlers.md",
-    "docs/how-to/follow-a-request.md",
-    "docs/how-to/broadcast.md",
-    "docs/how-to/check-telemetry-in-ci.md",
-    "docs/how-to/describe-a-modbus-device.md",
-    "docs/how-to/describe-spans.md",
-    "docs/how-to/detect-failures.md",
-    "docs/how-to/devices-by-name.md",
-    "docs/how-to/export-over-otlp.md",
-    "docs/how-to/find-the-cluster.md",
-    "docs/how-to/generate-outputs.md",
-    "docs/how-to/instrument-your-library.md",
-    "docs/how-to/join-a-cluster.md",
-    "docs/how-to/join-erlang-nodes.md",
-    "docs/how-to/keep-data-through-outages.md",
-    "docs/how-to/metrics.md",
-    "docs/how-to/first-modbus-device.md",
-    "docs/how-to/move-devices.md",
-    "docs/how-to/move-from-pymodbus.md",
-    "docs/how-to/poll-measurements.md",
-    "docs/how-to/poll-modbus-devices.md",
-    "docs/how-to/read-and-write-by-name.md",
-    "docs/how-to/scale-out.md",
-    "docs/how-to/see-it-without-a-collector.md",
-    "docs/how-to/send-and-acknowledge-messages.md",
-    "docs/how-to/simulate-a-modbus-device.md",
-    "docs/how-to/stream-events.md",
-    "docs/how-to/talk-to-a-modbus-device.md",
-    "docs/how-to/test-under-faults.md",
-    "docs/how-to/trace-over-a-queue.md",
-    "docs/how-to/watch-a-cluster.md",
-    "docs/how-to/write-a-catalog.md",
-    "docs/reference/export-settings.md",
+# These pages have dedicated tests, or need something that only a reader has.
+RUN_ELSEWHERE = {
+    "docs/applications/beam-observer.md",
+    "docs/applications/gateway.md",
+    "docs/applications/live-page.md",
+    "docs/applications/modbus-proxy.md",
+    "docs/core/testing.md",
+    "docs/opentelemetry/migration.md",
+    "docs/opentelemetry/multiprocess.md",
+    "docs/explanation/overlays.md",
+    "docs/how-to/export-modbus.md",
+    "docs/how-to/live-page.md",
+    "docs/how-to/metrics-of-workers.md",
+    "docs/how-to/move-from-opentelemetry.md",
+    "docs/how-to/observe-a-beam-service.md",
+    "docs/how-to/run-a-gateway.md",
+    "docs/how-to/share-a-device.md",
+    "docs/how-to/test-your-events.md",
+}
+PAGES = sorted(
+    {
+        path.relative_to(ROOT).as_posix()
+        for path in (ROOT / "docs").rglob("*.md")
+        if "_build" not in path.parts
+        and re.search(r"(?m)^```(console|diff|python)$", path.read_text(encoding="utf-8"))
+    }
+    - RUN_ELSEWHERE
 )
 
 BLOCK = re.compile(r"(?ms)^```(\w+)\n(.*?)^```$")
@@ -98,7 +81,7 @@ VARYING = (
 
 
 @pytest.mark.parametrize(
-    "page", [PAGES[0], *(pytest.param(page, marks=pytest.mark.thorough) for page in PAGES[1:])]
+    "page", ["README.md", *(pytest.param(page, marks=pytest.mark.thorough) for page in PAGES)]
 )
 def test_a_page_does_what_it_says(page: str, tmp_path: Path) -> None:
     text = (ROOT / page).read_text(encoding="utf-8")
@@ -260,26 +243,3 @@ def settled(output: str) -> str:
     for pattern, replacement in VARYING:
         output = pattern.sub(replacement, output)
     return output
-
-
-def test_every_page_that_shows_programs_or_commands_is_run() -> None:
-    # These are run by tests of their own, or need what only a reader has.
-    elsewhere = {
-        "docs/explanation/overlays.md",
-        "docs/how-to/export-modbus.md",
-        "docs/how-to/live-page.md",
-        "docs/how-to/metrics-of-workers.md",
-        "docs/how-to/move-from-opentelemetry.md",
-        "docs/how-to/observe-a-beam-service.md",
-        "docs/how-to/run-a-gateway.md",
-        "docs/how-to/share-a-device.md",
-        "docs/how-to/test-your-events.md",
-    }
-    pages = {
-        str(path.relative_to(ROOT))
-        for path in (ROOT / "docs").rglob("*.md")
-        if "_build" not in path.parts
-        and re.search(r"(?m)^```(console|diff|python)$", path.read_text(encoding="utf-8"))
-    }
-
-    assert pages - elsewhere - set(PAGES) == set(), "name it in PAGES"
