@@ -196,7 +196,7 @@ def test_a_node_finds_another_and_says_what_is_no_source() -> None:
     with command("--name", "a@127.0.0.1", "--discover", "mdns:here") as process:
         _, said = process.communicate(timeout=90)
     assert process.returncode == 2
-    assert "source 'mdns:here' is none of list:HOST:PORT" in said
+    assert "invalid source 'mdns:here': expected list:HOST:PORT" in said
 
 
 @pytest.mark.medium
@@ -244,7 +244,7 @@ def test_an_address_in_use_ends_the_command() -> None:
     [
         (["--name", "nohost"], "name@host"),
         (["--name", "a@b", "--listen", "x"], "host:port"),
-        (["--name", "a@b", "--channel", "data:x"], "neither a number"),
+        (["--name", "a@b", "--channel", "data:x"], "expected a number"),
         (["--name", "a@b", "--join", "c"], "NAME=HOST:PORT"),
         (["--name", "a@b", "--tls-certificate", "c.pem"], "--tls-authority"),
         ([], "--name"),

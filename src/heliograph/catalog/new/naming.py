@@ -12,7 +12,7 @@ from itertools import chain, count
 from typing import TYPE_CHECKING, Final
 
 from heliograph.catalog.new import starter
-from heliograph.catalog.secrets import is_secret
+from heliograph.catalog.redaction import is_secret
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator
@@ -22,8 +22,6 @@ VERSION: Final = "0.1.0"
 
 NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
 """What a key must be, and each segment of an event's name."""
-
-_SECRET: Final = re.compile(r"api_?key|credential|passw|secret|token")
 
 
 def catalog_name(first: str, taken: Container[str] | None = None) -> str:
@@ -44,9 +42,9 @@ def duration_metric(catalog: str, span: str) -> str:
     return clean(".".join([catalog, *span.split(".")[1:], "duration"]))
 
 
-def holds_secret(key: str, kind: str) -> bool:
-    """Return whether a field of this key and type may hold a secret, so that it is sensitive."""
-    return is_secret(key) or (kind == "string" and _SECRET.search(key) is not None)
+def holds_secret(key: str) -> bool:
+    """Return whether a field's key suggests a secret, so that the draft marks it sensitive."""
+    return is_secret(key)
 
 
 def clean(name: str) -> str:
