@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OpenTelemetry's current context, without "Failed to detach context".
+"""An OpenTelemetry context implementation that avoids the error "Failed to detach context".
 
     OTEL_PYTHON_CONTEXT=heliograph
 
-Code that makes a span current gets a token, and returns it at the end. Python accepts a token only
-in the task that got it. But an async generator that is left early is closed by another task, and a
-forgotten one by the thread that collects it. There OpenTelemetry logs an error, and the ended span
-stays current where it began. This implementation marks the context of such a token as ended, so
-that the context below it is current again everywhere.
+Attaching a context returns a token, which is later used to detach it. Python only accepts that
+token in the task that created it. However, an async generator that is abandoned early is closed by
+another task, or by the garbage collector in any thread. OpenTelemetry then logs an error, and the
+finished span stays current in the original task. This implementation marks the token's context as
+detached instead, so that the previous context becomes current again everywhere.
 
-OpenTelemetry loads this module while it loads its own context. So this module must not import
-anything that needs that context.
+OpenTelemetry imports this module while it initializes `opentelemetry.context`, so it must not
+import anything that depends on that package being initialized.
 """
 
 from __future__ import annotations
@@ -23,75 +23,70 @@ from opentelemetry.context.context import Context, _RuntimeContext
 __all__ = ["SafeContext"]
 
 
-class _ContextPlace:
-    """A context where it was made current.
+class _ContextEntry:
+    """An attached context. If another task detaches it, `fallback` is current in its place."""
 
-    The one `below` is current instead after another task has ended this one.
-    """
-
-    __slots__ = ("below", "context")
+    __slots__ = ("context", "fallback")
 
     def __init__(self, context: Context) -> None:
         self.context = context
-        self.below: _ContextPlace | None = None
+        self.fallback: _ContextEntry | None = None
 
 
-class _Ticket:
-    """What `attach` returns: the variable's token, and the context that it belongs to.
+class _ContextToken:
+    """The result of `attach`: the context variable's token, and the entry that it belongs to.
 
-    Only the token refers to the context before it. So contexts that are never detached don't pile
-    up.
+    Only the token refers to the previous context, so contexts that are never detached don't leak.
     """
 
-    __slots__ = ("place", "token", "var")
+    __slots__ = ("entry", "token", "var")
 
-    def __init__(self, place: _ContextPlace, token: Token[_ContextPlace], var: SafeContext) -> None:
-        self.place = place
+    def __init__(self, entry: _ContextEntry, token: Token[_ContextEntry], var: SafeContext) -> None:
+        self.entry = entry
         self.token = token
         self.var = var
 
 
 class SafeContext(_RuntimeContext):
-    """The context implementation that `OTEL_PYTHON_CONTEXT=heliograph` chooses."""
+    """The context implementation that `OTEL_PYTHON_CONTEXT=heliograph` selects."""
 
     def __init__(self) -> None:
-        self._nowhere: Final = _ContextPlace(Context())
-        self._current: Final = ContextVar("heliograph_context", default=self._nowhere)
+        self._root: Final = _ContextEntry(Context())
+        self._current: Final = ContextVar("heliograph_context", default=self._root)
 
     def attach(self, context: Context) -> Any:
-        """Make a context the current one; return what `detach` takes."""
-        place = _ContextPlace(context)
-        return _Ticket(place, self._current.set(place), self)
+        """Make `context` current, and return the token to pass to `detach`."""
+        entry = _ContextEntry(context)
+        return _ContextToken(entry, self._current.set(entry), self)
 
     def get_current(self) -> Context:
         """Return the current context."""
-        place = self._current.get()
-        while place.below is not None:
-            place = place.below
-        return place.context
+        entry = self._current.get()
+        while entry.fallback is not None:
+            entry = entry.fallback
+        return entry.context
 
     def detach(self, token: Any) -> None:
-        """Make the previous context current again, in any task or thread.
+        """Restore the previous context. This works from any task or thread.
 
         Raises:
-            RuntimeError: The token was used before.
+            RuntimeError: The token has already been used.
         """
         try:
             self._current.reset(token.token)
-        except ValueError:  # another task or thread made it current
-            before = token.token.old_value
-            token.place.below = self._nowhere if before is Token.MISSING else before
+        except ValueError:  # the context was attached in another task or thread
+            previous = token.token.old_value
+            token.entry.fallback = self._root if previous is Token.MISSING else previous
 
-    # The same methods under the names of `ContextVar`: OpenTelemetry reaches them by a token's
-    # `var`.
+    # OpenTelemetry also calls these methods through a token's `var`, by their `ContextVar` names.
     def get(self) -> Context:
-        """Return the same as `get_current`."""
+        """Return the current context, like `get_current`."""
         return self.get_current()
 
     def set(self, context: Context) -> Any:
-        """Return the same as `attach`."""
+        """Make `context` current, like `attach`."""
         return self.attach(context)
 
     def reset(self, token: Any) -> None:
-        """Return the same as `detach`."""
+        """Restore the previous context, like `detach`."""
         self.detach(token)

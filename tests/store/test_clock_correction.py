@@ -35,7 +35,7 @@ class Clock:
 
 
 @pytest.fixture
-def late(monkeypatch: pytest.MonkeyPatch) -> Clock:
+def clock_offset(monkeypatch: pytest.MonkeyPatch) -> Clock:
     return Clock(monkeypatch)
 
 
@@ -63,14 +63,14 @@ def drain(store: Store) -> Iterator[tuple[int, float]]:
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("behind", [50 * YEAR, 3600 * 10**9])
 def test_readings_from_before_the_clock_was_set_get_their_time(
-    behind: int, killed: bool, keep: Keep, late: Clock, caplog: Any
+    behind: int, killed: bool, keep: Keep, clock_offset: Clock, caplog: Any
 ) -> None:
-    began, late.behind = time.time_ns() + late.behind, behind
+    began, clock_offset.behind = time.time_ns() + clock_offset.behind, behind
     store = Store(keep)
     read(store, 1)
     store.commit()
     read(store, 2)  # is in no request yet when the clock is set
-    late.behind = 0
+    clock_offset.behind = 0
     read(store, 3)
     store.commit()
     read(store, 4)
@@ -85,10 +85,10 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
     assert sorted(found) == [1, 2, 3, 4]
     assert all(began <= each <= time.time_ns() for each in found.values())
     assert {at for each in exported for _, at, _ in each} == set(found.values())
-    assert "The clock was set. The times of data that wait are corrected." in caplog.messages
+    assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
-def test_nothing_is_sent_with_a_time_of_1970(keep: Keep, late: Clock) -> None:
+def test_nothing_is_sent_with_a_time_of_1970(keep: Keep, clock_offset: Clock) -> None:
     store = Store(keep)
     nudged: list[None] = []
     store.on_put("metrics", lambda: nudged.append(None))
@@ -98,7 +98,7 @@ def test_nothing_is_sent_with_a_time_of_1970(keep: Keep, late: Clock) -> None:
     assert str(store.problem).startswith("the clock says 19")
     assert nudged == [None]
 
-    late.behind = 0
+    clock_offset.behind = 0
     store.commit()
 
     assert nudged == [None, None]
@@ -108,19 +108,20 @@ def test_nothing_is_sent_with_a_time_of_1970(keep: Keep, late: Clock) -> None:
 
 
 def test_times_that_nothing_can_correct_are_reported(
-    keep: Keep, late: Clock, monkeypatch: pytest.MonkeyPatch, caplog: Any
+    keep: Keep, clock_offset: Clock, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
     store = Store(keep)
     read(store, 1)
     store.close()
-    monkeypatch.setattr(clock, "BOOT", b"the next")
-    late.behind = 0
+    monkeypatch.setattr(clock, "BOOT_ID", b"the next")
+    clock_offset.behind = 0
 
     store = Store(keep)
 
     (line,) = caplog.messages
     assert line.endswith(
-        "has wrong times: the system ended before its clock was set. They stay wrong."
+        "has wrong timestamps that can't be corrected, because the system shut down "
+        "before its clock was set."
     )
     assert [value for value, _ in drain(store)] == [1]
     store.close()

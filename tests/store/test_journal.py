@@ -22,7 +22,7 @@ from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric, NumberDataPoint
 
 from heliograph.store import Frame, Keep, Store
 from heliograph.store.inspection import look, requests
-from heliograph.store.journal import MOST_ITEMS, Batch, Journal, read_journals
+from heliograph.store.journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
 
 FRAME = Frame(
     ((1, b""), (2, b""), (2, Metric(name="value", unit="V").SerializeToString()), (5, b"")), 1
@@ -94,16 +94,16 @@ def test_a_complete_batch_is_announced_and_requests_are_bounded(tmp_path: Path) 
     batches: list[Batch] = []
     journal = Journal(tmp_path, lambda: full.append(None), lambda _: None)
     series = journal.series(FRAME, head("pump"))
-    for time in range(MOST_ITEMS + 1):
+    for time in range(MAX_BATCH_ITEMS + 1):
         journal.add(series, item(time, 1.0))
     assert full == [None]
 
     journal.commit(batches.append)
     journal.close()
 
-    assert [each.items for each in batches] == [MOST_ITEMS, 1]
+    assert [each.items for each in batches] == [MAX_BATCH_ITEMS, 1]
     found = [point for each in batches for point in points(each.request)]
-    assert found == [("pump", time, 1.0) for time in range(MOST_ITEMS + 1)]
+    assert found == [("pump", time, 1.0) for time in range(MAX_BATCH_ITEMS + 1)]
 
 
 def test_what_does_not_fit_is_counted(tmp_path: Path) -> None:
@@ -135,7 +135,7 @@ def test_a_kill_between_two_writes_brings_back_no_earlier_items(tmp_path: Path) 
     class Killed(BaseException):
         pass
 
-    class Memory:
+    class MemoryBuffer:
         """Takes only the first write."""
 
         def __init__(self, memory: Any) -> None:
@@ -151,13 +151,13 @@ def test_a_kill_between_two_writes_brings_back_no_earlier_items(tmp_path: Path) 
     for _ in range(2):  # both halves
         journal.extend([(series, item(at, 1.0)) for at in range(9)])
         journal.commit(lambda _: None)
-    memory = journal._now.memory
-    journal._now.memory = Memory(memory)
+    memory = journal._active.memory
+    journal._active.memory = MemoryBuffer(memory)
     with pytest.raises(Killed):
         journal.extend([(series, item(at, 2.0)) for at in range(3)])
 
     assert list(read_journals(tmp_path, remove=False)) == []
-    journal._now.memory = memory
+    journal._active.memory = memory
     journal.close()
 
 
@@ -199,7 +199,7 @@ KILLED = """
     from heliograph.store import Keep, Store, segment_files
     from tests.store.test_journal import FRAME, head, item
 
-    segment_files.OLD = float(sys.argv[4])
+    segment_files.MAX_DIRTY_AGE_S = float(sys.argv[4])
     _mounts.filesystem = lambda _: sys.argv[5]
     store = Store(Keep(sys.argv[1], batch=0.02, journal=sys.argv[1] + "/memory"))
     series = [store.journal.series(FRAME, head(each)) for each in ("boiler", "pump")]

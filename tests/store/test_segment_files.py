@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 
 from heliograph.store import segment_files
-from heliograph.store.segment_files import Disk, Written, Young
+from heliograph.store.segment_files import DiskFile, PageCacheFile, UnmappedFile
 
 SIZE = 256 * 1024
 
 
 def test_a_young_file_moves_before_its_pages_are_old(tmp_path: Path) -> None:
-    removed: list[Young] = []
-    young = Young([tmp_path / name for name in "abc"], SIZE, removed)
+    removed: list[PageCacheFile] = []
+    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE, removed)
     young.write(0, b"first" + bytes(100_000))
     young.renew(young.size(), 0)
     assert young.path == tmp_path / "a"
@@ -39,7 +39,7 @@ def test_a_young_file_moves_before_its_pages_are_old(tmp_path: Path) -> None:
 
 
 def test_a_young_file_takes_what_fits(tmp_path: Path) -> None:
-    young = Young([tmp_path / name for name in "abc"], SIZE)
+    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
     young.write(0, bytes(SIZE))
     with pytest.raises(OSError, match="No space left"):
         young.write(SIZE, b"more")
@@ -48,7 +48,7 @@ def test_a_young_file_takes_what_fits(tmp_path: Path) -> None:
 
 
 def test_a_young_file_that_cannot_move_stays(tmp_path: Path) -> None:
-    young = Young([tmp_path / name for name in "abc"], SIZE)
+    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
     young.write(0, b"content")
     (tmp_path / "b").unlink()
     young.renew(young.size(), math.inf)
@@ -61,7 +61,7 @@ def test_a_file_frees_the_room_that_it_did_not_need(
 ) -> None:
     taken = []
     for name in ("large", "small"):
-        file = Disk(tmp_path / name, new=True, most=SIZE)
+        file = DiskFile(tmp_path / name, new=True, max_size=SIZE)
         file.write(0, b"content")
         taken.append(512 * (tmp_path / name).stat().st_blocks)
         file.trim()
@@ -73,7 +73,7 @@ def test_a_file_frees_the_room_that_it_did_not_need(
 
 
 def test_what_a_full_disk_refuses_is_left_out() -> None:
-    full = Written(Path("/dev/full"))
+    full = UnmappedFile(Path("/dev/full"))
     full[0] = 1
     full[1:3] = b"ab"
     full.close()
@@ -92,7 +92,7 @@ def test_a_file_of_another_user_can_be_read(
         return real(path, flags, mode)
 
     monkeypatch.setattr(os, "open", open_)
-    file = Disk(tmp_path / "a", writable=False)
+    file = DiskFile(tmp_path / "a", writable=False)
     assert file.read(0, 100) == b"content"
     file.release()
 
@@ -101,7 +101,7 @@ def test_a_young_file_needs_nothing_that_macos_lacks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr(os, "posix_fallocate")
-    young = Young([tmp_path / name for name in "abc"], SIZE)
+    young = PageCacheFile([tmp_path / name for name in "abc"], SIZE)
     assert {each.read_bytes() for each in tmp_path.iterdir()} == {bytes(SIZE)}
     young.write(0, b"first")
     assert young.read(0, 5) == b"first"

@@ -11,20 +11,20 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Keep, Store, folders
-from heliograph.store.folders import memory_folder
+from heliograph.store import Keep, Store, directories
+from heliograph.store.directories import staging_directory
 from heliograph.store.inspection import requests
 
 
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ({"folder": ""}, "`folder` is empty; name a folder"),
-        ({"size": 1000}, "`size` is 1000; give a number of at least 1.04858e+06"),
-        ({"age": "7 days"}, "`age` is '7 days'; give a number"),
-        ({"sync": True}, "`sync` is True; give a number"),
-        ({"rate": 0}, "`rate` is 0; give a number of at least 1"),
-        ({"batch": float("nan")}, "`batch` is nan; give a number of at least 0.01"),
+        ({"folder": ""}, "`folder` is empty; specify a directory"),
+        ({"size": 1000}, "`size` is 1000; pass a number of at least 1.04858e+06"),
+        ({"age": "7 days"}, "`age` is '7 days'; pass a number"),
+        ({"sync": True}, "`sync` is True; pass a number"),
+        ({"rate": 0}, "`rate` is 0; pass a number of at least 1"),
+        ({"batch": float("nan")}, "`batch` is nan; pass a number of at least 0.01"),
         ({"order": "newest"}, "`order` is 'newest'; choose live or time"),
     ],
 )
@@ -37,10 +37,12 @@ def test_what_cannot_be_meant_is_refused(settings: dict[str, Any], message: str)
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A machine that is no container, with memory in the folders `shm` and `run`."""
-    monkeypatch.setattr(folders, "_CONTAINERS", ())
-    monkeypatch.setattr(folders, "_MACHINE", Path("/proc/self/ns/pid").stat().st_ino)
-    monkeypatch.setattr(folders, "_SYSTEMD", str(tmp_path / "systemd"))
-    monkeypatch.setattr(folders, "_MEMORY", str(tmp_path / "shm"))
+    monkeypatch.setattr(directories, "_CONTAINER_MARKERS", ())
+    monkeypatch.setattr(
+        directories, "_HOST_PID_NAMESPACE_INODE", Path("/proc/self/ns/pid").stat().st_ino
+    )
+    monkeypatch.setattr(directories, "_SYSTEMD_MARKER", str(tmp_path / "systemd"))
+    monkeypatch.setattr(directories, "_SHM_PATH", str(tmp_path / "shm"))
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.delenv("RUNTIME_DIRECTORY", raising=False)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path / "run"))
@@ -53,12 +55,12 @@ def test_readings_on_their_way_are_in_memory_that_outlives_the_process(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept = machine / "kept"
-    assert memory_folder(kept, None).parent == machine / "shm"
+    assert staging_directory(kept, None).parent == machine / "shm"
 
     # systemd deletes what people and dynamic users have there.
     (machine / "systemd").mkdir()
     monkeypatch.setattr(os, "getuid", lambda: 61184)
-    assert memory_folder(kept, None) == kept / "journal"
+    assert staging_directory(kept, None) == kept / "journal"
     monkeypatch.undo()
 
 
@@ -66,14 +68,14 @@ def test_a_service_of_systemd_has_memory_of_its_own(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("RUNTIME_DIRECTORY", f"{machine}/service:{machine}/other")
-    assert memory_folder(machine / "kept", None).parent == machine / "service"
+    assert staging_directory(machine / "kept", None).parent == machine / "service"
 
 
 def test_any_container_is_known_by_its_processes(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(folders, "_MACHINE", 1)
-    assert memory_folder(machine / "kept", None) == machine / "kept" / "journal"
+    monkeypatch.setattr(directories, "_HOST_PID_NAMESPACE_INODE", 1)
+    assert staging_directory(machine / "kept", None) == machine / "kept" / "journal"
 
 
 def keep_one(folder: Path) -> Store:
@@ -112,7 +114,7 @@ def test_memory_that_was_deleted_with_a_killed_process_is_not_trusted_again(
         for each in (machine / "shm").iterdir():
             shutil.rmtree(each)
 
-    assert caplog.text.count(f"From now on, they wait in {kept}.") == 2
+    assert caplog.text.count(f"Data is now staged in {kept}.") == 2
 
 
 def test_a_folder_in_memory_is_used_only_if_it_is_safe(
@@ -121,29 +123,29 @@ def test_a_folder_in_memory_is_used_only_if_it_is_safe(
     tmp_path = machine
     kept = tmp_path / "kept"
 
-    found = memory_folder(kept, None)
+    found = staging_directory(kept, None)
     assert found.parent == tmp_path / "shm"
     assert found.stat().st_mode & 0o777 == 0o700
-    assert memory_folder(kept, None) == found
+    assert staging_directory(kept, None) == found
 
     found.chmod(0o777)  # somebody else could have written there
-    assert memory_folder(kept, None) == tmp_path / "run" / found.name
+    assert staging_directory(kept, None) == tmp_path / "run" / found.name
     found.rmdir()
     found.symlink_to(tmp_path)
-    assert memory_folder(kept, None) == tmp_path / "run" / found.name
+    assert staging_directory(kept, None) == tmp_path / "run" / found.name
 
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
-    assert memory_folder(kept, None) == kept / "journal"
-    assert memory_folder(kept, tmp_path / "mine").parent == tmp_path / "mine"
+    assert staging_directory(kept, None) == kept / "journal"
+    assert staging_directory(kept, tmp_path / "mine").parent == tmp_path / "mine"
 
 
 def test_a_folder_that_everybody_uses_is_full_at_some_time(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(folders, "_MOST", 2)
-    first = folders.claim([tmp_path])
-    with pytest.raises(OSError, match="give this one a folder of its own"):
-        folders.claim([tmp_path])
+    monkeypatch.setattr(directories, "_MAX_PROCESSES", 2)
+    first = directories.claim([tmp_path])
+    with pytest.raises(OSError, match="give this one its own directory"):
+        directories.claim([tmp_path])
     first.release()
-    folders.claim([tmp_path]).release()
+    directories.claim([tmp_path]).release()
     assert [each.name for each in tmp_path.iterdir()] == ["1"]

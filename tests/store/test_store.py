@@ -25,7 +25,7 @@ from heliograph.store import Frame, Keep, Store, Waiting, disk_or_memory, retent
 from heliograph.store import clock_correction as clock
 from heliograph.store import segment as segments
 from heliograph.store import store as stores
-from heliograph.store.disk_or_memory import Places
+from heliograph.store.disk_or_memory import StoreLocations
 from heliograph.store.inspection import look, requests
 
 Open = Callable[..., Store]
@@ -57,10 +57,12 @@ def put(store: Store, *numbers: int, of: Any = "metrics", size: int = 0, time_ns
         store.put(of, b"%d " % number + noise, number % 10 + 1, time_ns)
 
 
-def drain(store: Store, of: Any = "metrics", *, live: bool = False, most: int = 1000) -> list[int]:
+def drain(
+    store: Store, of: Any = "metrics", *, live: bool = False, max_size: int = 1000
+) -> list[int]:
     """The numbers of the requests that waited, in the order of delivery."""
     found: list[int] = []
-    while len(found) < most and (next_ := store.next(of, live=live)) is not None:
+    while len(found) < max_size and (next_ := store.next(of, live=live)) is not None:
         entry, request = next_
         found.append(int(gzip.decompress(request).split(b" ")[0]))
         store.done(of, entry, entry.items)
@@ -130,9 +132,9 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     for number in range(1, 9, 2):
         put(store, number, number + 1)
         store.commit()  # both go to the disk
-        store._renew(math.inf)
+        store._rotate_files(math.inf)
     put(store, 9)
-    store._renew(math.inf)
+    store._rotate_files(math.inf)
     put(store, 10)
     store.places.claim.release()  # as if it had been killed
 
@@ -187,7 +189,7 @@ def test_each_process_has_a_folder_and_takes_over_those_of_dead_ones(
 
     assert second.waiting("metrics").items == 3 + 4 + 1
     assert first.waiting("metrics").items == 2 + 3 + 4 + 1
-    assert drain(first, most=2) == [2, 3]
+    assert drain(first, max_size=2) == [2, 3]
 
 
 def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> None:
@@ -255,7 +257,7 @@ def test_after_a_kill_what_was_delivered_last_is_sent_again_if_wanted(
 ) -> None:
     store = open_store(again=again)
     put(store, 1, 2, 3)
-    assert drain(store, live=True, most=2) == [1, 2]
+    assert drain(store, live=True, max_size=2) == [1, 2]
     store.places.claim.release()  # as if it had been killed
 
     store = open_store(again=again)
@@ -354,7 +356,7 @@ def test_a_file_of_a_newer_version_is_left_alone(
     assert path.read_bytes() == before
     (line,) = caplog.messages
     assert line.endswith(
-        "is left alone: its version is 2, and this release reads 1. Update heliograph to send it."
+        "is skipped: its version is 2, and this release reads 1. Update heliograph to send it."
     )
 
 
@@ -406,7 +408,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
             os.kill(os.getpid(), signal.SIGKILL)
         os.wait()
 
-        disk_or_memory._RETRY = 0
+        disk_or_memory._DISK_RETRY_DELAY_S = 0
         store = Store(keep)
         assert store.waiting("metrics").items == 2 * 55
         assert drain(store) == list(range(20))
@@ -428,7 +430,7 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
         from pathlib import Path
         from heliograph.store import Frame, Keep, Store, disk_or_memory
 
-        disk_or_memory._RETRY = 0
+        disk_or_memory._DISK_RETRY_DELAY_S = 0
         disk = Path(sys.argv[1])
         keep = Keep(disk / "kept", journal=disk, batch=60)  # as in a container
         if os.fork() == 0:
@@ -466,7 +468,7 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         def mount(how):
             subprocess.run(["mount", "-o", f"remount,{how}", sys.argv[1]], check=True)
 
-        disk_or_memory._RETRY = 0
+        disk_or_memory._DISK_RETRY_DELAY_S = 0
         keep = Keep(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
         store = Store(keep)
         put(store, 1, 2)
@@ -497,8 +499,8 @@ def test_a_full_disk_is_seen_soon_while_little_is_written(
     def full(folder: Path) -> None:
         raise OSError(errno.ENOSPC, "No space left on device", str(folder))
 
-    monkeypatch.setattr(stores, "_OFTEN", 0.01)
-    monkeypatch.setattr(stores, "_LOOKS", 10_000)
+    monkeypatch.setattr(stores, "_MAX_UNDIVIDED_WAIT_S", 0.01)
+    monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 10_000)
     store = open_store(batch=0.02, sync=10_000)
     store.interrupt("metrics", broken=False)
     monkeypatch.setattr(disk_or_memory, "check_room", full)
@@ -511,7 +513,7 @@ def test_a_full_disk_is_seen_soon_while_little_is_written(
 def test_memory_is_bounded_while_the_disk_takes_nothing(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "MOST_SPARE", 500_000)
+    monkeypatch.setattr(retention, "MAX_IN_MEMORY_BYTES", 500_000)
     folder.write_text("a file where a folder should be")
     store = open_store(size=2 * 1024**2)
     put(store, *range(20), size=50_000)
@@ -532,8 +534,8 @@ def test_what_had_to_wait_in_memory_is_saved_or_counted(
 
     store = open_store()
     with monkeypatch.context() as patch:
-        patch.setattr(Places, "_make", full)
-        patch.setattr(Places, "_make_young", full)
+        patch.setattr(StoreLocations, "_create_segment", full)
+        patch.setattr(StoreLocations, "_create_page_cache_segment", full)
         put(store, 1, 2)
     store.places.retry_at = 0.0  # some seconds later
     put(store, 3)
@@ -543,8 +545,8 @@ def test_what_had_to_wait_in_memory_is_saved_or_counted(
     store = open_store()
     assert sorted(drain(store)) == [1, 2, 3]
     with monkeypatch.context() as patch:
-        patch.setattr(Places, "_make", full)
-        patch.setattr(Places, "_make_young", full)
+        patch.setattr(StoreLocations, "_create_segment", full)
+        patch.setattr(StoreLocations, "_create_page_cache_segment", full)
         put(store, 4, of="logs")
         store.close()
     assert store.dropped("logs") == {"shutdown": 5}
@@ -561,7 +563,7 @@ def test_a_folder_that_cannot_be_used_is_reported_once(
     assert store.problem is not None
     assert drain(store) == [1, 2]
     (line,) = caplog.messages
-    assert line.startswith(f"Cannot keep data in {folder}: Not a directory.")
+    assert line.startswith(f"Cannot buffer data in {folder}: Not a directory.")
 
 
 def test_a_store_can_do_without_a_folder_in_memory(
@@ -589,7 +591,7 @@ def test_readings_that_come_after_the_end_are_counted(open_store: Open) -> None:
 def test_a_folder_is_used_as_soon_as_it_can_be(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_RETRY", 0)
+    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
     folder.write_text("a file where a folder should be")
     store = open_store(journal=folder / "journal")  # as in a container
     series = store.journal.series(Frame(((1, b""),), 1), b"")
@@ -607,7 +609,7 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
     store.journal.add(series, b"")
 
     assert store.problem is None
-    assert caplog.messages[1:] == [f"{folder} takes data again"]
+    assert caplog.messages[1:] == [f"{folder} is writable again"]
     # As if it had been killed: its thread was woken, and must not move what the next store reads.
     with store._committing, store._lock:
         store.places.claim.release()
@@ -617,7 +619,7 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
 def test_a_folder_that_is_removed_is_made_again(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_RETRY", 0)
+    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
     store = open_store(sync=0)
     put(store, 1)
     shutil.rmtree(folder)
@@ -645,7 +647,7 @@ def with_closed_files(open_store: Open) -> Store:
 def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_RETRY", 0)
+    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
     store = with_closed_files(open_store)
     shutil.rmtree(folder)
     store.commit()
@@ -680,8 +682,8 @@ def test_a_removed_file_does_not_hold_up_the_backlog(open_store: Open, folder: P
 def test_a_removed_folder_is_made_again_long_before_the_next_sync(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_RETRY", 0)
-    monkeypatch.setattr(stores, "_LOOKS", 1000)
+    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 1000)
     store = open_store(sync=3600)
     store.away.add("metrics")
     put(store, 1)
@@ -702,7 +704,7 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         from tests.store.test_store import drain, put
 
         logging.basicConfig(format="%(message)s", stream=sys.stdout)
-        disk_or_memory._RETRY = 0
+        disk_or_memory._DISK_RETRY_DELAY_S = 0
         folder = Path(sys.argv[1], "kept")
         store = Store(Keep(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
         put(store, 1)
@@ -738,14 +740,16 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
     assert done.returncode == 0, done.stderr
     kept = tmp_path / "kept"
     refused, taken, *_ = done.stdout.splitlines()
-    assert refused.startswith(f"Cannot keep data in {kept}: Permission denied. Until that is fixed")
-    assert taken == f"{kept} takes data again"
+    assert refused.startswith(
+        f"Cannot buffer data in {kept}: Permission denied. Until that is fixed"
+    )
+    assert taken == f"{kept} is writable again"
 
 
 def test_a_request_beyond_every_limit_is_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(stores, "_LONGEST_REQUEST", 10)
+    monkeypatch.setattr(stores, "_MAX_REQUEST_BYTES", 10)
     store = open_store()
     put(store, 3, size=10)
     store.put("metrics", b"", 0, 1)

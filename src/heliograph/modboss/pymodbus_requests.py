@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Events for the requests that a program makes or answers with pymodbus itself.
+"""Auto-instrumentation for applications that use pymodbus clients or servers directly.
 
-`otel.configure(everything=True)` and `opentelemetry-instrument` find `PymodbusInstrumentor` by the
-entry point `opentelemetry_instrumentor`. It needs nothing of OpenTelemetry.
+`otel.configure(everything=True)` and `opentelemetry-instrument` load `PymodbusInstrumentor` through
+the `opentelemetry_instrumentor` entry point. It emits events and does not depend on OpenTelemetry.
 """
 
 from __future__ import annotations
@@ -22,47 +22,47 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
 SCHEMA: Final = "pymodbus"
-"""What events have in place of a schema."""
+"""The schema name in the events, since direct pymodbus requests have no schema."""
 
 
-_answers: Final = ContextVar[list[Any] | None]("answers", default=None)
-"""Takes what a server sends while it handles one request."""
-_replaced: Final[dict[tuple[type, str], Any]] = {}
-"""Class and name of a method -> the method that pymodbus has there."""
+_responses: Final = ContextVar[list[Any] | None]("answers", default=None)
+"""Collects the responses that a server sends while it handles the current request."""
+_original_methods: Final[dict[tuple[type, str], Any]] = {}
+"""The original pymodbus methods, by class and method name."""
 
 
 class PymodbusInstrumentor:
-    """Reports the requests of pymodbus' clients and servers, once the program has imported them."""
+    """Emits events for pymodbus requests. It patches pymodbus when the application imports it."""
 
     is_instrumented_by_opentelemetry = False
 
     def instrumentation_dependencies(self) -> Collection[str]:
-        """Nothing has to be there: without pymodbus, nothing happens."""
+        """Return no requirements, because the instrumentor is harmless without pymodbus."""
         return ()
 
     def instrument(self, **_: Any) -> None:
-        """Begin, also for clients and servers that were made before."""
-        for name, observe in _MODULES.items():
+        """Start instrumenting, including clients and servers that already exist."""
+        for name, patch in _PATCHERS.items():
             if name in sys.modules:
-                observe(sys.modules[name])
-        if _Import not in sys.meta_path:
-            sys.meta_path.insert(0, _Import)
+                patch(sys.modules[name])
+        if _ImportHook not in sys.meta_path:
+            sys.meta_path.insert(0, _ImportHook)
 
     def uninstrument(self, **_: Any) -> None:
-        """Let pymodbus be as it was."""
-        if _Import in sys.meta_path:
-            sys.meta_path.remove(_Import)
-        while _replaced:
-            (kind, name), method = _replaced.popitem()
-            setattr(kind, name, method)
+        """Restore the original pymodbus methods."""
+        if _ImportHook in sys.meta_path:
+            sys.meta_path.remove(_ImportHook)
+        while _original_methods:
+            (cls, name), method = _original_methods.popitem()
+            setattr(cls, name, method)
 
 
-class _Import:
-    """Waits for the import of pymodbus' clients and servers, as one of the finders of modules."""
+class _ImportHook:
+    """A meta path finder that patches pymodbus client and server modules as they are imported."""
 
     @classmethod
     def find_spec(cls, name: str, path: Any = None, target: Any = None) -> Any:
-        if name not in _MODULES:
+        if name not in _PATCHERS:
             return None
         others: list[Any] = [each for each in sys.meta_path if each is not cls]
         specs = (
@@ -72,45 +72,47 @@ class _Import:
         if spec is not None and spec.loader is not None:
             execute = spec.loader.exec_module
 
-            def execute_too(module: Any) -> None:
+            def execute_and_patch(module: Any) -> None:
                 execute(module)
-                if module.__name__ == name:  # the loader of an archive loads other modules, too
-                    _MODULES[name](module)
+                if module.__name__ == name:  # an archive's loader is shared with other modules
+                    _PATCHERS[name](module)
 
-            spec.loader.exec_module = execute_too
+            spec.loader.exec_module = execute_and_patch
         return spec
 
 
-def _replace(kind: type, name: str, wrap: Callable[[Any], Any]) -> None:
-    if (kind, name) not in _replaced and hasattr(kind, name):
-        method = _replaced[kind, name] = getattr(kind, name)
-        setattr(kind, name, wrap(method))
+def _patch_method(cls: type, name: str, wrap: Callable[[Any], Any]) -> None:
+    if (cls, name) not in _original_methods and hasattr(cls, name):
+        method = _original_methods[cls, name] = getattr(cls, name)
+        setattr(cls, name, wrap(method))
 
 
-def _observe_clients(module: Any) -> None:
-    if hasattr(module, "ModbusBaseSyncClient"):  # older versions than 3.6 run as they are
-        _replace(module.ModbusBaseClient, "execute", partial(_observed, waits=True))
-        _replace(module.ModbusBaseSyncClient, "execute", partial(_observed, waits=False))
+def _patch_clients(module: Any) -> None:
+    if hasattr(module, "ModbusBaseSyncClient"):  # versions before 3.6 are not instrumented
+        _patch_method(module.ModbusBaseClient, "execute", partial(_wrap_execute, is_async=True))
+        _patch_method(
+            module.ModbusBaseSyncClient, "execute", partial(_wrap_execute, is_async=False)
+        )
 
 
-def _observe_servers(module: Any) -> None:
+def _patch_servers(module: Any) -> None:
     # The class and its method were renamed twice in 3.8.
     for name in ("ServerRequestHandler", "ModbusServerRequestHandler"):
-        if hasattr(kind := getattr(module, name, type), "server_send"):
-            _replace(kind, "server_send", _sending)
+        if hasattr(cls := getattr(module, name, type), "server_send"):
+            _patch_method(cls, "server_send", _wrap_server_send)
             for method in ("handle_request", "server_async_execute", "_async_execute"):
-                _replace(kind, method, _serving)
+                _patch_method(cls, method, _wrap_request_handler)
 
 
-_MODULES: Final = {
-    "pymodbus.client.base": _observe_clients,
-    "pymodbus.server.requesthandler": _observe_servers,
-    "pymodbus.server.async_io": _observe_servers,
+_PATCHERS: Final = {
+    "pymodbus.client.base": _patch_clients,
+    "pymodbus.server.requesthandler": _patch_servers,
+    "pymodbus.server.async_io": _patch_servers,
 }
 
 
-def _about(request: Any) -> dict[str, Any]:
-    """Give what events say about a request, at a client and at a server."""
+def _request_metadata(request: Any) -> dict[str, Any]:
+    """Return the event metadata that describes a request, for both clients and servers."""
     function, count = request.function_code, 1
     if function <= 4:
         count = request.count
@@ -132,20 +134,20 @@ def _about(request: Any) -> dict[str, Any]:
 # -- Servers ---------------------------------------------------------------------------------------
 
 
-def _sending(send: Callable[..., Any]) -> Callable[..., Any]:
-    """Give `server_send`, which notes the answer for the request that is being handled."""
+def _wrap_server_send(send: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap `server_send` to record the response to the current request."""
 
     @wraps(send)
-    def sending(self: Any, answer: Any, *args: Any, **options: Any) -> Any:
-        if (answers := _answers.get()) is not None:
-            answers.append(answer)
-        return send(self, answer, *args, **options)
+    def sending(self: Any, response: Any, *args: Any, **options: Any) -> Any:
+        if (responses := _responses.get()) is not None:
+            responses.append(response)
+        return send(self, response, *args, **options)
 
     return sending
 
 
-def _serving(handle: Callable[..., Any]) -> Callable[..., Any]:
-    """Give the method in which a server handles one request, with events for each."""
+def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a server's request handler to emit a span for each request."""
     from heliograph.modboss.engine.attempts import has_handlers
     from heliograph.modboss.events import SERVE
     from heliograph.modboss.links.pymodbus_client import fault_of, server_of
@@ -154,31 +156,31 @@ def _serving(handle: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(handle)
     async def serving(self: Any, *args: Any, **options: Any) -> Any:
-        # From 3.8 to 3.15, the request is no argument.
+        # From 3.8 to 3.15, the request is an attribute instead of an argument.
         request, *peers = args or (
             getattr(self, "last_pdu", None),
             getattr(self, "last_addr", None),
         )
         if not has_handlers(span) or getattr(request, "function_code", 0) not in OBJECTS:
             return await handle(self, *args, **options)
-        given = {**server_of(self), **_about(request)}
-        if given["network_transport"] == "tcp" and self.transport is not None:
+        metadata = {**server_of(self), **_request_metadata(request)}
+        if metadata["network_transport"] == "tcp" and self.transport is not None:
             peers = [self.transport.get_extra_info("peername")]
         if peers and isinstance(peers[0], tuple) and peers[0]:
-            given["client_address"] = peers[0][0]
-        answers: list[Any] = []
-        token = _answers.set(answers)
+            metadata["client_address"] = peers[0][0]
+        responses: list[Any] = []
+        token = _responses.set(responses)
         try:
-            with span.opened(given) as call:
+            with span.opened(metadata) as call:
                 result = await handle(self, *args, **options)
-                if not answers and given["unit_id"]:  # a broadcast to unit 0 gets no answer
+                if not responses and metadata["unit_id"]:  # a broadcast to unit 0 has no response
                     call.fill(EMPTY, {"result": Error("unanswered")})
-                elif answers and (fault := fault_of(answers[0], "")) is not None:
+                elif responses and (fault := fault_of(responses[0], "")) is not None:
                     call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
                 else:
                     call.fill(EMPTY, {"result": Ok(None)})
         finally:
-            _answers.reset(token)
+            _responses.reset(token)
         return result
 
     return serving
@@ -187,74 +189,77 @@ def _serving(handle: Callable[..., Any]) -> Callable[..., Any]:
 # -- Clients ---------------------------------------------------------------------------------------
 
 
-def _observed(execute: Callable[..., Any], *, waits: bool) -> Callable[..., Any]:
-    """Give `execute`, which all requests of a client go through, with events for each."""
-    # Here, since pymodbus has been imported now.
+def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..., Any]:
+    """Wrap a client's `execute`, which all requests pass through, to emit a span for each."""
+    # These modules import pymodbus, which the application has loaded by now.
     from heliograph.modboss.engine.attempts import has_handlers
     from heliograph.modboss.events import READ_CALLBACK, WRITE_CALLBACK
     from heliograph.modboss.links.pymodbus_client import reported
 
     async def awaited(span: Any, client: Any, *args: Any, **options: Any) -> Any:
-        with _reporting(span, client, _request(args, options)) as answers:
-            answers.append(await execute(client, *args, **options))
-        return answers[0]
+        with _request_span(span, client, _find_request(args, options)) as responses:
+            responses.append(await execute(client, *args, **options))
+        return responses[0]
 
     @wraps(execute)
     def observed(self: Any, *args: Any, **options: Any) -> Any:
-        function = getattr(_request(args, options), "function_code", 0)
+        function = getattr(_find_request(args, options), "function_code", 0)
         span: Any = READ_CALLBACK if function <= 4 else WRITE_CALLBACK
         if not has_handlers(span) or function not in OBJECTS or reported.get():
             return execute(self, *args, **options)
-        if waits:
+        if is_async:
             return awaited(span, self, *args, **options)
-        with _reporting(span, self, _request(args, options)) as answers:
-            answers.append(execute(self, *args, **options))
-        return answers[0]
+        with _request_span(span, self, _find_request(args, options)) as responses:
+            responses.append(execute(self, *args, **options))
+        return responses[0]
 
     return observed
 
 
-def _request(args: tuple[Any, ...], options: Mapping[str, Any]) -> Any:
+def _find_request(args: tuple[Any, ...], options: Mapping[str, Any]) -> Any:
     return options.get("request", args[-1] if args else None)
 
 
 @contextmanager
-def _reporting(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
-    """Report a request, whose answer is put into the list; what pymodbus raises is a result."""
+def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
+    """Wrap a request in a span. The caller appends the response to the yielded list.
+
+    Modbus errors that pymodbus raises become the span's result, and are re-raised afterward.
+    """
     from heliograph.modboss.links.pymodbus_client import fault_of, server_of
 
-    given = {
+    metadata = {
         "schema": SCHEMA,
         "names": (),
         "context": EMPTY,
         **server_of(client),
-        **_about(request),
+        **_request_metadata(request),
         "attempt": 1,
         "max_attempts": 1,
     }
-    function, count = request.function_code, given["address_count"]
-    measured = {"gap_addresses_read": 0, "largest_gap": 0} if function <= 4 else EMPTY
-    answers: list[Any] = []
+    function, count = request.function_code, metadata["address_count"]
+    measurements = {"gap_addresses_read": 0, "largest_gap": 0} if function <= 4 else EMPTY
+    responses: list[Any] = []
     raised: Exception | None = None
-    with span.opened(given) as call:
-        call.fill(measured)
+    with span.opened(metadata) as call:
+        call.fill(measurements)
         try:
-            yield answers
+            yield responses
         except Exception as error:
             if isinstance(error.__cause__, CancelledError) or fault_of(error, "") is None:
                 raise
             raised = error
-        answer = raised or answers[0]
-        fault = fault_of(answer, "")
+        response = raised or responses[0]
+        fault = fault_of(response, "")
         if fault is not None:
             call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
         else:
-            call.fill(EMPTY, {"result": Ok(_values(answer, function, count))})
+            call.fill(EMPTY, {"result": Ok(_response_values(response, function, count))})
     if raised is not None:
         raise raised
 
 
-def _values(answer: Any, function: int, count: int) -> list[int] | None:
-    if function > 4 or getattr(answer, "function_code", None) != function:
+def _response_values(response: Any, function: int, count: int) -> list[int] | None:
+    if function > 4 or getattr(response, "function_code", None) != function:
         return None
-    return list(answer.registers) if function > 2 else [int(bit) for bit in answer.bits[:count]]
+    return list(response.registers) if function > 2 else [int(bit) for bit in response.bits[:count]]

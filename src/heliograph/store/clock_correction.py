@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Times that a clock said before it was set, and what they are by the clock that is set now.
+"""Corrects the timestamps of data that was recorded before the system clock was set.
 
-A machine whose clock has no battery starts in 1970, or at the moment of its last shutdown. A time
-server sets the clock later, when there is a network. Until then every reading has a wrong time. But
-the system also counts the seconds since its start, and no server changes those.
+A machine without a battery-backed clock boots in 1970, or at the time of its last shutdown. NTP
+sets the clock once the network is up, and until then every reading has a wrong timestamp. The
+uptime is not affected by setting the clock, so it reveals the offset.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ if TYPE_CHECKING:
 
     from heliograph.store.settings import Signal
 
-# A time before this release was made comes from a clock that was not set yet.
-_PLAUSIBLE: Final = 1_760_000_000_000_000_000
-# A clock drifts by less in weeks without a network. Less is not corrected.
-_LEAST: Final = 60_000_000_000
-# What the system call returns as long as no time server has set the clock.
-_UNSYNCHRONIZED: Final = 5
-# Seconds after the clock was set in which new requests may have times from before.
-_MIXED: Final = 60.0
-_TIME: Final = struct.Struct("<Q")
+# An earlier time predates this software, so it must come from a clock that was not set.
+_MIN_PLAUSIBLE_TIME_NS: Final = 1_760_000_000_000_000_000
+# Smaller steps are not corrected, because they can result from weeks of ordinary clock drift.
+_MIN_STEP_NS: Final = 60_000_000_000
+# TIME_ERROR, which `adjtimex` returns while the clock is not synchronized.
+_ADJTIMEX_TIME_ERROR: Final = 5
+# For this long after the clock was set, new requests may still contain earlier timestamps.
+_MIXED_TIMESTAMPS_WINDOW_S: Final = 60.0
+_TIMESTAMP: Final = struct.Struct("<Q")
 
 _log: Final = logging.getLogger("heliograph.store")
 
 
-def _boot() -> bytes:
+def _read_boot_id() -> bytes:
     with suppress(OSError, ValueError):
         name = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii")
         return bytes.fromhex(name.strip().replace("-", ""))[:8]
-    return os.urandom(8)  # each process is a boot of its own, then
+    return os.urandom(8)  # without a boot ID, treat each process as a separate boot
 
 
-BOOT: Final = _boot()
-"""Names the present run of the system."""
+BOOT_ID: Final = _read_boot_id()
+"""Identifies the current boot of the system."""
 
 
 def uptime() -> float:
@@ -54,93 +54,93 @@ def uptime() -> float:
 
 
 def is_plausible(time_ns: int) -> bool:
-    """Return whether a time can be right."""
-    return time_ns >= _PLAUSIBLE
+    """Return whether a timestamp could have come from a clock that was set."""
+    return time_ns >= _MIN_PLAUSIBLE_TIME_NS
 
 
 def age(time_ns: int, up: float, boot: bytes) -> float:
-    """Return seconds since a time; `up` and `boot` were the system's uptime and `BOOT` then.
+    """Return the age in seconds of a timestamp that was taken at uptime `up` during `boot`.
 
-    Within one run of the system, its uptime says so; the clock may have been set meanwhile.
+    Within the same boot, the uptime is used, because the clock may have been set since.
     """
-    if boot == BOOT:
+    if boot == BOOT_ID:
         return uptime() - up
     return (time.time_ns() - time_ns) / 1e9 if is_plausible(time_ns) else 0.0
 
 
-# Linux alone has it.
+# Only available on Linux.
 _adjtimex: Final[Any] = getattr(ctypes.CDLL(None), "adjtimex", None)
 
 
 def _is_synchronized() -> bool:
-    # A buffer of zeros asks, and sets nothing; it is larger than the structure on any machine.
-    return _adjtimex is None or _adjtimex(ctypes.create_string_buffer(512)) != _UNSYNCHRONIZED
+    # A zeroed buffer makes the call read-only. It is larger than `struct timex` on any platform.
+    return _adjtimex is None or _adjtimex(ctypes.create_string_buffer(512)) != _ADJTIMEX_TIME_ERROR
 
 
-def _start() -> int:
-    """Return when the system started, by its clock: another time after the clock was set."""
+def _boot_time() -> int:
+    """Return the boot time according to the wall clock, which changes when the clock is set."""
     return time.time_ns() - round(uptime() * 1e9)
 
 
-def doubt() -> int:
-    """Return when the system started by a clock that may be wrong; 0 if a server has set it."""
-    return 0 if is_plausible(time.time_ns()) and _is_synchronized() else _start() or 1
+def unsynchronized_boot_time() -> int:
+    """Return the apparent boot time in nanoseconds, or 0 if the clock is synchronized."""
+    return 0 if is_plausible(time.time_ns()) and _is_synchronized() else _boot_time() or 1
 
 
-def change(start: int) -> int:
-    """Return nanoseconds by which the clock was set since `doubt` returned this.
+def step_since(start: int) -> int:
+    """Return by how many nanoseconds the clock has stepped since the boot time was `start`.
 
-    Whole milliseconds, so that a request which is sent again has the same times.
+    The result is rounded to milliseconds, so that a resent request gets the same timestamps.
     """
-    by = _start() - start if start else 0
-    return 0 if abs(by) < _LEAST else round(by, -6)
+    offset_ns = _boot_time() - start if start else 0
+    return 0 if abs(offset_ns) < _MIN_STEP_NS else round(offset_ns, -6)
 
 
 class ClockWatch:
-    """Notices that the clock is set. Thread-safe.
+    """Detects when the clock is set. This class is thread-safe.
 
-    Readings may wait for `sync` seconds until a request is made of them, so that new requests may
-    have times of the old clock for so long. `unset` is what `is_unset` last returned.
+    Readings can wait for `sync` seconds before they are batched, so new requests may contain old
+    timestamps for that much longer. `unset` is the most recent result of `is_unset`.
     """
 
     def __init__(self, sync: float) -> None:
         self.unset: bool = False
-        self._mixed = _MIXED + sync
+        self._mixed_window_s = _MIXED_TIMESTAMPS_WINDOW_S + sync
         self._lock = threading.Lock()
-        self._start = doubt()
-        self._change = 0, 0.0
+        self._boot_time = unsynchronized_boot_time()
+        self._last_step = 0, 0.0
 
     def is_unset(self) -> bool:
-        """Return whether new data have times that no collector should get."""
+        """Return whether the clock is so far off that new data must not be exported."""
         self.unset = not is_plausible(time.time_ns())
         return self.unset
 
-    def set_by(self) -> int:
-        """Return by how many nanoseconds the clock was set a moment ago; new data may be older."""
+    def recent_step(self) -> int:
+        """Return the size in nanoseconds of a recent clock step that new data may predate, or 0."""
         with self._lock:
-            by, now = change(self._start), time.monotonic()
-            self._start = doubt()
-            if by:
-                _log.warning("The clock was set. The times of data that wait are corrected.")
-                self._change = by, now + self._mixed
-            return self._change[0] if now < self._change[1] else 0
+            offset_ns, now = step_since(self._boot_time), time.monotonic()
+            self._boot_time = unsynchronized_boot_time()
+            if offset_ns:
+                _log.warning("The clock was set. The timestamps of buffered data are corrected.")
+                self._last_step = offset_ns, now + self._mixed_window_s
+            return self._last_step[0] if now < self._last_step[1] else 0
 
 
 # -- Requests --------------------------------------------------------------------------------------
 
-# Field -> its message's fields that matter; a time has none.
+# Maps a protobuf field number to the relevant fields of its message. A timestamp maps to `{}`.
 _Fields: TypeAlias = "Mapping[int, _Fields]"
-_POINT: Final[_Fields] = {2: {}, 3: {}}
-_TIMES: Final[Mapping[Signal, _Fields]] = {
+_POINT_TIMESTAMPS: Final[_Fields] = {2: {}, 3: {}}
+_TIMESTAMP_FIELDS: Final[Mapping[Signal, _Fields]] = {
     "metrics": {
         1: {
             2: {
                 2: {
-                    5: {1: {**_POINT, 5: {2: {}}}},  # gauge
-                    7: {1: {**_POINT, 5: {2: {}}}},  # sum
-                    9: {1: {**_POINT, 8: {2: {}}}},  # histogram
-                    10: {1: {**_POINT, 11: {2: {}}}},  # exponential histogram
-                    11: {1: _POINT},  # summary
+                    5: {1: {**_POINT_TIMESTAMPS, 5: {2: {}}}},  # gauge
+                    7: {1: {**_POINT_TIMESTAMPS, 5: {2: {}}}},  # sum
+                    9: {1: {**_POINT_TIMESTAMPS, 8: {2: {}}}},  # histogram
+                    10: {1: {**_POINT_TIMESTAMPS, 11: {2: {}}}},  # exponential histogram
+                    11: {1: _POINT_TIMESTAMPS},  # summary
                 }
             }
         }
@@ -150,43 +150,43 @@ _TIMES: Final[Mapping[Signal, _Fields]] = {
 }
 
 
-def shifted(signal: Signal, request: bytes, by: int, present: int | None = None) -> bytes:
-    """Return an uncompressed request of OTLP with times that are later by `by` nanoseconds.
+def shifted(signal: Signal, request: bytes, offset_ns: int, now_ns: int | None = None) -> bytes:
+    """Add `offset_ns` nanoseconds to the timestamps in an uncompressed OTLP request.
 
-    If `present`, the time now, is given, times of a clock that was set already stay as they are.
+    If the current time is passed as `now_ns`, timestamps taken after the step are left unchanged.
     """
     data = bytearray(request)
-    _shift(data, 0, len(data), _TIMES[signal], by, present)
+    _shift(data, 0, len(data), _TIMESTAMP_FIELDS[signal], offset_ns, now_ns)
     return bytes(data)
 
 
-def corrected(signal: Signal, packed: bytes, by: int) -> bytes:
-    """Do what `shifted` does for a compressed request."""
-    if not by:
-        return packed
-    return gzip.compress(shifted(signal, gzip.decompress(packed), by), 1, mtime=0)
+def corrected(signal: Signal, compressed: bytes, offset_ns: int) -> bytes:
+    """Like `shifted`, but for a gzip-compressed request."""
+    if not offset_ns:
+        return compressed
+    return gzip.compress(shifted(signal, gzip.decompress(compressed), offset_ns), 1, mtime=0)
 
 
 def _shift(
-    data: bytearray, at: int, end: int, fields: _Fields, by: int, present: int | None
+    data: bytearray, at: int, end: int, fields: _Fields, offset_ns: int, now_ns: int | None
 ) -> None:
     while at < end:
         key, at = _varint(data, at)
-        kind, known = key & 7, fields.get(key >> 3)
-        if kind == 1:
-            if known is not None:
-                (found,) = _TIME.unpack_from(data, at)
-                old = present is None or abs(found - present + by) < abs(found - present)
+        wire_type, subfields = key & 7, fields.get(key >> 3)
+        if wire_type == 1:
+            if subfields is not None:
+                (found,) = _TIMESTAMP.unpack_from(data, at)
+                old = now_ns is None or abs(found - now_ns + offset_ns) < abs(found - now_ns)
                 if found and old:
-                    _TIME.pack_into(data, at, max(1, found + by))
+                    _TIMESTAMP.pack_into(data, at, max(1, found + offset_ns))
             at += 8
-        elif kind == 5:
+        elif wire_type == 5:
             at += 4
         else:
             size, at = _varint(data, at)
-            if kind == 2:
-                if known:
-                    _shift(data, at, at + size, known, by, present)
+            if wire_type == 2:
+                if subfields:
+                    _shift(data, at, at + size, subfields, offset_ns, now_ns)
                 at += size
 
 

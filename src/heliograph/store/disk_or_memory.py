@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whether a store's next file is in memory or on the disk, and what follows when that is full."""
+"""Decides whether a new segment goes to memory or to disk, and handles a full or failing disk."""
 
 from __future__ import annotations
 
@@ -12,9 +12,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.files.filesystems import keeps_room
-from heliograph.store.folders import LINK, Claim, claim, memory_folder, memory_left
-from heliograph.store.segment import MOST_BYTES, SUFFIX, Segment
-from heliograph.store.segment_files import Disk, Memory, Young, is_gone
+from heliograph.store.directories import (
+    MEMORY_LINK_NAME,
+    Claim,
+    claim,
+    existing_staging_directories,
+    staging_directory,
+)
+from heliograph.store.segment import MAX_SEGMENT_BYTES, SUFFIX, Segment
+from heliograph.store.segment_files import DiskFile, MemoryBuffer, PageCacheFile, is_gone
 from heliograph.store.settings import SIGNALS
 
 if TYPE_CHECKING:
@@ -22,57 +28,57 @@ if TYPE_CHECKING:
 
     from heliograph.store.settings import Keep, Signal
 
-MOST_SPARE: Final = 16 * 1024 * 1024
-"""Bytes of memory for as long as the disk takes nothing."""
-# Bytes of a segment that is not on the disk.
-_MOST_STAGED: Final = 1024 * 1024
-# Bytes of a young file, which has all its room from the beginning.
-_MOST_YOUNG: Final = 256 * 1024
-# Seconds until a disk that took nothing is tried again.
-_RETRY: Final = 5.0
-# Disks are not filled to the last byte: this much is left to others, or a fiftieth of a small disk.
-_RESERVE: Final = 64 * 1024 * 1024
-_PART: Final = 50
+MAX_IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
+"""Maximum size of the data that is held in memory while the disk is failing."""
+# Maximum size of a segment that is staged in memory.
+_MAX_STAGED_SEGMENT_BYTES: Final = 1024 * 1024
+# Maximum size of a segment in a page cache file, whose space is allocated up front.
+_MAX_PAGE_CACHE_SEGMENT_BYTES: Final = 256 * 1024
+# How long to wait before retrying a failing disk.
+_DISK_RETRY_DELAY_S: Final = 5.0
+# Free space that is left for other users: this much, or 1/50 of the disk if that is less.
+_RESERVED_BYTES: Final = 64 * 1024 * 1024
+_RESERVED_DIVISOR: Final = 50
 
 _log: Final = logging.getLogger("heliograph.store")
 
 
-class Places:
-    """The folders that a store has to itself, and where its next file goes.
+class StoreLocations:
+    """The directories that a store has locked, and the choice of where new segments go.
 
-    What is delivered within seconds need never reach the disk. Each write to a file costs a disk
-    far more than its bytes, for the file system notes the file's new size in a journal. So requests
-    go to a folder in memory, which outlives a killed process, and from there to the disk, many at
-    once. In a container no such folder lasts. There they go to young files beside the store.
+    Data that is delivered within seconds never has to reach the disk. Each append costs far more
+    than its payload, because the file system journals the file's new size. Requests are therefore
+    staged in an in-memory directory that survives a killed process, and moved to disk in bulk. A
+    container has no such directory, so there they are staged in page cache files on the disk.
     """
 
     def __init__(self, keep: Keep) -> None:
         self.folder: Path = Path(os.path.realpath(keep.folder))
-        memory = memory_folder(self.folder, keep.journal)
-        # A process before this one may have had another environment.
-        others = [each for each in memory_left(self.folder) if each != memory]
+        memory = staging_directory(self.folder, keep.journal)
+        # An earlier process may have chosen another directory because its environment differed.
+        others = [each for each in existing_staging_directories(self.folder) if each != memory]
         self.shared: tuple[Path, ...] = (self.folder, memory, *others)
         self.claim: Claim = Claim(0, (), ())
-        self.problem: str | None = None  # why the disk takes nothing at present, in a sentence
-        self.retry_at: float = 0.0  # when it is tried again, by the monotonic clock
-        self._size = max(65536, min(MOST_BYTES, keep.size // 16))
-        # Young files that hold nothing at present.
-        self._unused: dict[Signal, list[Young]] = {signal: [] for signal in SIGNALS}
+        self.problem: str | None = None  # why the disk is currently failing
+        self.retry_at: float = 0.0  # when to retry the disk, on the monotonic clock
+        self._segment_size = max(65536, min(MAX_SEGMENT_BYTES, keep.size // 16))
+        # Empty page cache files that are available for reuse.
+        self._unused: dict[Signal, list[PageCacheFile]] = {signal: [] for signal in SIGNALS}
         self.open()
         if keep.journal is None and memory.parent != self.folder:
             self._link(memory)
         self.check()
 
     def _link(self, memory: Path) -> None:
-        """Let others find the folder in memory, such as `heliograph buffer`."""
-        link = self.folder / LINK
+        """Create a symlink through which tools such as `heliograph buffer` find `memory`."""
+        link = self.folder / MEMORY_LINK_NAME
         with suppress(OSError):
             link.unlink(missing_ok=True)
             link.symlink_to(memory)
 
     def open(self) -> Sequence[Path]:
-        """Claim the folders that could not be used before; return those that can be now."""
-        known = {each.parent for each in self.claim.folders}
+        """Claim any directories that were unavailable before, and return the newly claimed ones."""
+        known = {each.parent for each in self.claim.directories}
         wanted = [each for each in self.shared if each not in known]
         if not wanted or time.monotonic() < self.retry_at:
             return ()
@@ -82,137 +88,144 @@ class Places:
             self.report(failure)
             return ()
         self.claim = self.claim.joined(found)
-        if self.disk is None:  # the one in memory can be done without
+        if self.disk is None:  # the in-memory directory is optional
             self.report(found.errors[0])
-        return found.folders
+        return found.directories
 
     @property
     def disk(self) -> Path | None:
-        """The folder on the disk; None if it can't be used."""
-        return next((each for each in self.claim.folders if each.parent == self.folder), None)
+        """The directory on disk, or None if it is unavailable."""
+        return next((each for each in self.claim.directories if each.parent == self.folder), None)
 
     @property
     def memory(self) -> Path | None:
-        """The folder for readings that are in no request yet; best one in memory."""
-        found = [each for each in self.claim.folders if each.parent != self.folder]
+        """The directory for the journal and staged requests, preferably in memory."""
+        found = [each for each in self.claim.directories if each.parent != self.folder]
         return found[0] if found else self.disk
 
-    def stages(self) -> bool:
-        """Return whether requests wait elsewhere before they go to the disk."""
+    def is_staging(self) -> bool:
+        """Return whether requests are staged elsewhere before they are written to disk."""
         return self.disk is not None and self.memory is not self.disk
 
-    def is_young(self) -> bool:
-        """Return whether young files on the disk stand in for a folder in memory."""
+    def uses_page_cache(self) -> bool:
+        """Return whether page cache files on the disk replace the in-memory directory."""
         try:
             devices = [each and each.stat().st_dev for each in (self.disk, self.memory)]
-        except OSError:  # someone has removed one of them
+        except OSError:  # one of them has been deleted
             return False
         return devices[0] is not None and devices[0] == devices[1] and keeps_room(self.folder)
 
-    def is_spare(self, segment: Segment) -> bool:
-        """Return whether a segment is not on the disk yet."""
-        return not isinstance(segment.place, Disk) or segment.place.path.parent != self.disk
+    def is_in_memory(self, segment: Segment) -> bool:
+        """Return whether a segment has not been moved to the disk directory yet."""
+        return not isinstance(segment.storage, DiskFile) or segment.storage.path.parent != self.disk
 
-    def works(self) -> bool:
-        """Return whether the disk may be tried."""
+    def is_disk_usable(self) -> bool:
+        """Return whether the disk is available and not waiting for a retry."""
         return self.disk is not None and time.monotonic() >= self.retry_at
 
     def on_disk(self, signal: Signal, number: int) -> Segment:
-        """Begin a segment on the disk. If the disk takes nothing, it raises an `OSError`."""
+        """Create a segment on disk, or raise `OSError` if the disk is full or failing."""
         folder = self.disk
-        if folder is None or not self.works():
+        if folder is None or not self.is_disk_usable():
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.folder))
         check_room(folder)
-        return self._make(folder, signal, number)
+        return self._create_segment(folder, signal, number)
 
     def in_memory(self, signal: Signal, number: int) -> Segment:
-        """Begin a segment in the folder in memory, or in the process's own memory without one."""
+        """Create a segment in the staging directory, or in process memory if that fails."""
         folder = self.memory
         if folder is not None and folder != self.disk:
             try:
-                if self.is_young():
-                    return self._make_young(folder, signal, number)
-                return self._make(folder, signal, number, _MOST_STAGED)
+                if self.uses_page_cache():
+                    return self._create_page_cache_segment(folder, signal, number)
+                return self._create_segment(folder, signal, number, _MAX_STAGED_SEGMENT_BYTES)
             except OSError:
-                pass  # it is full
+                pass  # the directory is full
         return self.in_process(number)
 
     def in_process(self, number: int) -> Segment:
-        """Begin a segment that a killed process would lose."""
-        return Segment(Memory(), number, min(self._size, _MOST_STAGED))
+        """Create a segment in process memory, which is lost if the process is killed."""
+        return Segment(MemoryBuffer(), number, min(self._segment_size, _MAX_STAGED_SEGMENT_BYTES))
 
-    def _make(self, folder: Path, signal: Signal, number: int, most: int = MOST_BYTES) -> Segment:
-        most = min(self._size, most)
+    def _create_segment(
+        self, folder: Path, signal: Signal, number: int, max_size: int = MAX_SEGMENT_BYTES
+    ) -> Segment:
+        max_size = min(self._segment_size, max_size)
         path = folder / f"{signal}-{number:012}{SUFFIX}"
-        place = Disk(path, new=True, most=most if folder == self.disk else 0)
+        storage = DiskFile(path, new=True, max_size=max_size if folder == self.disk else 0)
         try:
-            return Segment(place, number, most)
+            return Segment(storage, number, max_size)
         except OSError:
-            place.remove()
+            storage.remove()
             raise
 
-    def _make_young(self, folder: Path, signal: Signal, number: int) -> Segment:
-        unused, most = self._unused[signal], min(self._size, _MOST_YOUNG)
+    def _create_page_cache_segment(self, folder: Path, signal: Signal, number: int) -> Segment:
+        unused, max_size = (
+            self._unused[signal],
+            min(self._segment_size, _MAX_PAGE_CACHE_SEGMENT_BYTES),
+        )
         if unused:
-            return Segment(unused.pop(), number, most)
+            return Segment(unused.pop(), number, max_size)
         check_room(folder)
-        # The other files have names of their own, and no segment has their numbers.
+        # The two alternate files use the next numbers, which are reserved for them.
         paths = [folder / f"{signal}-{number + each:012}{SUFFIX}" for each in range(3)]
-        return Segment(Young(paths, 2 * most, unused), number, most)
+        return Segment(PageCacheFile(paths, 2 * max_size, unused), number, max_size)
 
     def renew(self, ahead: float) -> None:
-        """See that unused files need not be written to the device."""
+        """Rotate the unused page cache files, so that they are not written back either."""
         for unused in self._unused.values():
             for each in unused:
                 each.renew(0, ahead)
 
     def close(self) -> None:
-        """Leave the folders to others, and remove those that hold nothing."""
-        self._discard()
+        """Unlock the directories, and remove the empty ones."""
+        self._delete_unused()
         self.claim.end()
         for each in self.shared[1:]:
             with suppress(OSError):
                 each.rmdir()
-                if (self.folder / LINK).readlink() == each:
-                    (self.folder / LINK).unlink()
+                if (self.folder / MEMORY_LINK_NAME).readlink() == each:
+                    (self.folder / MEMORY_LINK_NAME).unlink()
 
-    def _discard(self) -> None:
+    def _delete_unused(self) -> None:
         for unused in self._unused.values():
             while unused:
                 unused.pop().delete()
 
     def report(self, failure: OSError) -> None:
-        """Take note that the disk takes nothing, and say so once."""
+        """Record a disk failure, and log it if it is the first in a row."""
         reason = failure.strerror or str(failure)
         if self.problem is None:
             _log.error(
-                "Cannot keep data in %s: %s. Until that is fixed, up to %d MiB are kept in memory.",
+                "Cannot buffer data in %s: %s. Until that is fixed, "
+                "up to %d MiB are held in memory.",
                 self.folder,
                 reason,
-                MOST_SPARE >> 20,
+                MAX_IN_MEMORY_BYTES >> 20,
             )
-        self.problem = f"cannot keep data in {self.folder}: {reason}"
+        self.problem = f"cannot buffer data in {self.folder}: {reason}"
         if time.monotonic() >= self.retry_at:
-            self.retry_at = time.monotonic() + _RETRY
+            self.retry_at = time.monotonic() + _DISK_RETRY_DELAY_S
 
     def recovered(self) -> None:
-        """Take note that the disk takes data."""
+        """Record that the disk is writable."""
         if self.problem is not None:
-            _log.warning("%s takes data again", self.folder)
+            _log.warning("%s is writable again", self.folder)
             self.problem = None
 
     def check(self) -> bool:
-        """See whether the disk would take data: as long as all is delivered it gets none.
+        """Probe the disk, which otherwise sees no writes while everything is being delivered.
 
-        If the folder was removed, it returns False, and `open` makes another one.
+        Returns:
+            False if the directory has been deleted, in which case `open` will recreate it.
         """
         disk = self.disk
-        if disk is None or not self.works():
+        if disk is None or not self.is_disk_usable():
             return True
-        there = not is_gone(disk)
-        if not there:
+        exists = not is_gone(disk)
+        if not exists:
             self.claim = self.claim.without(disk)
-            self._discard()
+            self._delete_unused()
         try:
             check_room(disk)
             if self.problem is not None or not os.access(disk, os.W_OK):
@@ -223,12 +236,12 @@ class Places:
             self.report(failure)
         else:
             self.recovered()
-        return there
+        return exists
 
 
 def check_room(folder: Path) -> None:
-    """Raise an `OSError` if a disk has no more room than has to be left to others."""
+    """Raise `OSError` if a disk's free space is down to the reserve for other users."""
     disk = os.statvfs(folder)
-    reserve = min(_RESERVE, disk.f_blocks * disk.f_frsize // _PART)
+    reserve = min(_RESERVED_BYTES, disk.f_blocks * disk.f_frsize // _RESERVED_DIVISOR)
     if disk.f_bavail * disk.f_frsize <= reserve:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))

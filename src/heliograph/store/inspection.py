@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Looks into stores without a lock, while the processes that have them go on."""
+"""Reads disk buffers without locking them, so that their processes can keep running."""
 
 from __future__ import annotations
 
@@ -12,18 +12,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from heliograph.store import clock_correction as clock
-from heliograph.store.folders import is_locked, memory_folder, memory_left, numbers
+from heliograph.store.directories import (
+    existing_staging_directories,
+    is_locked,
+    numbers,
+    staging_directory,
+)
 from heliograph.store.journal import read_journals
 from heliograph.store.segment import (
-    REFUSED,
+    REJECTED_SUFFIX,
     SUFFIX,
     DamagedError,
-    NewerError,
     Segment,
+    UnsupportedVersionError,
     parse_name,
     position,
 )
-from heliograph.store.segment_files import Disk
+from heliograph.store.segment_files import DiskFile
 from heliograph.store.settings import SIGNALS
 from heliograph.store.store import Waiting
 
@@ -36,21 +41,23 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What one process keeps, whose folder has this number."""
+    """The contents of one process's subdirectory, which is named after `number`."""
 
     number: int
     living: bool
     waiting: Mapping[Signal, Waiting]
     refused: int
-    """Files with what the collector refused."""
+    """The number of files with requests that the collector rejected."""
     unreadable: Mapping[str, str] = field(default_factory=dict)
-    """Files that can't be read, each with the reason."""
+    """The error for each file that can't be read."""
 
 
-def _folders(folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None) -> list[Path]:
+def _root_directories(
+    folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None
+) -> list[Path]:
     path = Path(os.path.realpath(folder))
-    chosen = [] if journal is None else [memory_folder(path, journal)]
-    return [path, *dict.fromkeys([*chosen, *memory_left(path)])]
+    chosen = [] if journal is None else [staging_directory(path, journal)]
+    return [path, *dict.fromkeys([*chosen, *existing_staging_directories(path)])]
 
 
 def _files(shared: list[Path], number: int, suffix: str) -> list[Path]:
@@ -58,8 +65,8 @@ def _files(shared: list[Path], number: int, suffix: str) -> list[Path]:
     return sorted(found, key=position)
 
 
-def _journaled(shared: list[Path], number: int) -> Iterator[Batch]:
-    """Yield readings that a killed process had in no request yet."""
+def _read_journaled(shared: list[Path], number: int) -> Iterator[Batch]:
+    """Yield the readings that a killed process had not batched yet."""
     if not is_locked(shared, number):
         for folder in shared:
             with suppress(OSError, LookupError, struct.error):
@@ -69,12 +76,12 @@ def _journaled(shared: list[Path], number: int) -> Iterator[Batch]:
 def look(
     folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None = None
 ) -> list[Contents]:
-    """Return what waits in a folder, for each process that has kept data there.
+    """Summarize the pending data in a disk buffer, for each process that has used it.
 
-    `folder` and `journal` are those of `Keep`.
+    `folder` and `journal` have the same meaning as in `Keep`.
     """
-    shared = _folders(folder, journal)
-    os.listdir(shared[0])  # noqa: PTH208 - only to fail where it can't be read
+    shared = _root_directories(folder, journal)
+    os.listdir(shared[0])  # noqa: PTH208 - only to raise if the directory is unreadable
     found = []
     for number in numbers(shared):
         waiting: dict[Signal, list[Segment]] = {signal: [] for signal in SIGNALS}
@@ -82,29 +89,29 @@ def look(
         for path in _files(shared, number, SUFFIX):
             signal, _ = parse_name(path)
             try:
-                segment = Segment(Disk(path, writable=False), 0)
+                segment = Segment(DiskFile(path, writable=False), 0)
             except FileNotFoundError:
-                continue  # delivered meanwhile
-            except (OSError, NewerError) as failure:
+                continue  # it has been delivered and removed
+            except (OSError, UnsupportedVersionError) as failure:
                 unreadable[str(path)] = str(failure)
                 continue
-            segment.place.release()
+            segment.storage.release()
             if signal is not None and segment.waiting:
                 waiting[signal].append(segment)
         summed = {
             signal: Waiting(
-                sum(each.waiting for each in of_signal),
-                sum(each.size for each in of_signal),
-                min((each.oldest for each in of_signal), default=0),
+                sum(each.waiting for each in segments),
+                sum(each.size for each in segments),
+                min((each.oldest for each in segments), default=0),
             )
-            for signal, of_signal in waiting.items()
+            for signal, segments in waiting.items()
         }
-        for batch in _journaled(shared, number):
+        for batch in _read_journaled(shared, number):
             known = summed["metrics"]
             since = known.since or batch.time
             size = known.size + len(batch.request)
             summed["metrics"] = Waiting(known.items + batch.items, size, since)
-        refused = len(_files(shared, number, REFUSED))
+        refused = len(_files(shared, number, REJECTED_SUFFIX))
         found.append(Contents(number, is_locked(shared, number), summed, refused, unreadable))
     return found
 
@@ -116,23 +123,26 @@ def requests(
     *,
     refused: bool = False,
 ) -> Iterator[bytes]:
-    """Yield a signal's requests that wait, uncompressed, in their order, without damaged ones.
+    """Yield a signal's pending requests in order and uncompressed, skipping corrupt ones.
 
-    With `refused`, they are those that the collector refused. `folder` and `journal` are those of
-    `Keep`.
+    If `refused` is true, yield the requests that the collector rejected instead. `folder` and
+    `journal` have the same meaning as in `Keep`.
     """
-    shared = _folders(folder, journal)
+    shared = _root_directories(folder, journal)
     for number in numbers(shared):
-        for path in _files(shared, number, REFUSED if refused else SUFFIX):
+        for path in _files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
             if parse_name(path)[0] != signal:
                 continue
-            with suppress(OSError, NewerError):
-                segment = Segment(Disk(path, writable=False), 0)
+            with suppress(OSError, UnsupportedVersionError):
+                segment = Segment(DiskFile(path, writable=False), 0)
                 for entry in segment.entries():
                     with suppress(DamagedError):
-                        request, by = gzip.decompress(segment.read(entry)), segment.late()
-                        yield clock.shifted(signal, request, by) if by else request
-                segment.place.release()
+                        request, offset_ns = (
+                            gzip.decompress(segment.read(entry)),
+                            segment.clock_offset(),
+                        )
+                        yield clock.shifted(signal, request, offset_ns) if offset_ns else request
+                segment.storage.release()
         if signal == "metrics" and not refused:
-            for batch in _journaled(shared, number):
+            for batch in _read_journaled(shared, number):
                 yield batch.request

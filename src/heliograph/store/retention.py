@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which requests a store retains, in which segments, and which go when there is no more room."""
+"""The disk buffer's retention policy: where requests go, and eviction at its maximum size."""
 
 from __future__ import annotations
 
@@ -11,18 +11,18 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from heliograph.store import clock_correction as clock
-from heliograph.store.disk_or_memory import MOST_SPARE, Places
+from heliograph.store.disk_or_memory import MAX_IN_MEMORY_BYTES, StoreLocations
 from heliograph.store.journal import read_journals
 from heliograph.store.segment import (
-    MOST_BYTES,
-    REFUSED,
+    MAX_SEGMENT_BYTES,
+    REJECTED_SUFFIX,
     SUFFIX,
-    NewerError,
     Segment,
+    UnsupportedVersionError,
     parse_name,
     position,
 )
-from heliograph.store.segment_files import Disk, Young, is_gone
+from heliograph.store.segment_files import DiskFile, PageCacheFile, is_gone
 from heliograph.store.settings import SIGNALS
 from heliograph.store.signal_queue import SignalQueue
 
@@ -34,133 +34,135 @@ if TYPE_CHECKING:
     from heliograph.store.settings import Keep, Signal
 
 _log: Final = logging.getLogger("heliograph.store")
-# What is dropped first when there is no more room.
-_CHEAPEST: Final[tuple[Signal, ...]] = ("traces", "logs", "metrics")
-# Segments of dead processes get smaller numbers than those of this one, which begin here.
-_FIRST: Final = 10**9
-_MOST_REFUSED: Final = 100
+# Data is evicted in this order when the buffer is full.
+_EVICTION_ORDER: Final[tuple[Signal, ...]] = ("traces", "logs", "metrics")
+# This process numbers its segments upward from here, and inherited segments downward.
+_FIRST_SEGMENT_NUMBER: Final = 10**9
+_MAX_REJECTED_FILES: Final = 100
 
 
 class Retention:
-    """The requests that wait, in segments in memory and on the disk.
+    """The pending requests of all signals, in segments in memory and on disk.
 
-    Not thread-safe: the store has the lock. `dropped` counts the items of each signal that will
-    never be delivered, by reason.
+    This class is not thread-safe, and relies on the store's lock. `dropped` counts each signal's
+    dropped items by reason.
     """
 
     def __init__(self, keep: Keep) -> None:
         self._keep = keep
-        self.places: Places = Places(keep)
+        self.places: StoreLocations = StoreLocations(keep)
         self.queues: dict[Signal, SignalQueue] = {
             signal: SignalQueue(in_order=keep.order == "time", again=keep.again)
             for signal in SIGNALS
         }
         self.dropped: dict[Signal, Counter[str]] = {signal: Counter() for signal in SIGNALS}
-        self._first = self._next = _FIRST
-        folders = self.places.claim.folders
-        for folder in folders:
-            self.recall(folder)
-        for folder in folders:
-            self.recall_journals(folder)
+        self._lowest_number = self._next_number = _FIRST_SEGMENT_NUMBER
+        directories = self.places.claim.directories
+        for folder in directories:
+            self.load_segments(folder)
+        for folder in directories:
+            self.load_journals(folder)
 
     def drop(self, signal: Signal, reason: str, items: int) -> None:
-        """Count items that will never be delivered."""
+        """Record that `items` items will never be delivered."""
         self.dropped[signal][reason] += items
 
-    def append(self, signal: Signal, packed: bytes, items: int, time_ns: int) -> None:
-        """Add a new request: to a segment on the disk, or to one in memory.
+    def append(self, signal: Signal, compressed: bytes, items: int, time_ns: int) -> None:
+        """Append a compressed request to a segment.
 
-        It goes to memory where requests are staged there, and as long as the disk takes nothing.
+        The segment is in memory if requests are staged or the disk is failing, and otherwise on
+        disk.
         """
-        staged = self.places.stages()
-        direct = not staged and self.places.works()
+        staged = self.places.is_staging()
+        direct = not staged and self.places.is_disk_usable()
         if direct:
-            self.save(signal)  # what had to wait in memory is older
-        for spare in (False, True) if direct else (True,):
-            segment = self._latest(signal, spare=spare)
+            self.save(signal)  # write the older requests in memory first
+        for in_memory in (False, True) if direct else (True,):
+            segment = self._writable_segment(signal, in_memory=in_memory)
             if segment is None:
                 if staged:
-                    self.save(signal)  # it holds as much as may be in memory
-                if not self._make_room(signal, len(packed)):
+                    self.save(signal)  # the staged segment is full
+                if not self._evict(signal, len(compressed)):
                     self.drop(signal, "store_full", items)
                     return
-            add = self._stage if spare else self._write
+            add = self._stage if in_memory else self._write
             try:
-                self.queues[signal].put(add(segment, signal, packed, items, time_ns))
+                self.queues[signal].put(add(segment, signal, compressed, items, time_ns))
                 return
             except OSError as failure:
                 self.places.report(failure)
 
-    def _latest(self, signal: Signal, *, spare: bool) -> Segment | None:
-        """Return the segment that takes the next request, if there is one."""
+    def _writable_segment(self, signal: Signal, *, in_memory: bool) -> Segment | None:
+        """Return the segment that the next request can be appended to, if there is one."""
         found = self.queues[signal].segments[::-1]
-        if spare:
-            found = found[:1]  # one on the disk may have followed, with what came later
-        latest = next((each for each in found if self.places.is_spare(each) == spare), None)
+        if in_memory:
+            found = found[:1]  # appending behind a newer segment on disk would break the order
+        latest = next((each for each in found if self.places.is_in_memory(each) == in_memory), None)
         return None if latest is None or latest.full or not latest.fits() else latest
 
     def number(self) -> int:
-        """Return the number of the next file; a young one needs the two after it as well."""
-        self._next += 3
-        return self._next - 3
+        """Allocate the next file number, reserving the two after it for page cache files."""
+        self._next_number += 3
+        return self._next_number - 3
 
     def _write(
-        self, segment: Segment | None, signal: Signal, packed: bytes, items: int, time_ns: int
+        self, segment: Segment | None, signal: Signal, compressed: bytes, items: int, time_ns: int
     ) -> SegmentEntry:
-        """Add a request to this segment on the disk, or to a new one.
+        """Append a request to a segment on disk, creating one if `segment` is None.
 
-        If the disk takes nothing, it raises an `OSError`.
+        Raises:
+            OSError: The disk is full or failing.
         """
         if segment is not None:
             try:
-                entry = segment.append(packed, items, time_ns)
+                entry = segment.append(compressed, items, time_ns)
             except OSError:
                 segment.close()
                 raise
         else:
             segment = self.places.on_disk(signal, self.number())
             try:
-                entry = segment.append(packed, items, time_ns)
+                entry = segment.append(compressed, items, time_ns)
             except OSError:
-                segment.place.remove()
+                segment.storage.remove()
                 raise
             self.queues[signal].add(segment)
-            # A file that is open says nothing of this: it can be written to after its folder's
-            # rights are gone.
+            # Only a new file proves that the disk has recovered, because an open file stays
+            # writable even after its directory's permissions were revoked.
             self.places.recovered()
         return entry
 
     def _stage(
-        self, segment: Segment | None, signal: Signal, packed: bytes, items: int, time_ns: int
+        self, segment: Segment | None, signal: Signal, compressed: bytes, items: int, time_ns: int
     ) -> SegmentEntry:
-        """Add a request to this segment in memory, or to a new one."""
+        """Append a request to a segment in memory, creating one if `segment` is None."""
         queue = self.queues[signal]
         if segment is None:
-            self._make_spare_room(len(packed))
+            self._evict_from_memory(len(compressed))
             segment = self.places.in_memory(signal, self.number())
             queue.add(segment)
         try:
-            return segment.append(packed, items, time_ns)
-        except OSError:  # the folder in memory is full
+            return segment.append(compressed, items, time_ns)
+        except OSError:  # the staging directory is full
             segment.close()
         segment = self.places.in_process(self.number())
         queue.add(segment)
-        return segment.append(packed, items, time_ns)
+        return segment.append(compressed, items, time_ns)
 
     def save(self, signal: Signal) -> None:
-        """Write to the disk what waits in memory."""
+        """Move a signal's pending requests from memory to disk."""
         queue, places = self.queues[signal], self.places
-        spare = [each for each in queue.segments if each.waiting and places.is_spare(each)]
-        if not spare or not places.works():
+        in_memory = [each for each in queue.segments if each.waiting and places.is_in_memory(each)]
+        if not in_memory or not places.is_disk_usable():
             return
         moved: dict[SegmentEntry, SegmentEntry] = {}
         try:
-            for segment in spare:
+            for segment in in_memory:
                 for entry in segment.entries():
                     request = queue.read(entry)
                     if request is not None:
-                        request = clock.corrected(signal, request, entry.segment.late())
-                        latest = self._latest(signal, spare=False)
+                        request = clock.corrected(signal, request, entry.segment.clock_offset())
+                        latest = self._writable_segment(signal, in_memory=False)
                         moved[entry] = self._write(latest, signal, request, entry.items, entry.time)
                         segment.mark(entry)
                 segment.full = True
@@ -170,123 +172,131 @@ class Retention:
         queue.clear()
 
     def set_aside(self, signal: Signal, request: bytes, items: int) -> None:
-        """Keep what the collector refuses in a file of its own, if there is room for such files."""
+        """Save a rejected request to a separate file, unless the limits for those are reached."""
         disk = self.places.disk
         if disk is None:
             return
-        sizes = [each.stat().st_size for each in disk.glob(f"*{REFUSED}")]
-        if len(sizes) < _MOST_REFUSED and sum(sizes) + len(request) <= MOST_BYTES:
-            path = disk / f"{signal}-{self.number():012}{REFUSED}"
-            segment = Segment(Disk(path, new=True), 0)
+        sizes = [each.stat().st_size for each in disk.glob(f"*{REJECTED_SUFFIX}")]
+        if len(sizes) < _MAX_REJECTED_FILES and sum(sizes) + len(request) <= MAX_SEGMENT_BYTES:
+            path = disk / f"{signal}-{self.number():012}{REJECTED_SUFFIX}"
+            segment = Segment(DiskFile(path, new=True), 0)
             segment.append(gzip.compress(request, mtime=0), items, time.time_ns())
             segment.close()
 
     def renew(self, ahead: float) -> None:
-        """See that young files need not be written to the device for `ahead` seconds."""
+        """Rotate the page cache files that would be written back within `ahead` seconds."""
         for _, segment in self.segments():
-            if isinstance(segment.place, Young):
-                segment.place.renew(segment.place.size(), ahead)
+            if isinstance(segment.storage, PageCacheFile):
+                segment.storage.renew(segment.storage.size(), ahead)
         self.places.renew(ahead)
 
     def rescue(self) -> None:
-        """Keep what is left of files that someone has removed: those that are open can be read.
+        """Handle segment files that have been deleted externally.
 
-        What waited in the others is counted as dropped.
+        Files that are still open remain readable. The items in the others are counted as dropped.
         """
         for signal, segment in self.segments():
-            place = segment.place
-            if isinstance(place, Disk) and is_gone(place.path):
+            storage = segment.storage
+            if isinstance(storage, DiskFile) and is_gone(storage.path):
                 segment.full = True
-                place.path = self.places.folder / "removed" / place.path.name
+                storage.path = self.places.folder / "removed" / storage.path.name
                 try:
-                    place.size()
+                    storage.size()
                 except OSError:  # it was not open
                     self.remove(signal, segment, "damaged")
 
-    # -- Room -------------------------------------------------------------------------------------
+    # -- Eviction ---------------------------------------------------------------------------------
 
-    def _make_room(self, signal: Signal, size: int) -> bool:
-        """Drop what is as cheap as this signal or cheaper, until a request of this size fits."""
-        cheap = _CHEAPEST[: _CHEAPEST.index(signal) + 1]
+    def _evict(self, signal: Signal, size: int) -> bool:
+        """Evict data of the same or lower priority to fit `size` bytes. Return whether they fit."""
+        evictable = _EVICTION_ORDER[: _EVICTION_ORDER.index(signal) + 1]
         for queue in self.queues.values():
             queue.clear()
         while sum(each.size for _, each in self.segments()) + size > self._keep.size:
-            oldest = next((each for each in self.segments(cheap) if each[1].waiting), None)
+            oldest = next((each for each in self.segments(evictable) if each[1].waiting), None)
             if oldest is None:
                 return False
             self.remove(*oldest, "store_full")
         return True
 
-    def _make_spare_room(self, size: int) -> None:
-        """Drop the oldest of what is in memory, so that it does not grow for ever."""
+    def _evict_from_memory(self, size: int) -> None:
+        """Evict segments from memory until `size` more bytes fit within the memory limit."""
         while True:
-            spare = [each for each in self.segments(_CHEAPEST) if self.places.is_spare(each[1])]
-            if not spare or sum(each.size for _, each in spare) + size <= MOST_SPARE:
+            in_memory = [
+                each for each in self.segments(_EVICTION_ORDER) if self.places.is_in_memory(each[1])
+            ]
+            if (
+                not in_memory
+                or sum(each.size for _, each in in_memory) + size <= MAX_IN_MEMORY_BYTES
+            ):
                 return
-            self.remove(*spare[0], "disk_full")
+            self.remove(*in_memory[0], "disk_full")
 
     def segments(self, signals: Sequence[Signal] = SIGNALS) -> list[tuple[Signal, Segment]]:
-        """Return the segments of these signals, the oldest of each one first."""
+        """Return the segments of the given signals, grouped by signal and oldest first."""
         return [(signal, each) for signal in signals for each in self.queues[signal].segments]
 
     def remove(self, signal: Signal, segment: Segment, reason: str) -> None:
-        """Remove a segment, and count what waits in it as dropped."""
+        """Remove a segment, and count its pending items as dropped."""
         self.drop(signal, reason, self.queues[signal].remove(segment))
 
-    # -- What processes have left ------------------------------------------------------------------
+    # -- Recovery ---------------------------------------------------------------------------------
 
-    def recall(self, folder: Path) -> None:
-        """Add what the process before this one has left in its folder."""
+    def load_segments(self, folder: Path) -> None:
+        """Load the segments that the previous owner of a directory left in it."""
         for path in folder.glob(f"*{SUFFIX}"):
             signal, number = parse_name(path)
             if signal is not None:
-                self._next = max(self._next, number + 3)
+                self._next_number = max(self._next_number, number + 3)
                 number = position(path)
-                self._next = max(self._next, number + 3)
-                self._first = min(self._first, number)
-                self._add(signal, path, number)
+                self._next_number = max(self._next_number, number + 3)
+                self._lowest_number = min(self._lowest_number, number)
+                self._load_segment(signal, path, number)
         if self._keep.again:
             for queue in self.queues.values():
-                queue.repeat_left()
+                queue.repeat_after_crash()
 
-    def _add(self, signal: Signal, path: Path, number: int, *, renumber: bool = False) -> None:
+    def _load_segment(
+        self, signal: Signal, path: Path, number: int, *, renumber: bool = False
+    ) -> None:
         try:
-            segment = Segment(Disk(path), number)
-        except NewerError as failure:
-            _log.warning("%s is left alone: %s. Update heliograph to send it.", path, failure)
+            segment = Segment(DiskFile(path), number)
+        except UnsupportedVersionError as failure:
+            _log.warning("%s is skipped: %s. Update heliograph to send it.", path, failure)
             return
         except OSError as failure:
-            _log.warning("%s can't be read, and is left alone: %s", path, failure)
+            _log.warning("%s can't be read and is skipped: %s", path, failure)
             return
         if renumber:
             segment.renumber(number)
-        segment.place.release()
-        if segment.waiting and segment.is_timeless():
+        segment.storage.release()
+        if segment.waiting and segment.has_unknown_clock_offset():
             _log.warning(
-                "%s has wrong times: the system ended before its clock was set. They stay wrong.",
+                "%s has wrong timestamps that can't be corrected, because the system shut down "
+                "before its clock was set.",
                 path,
             )
         self.queues[signal].add(segment)
 
-    def recall_journals(self, folder: Path) -> None:
-        """Make requests of the readings that a killed process had in no batch yet."""
+    def load_journals(self, folder: Path) -> None:
+        """Batch the readings that a killed process left in its journal."""
         try:
             for batch in read_journals(folder):
-                packed = gzip.compress(batch.request, 1, mtime=0)
-                self.append("metrics", packed, batch.items, batch.time)
-            self.queues["metrics"].interrupt()  # they are no live ones
+                compressed = gzip.compress(batch.request, 1, mtime=0)
+                self.append("metrics", compressed, batch.items, batch.time)
+            self.queues["metrics"].interrupt()  # they belong to the backlog
         except (OSError, LookupError, struct.error) as failure:
-            _log.warning("Readings in %s can't be read, and are left alone: %s", folder, failure)
+            _log.warning("Readings in %s can't be read and are skipped: %s", folder, failure)
 
     def take_over(self, folder: Path) -> None:
-        """Move what another process has left into our folder."""
-        own = next(each for each in self.places.claim.folders if each.parent == folder.parent)
-        # From the newest to the oldest, since the numbers go down.
+        """Move the pending data from another process's directory into ours."""
+        own = next(each for each in self.places.claim.directories if each.parent == folder.parent)
+        # Process the newest first, because the numbers are assigned in descending order.
         for path in sorted(folder.glob(f"*{SUFFIX}"), key=position)[::-1]:
             signal, _ = parse_name(path)
             if signal is not None:
-                self._first -= 1
-                target = own / f"{signal}-{self._first:012}{SUFFIX}"
+                self._lowest_number -= 1
+                target = own / f"{signal}-{self._lowest_number:012}{SUFFIX}"
                 path.rename(target)
-                self._add(signal, target, self._first, renumber=True)
-        self.recall_journals(folder)
+                self._load_segment(signal, target, self._lowest_number, renumber=True)
+        self.load_journals(folder)

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where the bytes of a segment are: in a file, in one that never reaches the device, or in memory.
+"""Storage backends for segments: regular files, page cache files and process memory.
 
-What wears out a device is less the data than the notes of its file system: each time that a file
-grows, or is written at another time than before, ext4 writes three blocks and more. So a file gets
-its room in large pieces, and what need not last is written to the pages of a `Young` file.
+Flash wear comes less from the data than from file system metadata: whenever a file grows or its
+modification time changes, ext4 writes at least three blocks. Regular files are therefore
+preallocated in large chunks, and short-lived data goes to a `PageCacheFile`, which never reaches
+the device.
 """
 
 from __future__ import annotations
@@ -21,31 +22,31 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
 
-OLD: Final = 28.0
-"""Seconds after which the pages of a young file are too old: Linux writes them after 30."""
+MAX_DIRTY_AGE_S: Final = 28.0
+"""How long a page cache file's pages may be dirty. Linux writes them back after 30 seconds."""
 
-_PAGE: Final = mmap.PAGESIZE
-# Room that a file on the disk gets at once.
-_PIECE: Final = 1024 * 1024
-# Without this flag, the file system writes to the device when a file was read after a change.
+_PAGE_BYTES: Final = mmap.PAGESIZE
+# Regular files are preallocated in chunks of this size.
+_PREALLOCATION_BYTES: Final = 1024 * 1024
+# Without this flag, reading a modified file updates its access time, which writes to the device.
 _NO_ATIME: Final = getattr(os, "O_NOATIME", 0)
-# What Linux' fallocate does in place of giving room: the size of the file stays as it is.
-_KEEP_SIZE, _ZERO_RANGE = 1, 16
+# FALLOC_FL_KEEP_SIZE and FALLOC_FL_ZERO_RANGE, which are flags of the Linux `fallocate` call.
+_FALLOC_KEEP_SIZE, _FALLOC_ZERO_RANGE = 1, 16
 
-_library: Final = ctypes.CDLL(None)
-# The C library of 32-bit systems has both, and takes large offsets in the first one alone.
-_fallocate: Final[Any] = getattr(_library, "fallocate64", getattr(_library, "fallocate", None))
+_libc: Final = ctypes.CDLL(None)
+# On 32-bit systems, the C library has both functions, and only the first takes 64-bit offsets.
+_fallocate: Final[Any] = getattr(_libc, "fallocate64", getattr(_libc, "fallocate", None))
 if _fallocate is not None:
     _fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
 
 def _allocate(file: int, mode: int, at: int, size: int) -> bool:
-    """Return whether the system has done so; not all file systems can."""
-    return _fallocate is not None and _fallocate(file, mode | _KEEP_SIZE, at, size) == 0
+    """Call `fallocate`, and return whether it succeeded. Not all file systems support it."""
+    return _fallocate is not None and _fallocate(file, mode | _FALLOC_KEEP_SIZE, at, size) == 0
 
 
 def fill(file: int, size: int) -> None:
-    """Give a new file so many zeros, which need no more room when they are changed."""
+    """Preallocate a new file with `size` zero bytes, so that overwriting them needs no space."""
     if hasattr(os, "posix_fallocate"):
         os.posix_fallocate(file, 0, size)
     else:  # macOS
@@ -53,45 +54,45 @@ def fill(file: int, size: int) -> None:
             opened.write(bytes(size))
 
 
-class SegmentPlace(Protocol):
-    """Where the bytes of a segment are."""
+class SegmentStorage(Protocol):
+    """The storage that holds a segment's bytes."""
 
     def read(self, at: int, size: int) -> bytes:
-        """Return so many bytes, or as many as there are."""
+        """Read up to `size` bytes at an offset."""
         ...
 
     def write(self, at: int, data: bytes) -> None:
-        """Write all of it, or raise OSError."""
+        """Write all of `data` at an offset, or raise `OSError`."""
 
     def size(self) -> int:
-        """Return how many bytes there are."""
+        """Return the size in bytes."""
         ...
 
     def sync(self) -> None:
-        """Return when all is on the device."""
+        """Block until all data has reached the device."""
 
     def trim(self) -> None:
-        """Free the room that was taken for what might have come."""
+        """Free any preallocated space that is unused."""
 
     def release(self) -> None:
-        """Hold no open file until the next use."""
+        """Close the file descriptor until the next access."""
 
     def remove(self) -> None:
-        """Delete it."""
+        """Delete the data."""
 
 
-class Disk:
-    """A file. One that is going to have `most` bytes gets its room in large pieces."""
+class DiskFile:
+    """A regular file, which is preallocated in large chunks up to `max_size` bytes."""
 
     def __init__(
-        self, path: Path, *, new: bool = False, writable: bool = True, most: int = 0
+        self, path: Path, *, new: bool = False, writable: bool = True, max_size: int = 0
     ) -> None:
         self.path = path
         self._flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC | _NO_ATIME
         self._file: int | None = None
         self._new = new
-        self._most = most
-        self._room = 0
+        self._max_size = max_size
+        self._allocated = 0
         if new:
             self._file = os.open(path, self._flags | os.O_CREAT | os.O_EXCL, 0o600)
 
@@ -100,7 +101,7 @@ class Disk:
             try:
                 self._file = os.open(self.path, self._flags)
             except OSError as failure:
-                if failure.errno == errno.EPERM:  # the file is another user's
+                if failure.errno == errno.EPERM:  # only the file's owner may use O_NOATIME
                     flags = self._flags & ~_NO_ATIME
                 elif failure.errno == errno.EROFS:
                     flags = os.O_RDONLY | os.O_CLOEXEC
@@ -121,10 +122,10 @@ class Disk:
 
     def write(self, at: int, data: bytes) -> None:
         file, view = self._open(), memoryview(data)
-        if self._room < at + len(data) < self._most:
-            piece = min(_PIECE, self._most - at)
-            # Where there is none, the write itself fails, or does without.
-            self._room = at + piece if _allocate(file, 0, at, piece) else self._most
+        if self._allocated < at + len(data) < self._max_size:
+            chunk = min(_PREALLOCATION_BYTES, self._max_size - at)
+            # If preallocation fails, stop trying. The write either succeeds anyway or raises.
+            self._allocated = at + chunk if _allocate(file, 0, at, chunk) else self._max_size
         while view:
             written = os.pwrite(file, view, at)
             view, at = view[written:], at + written
@@ -133,13 +134,13 @@ class Disk:
         return os.fstat(self._open()).st_size
 
     def sync(self) -> None:
-        # A copy of the descriptor: another thread may remove the file meanwhile.
+        # Duplicate the descriptor, because another thread may close it concurrently.
         copy = os.dup(self._open())
         try:
             getattr(os, "fdatasync", os.fsync)(copy)
         finally:
             os.close(copy)
-        if self._new:  # its folder has to know it, too
+        if self._new:  # the directory entry of a new file has to be synced too
             folder = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 os.fsync(folder)
@@ -148,8 +149,8 @@ class Disk:
             self._new = False
 
     def trim(self) -> None:
-        if self._room:
-            self._room = self._most = 0
+        if self._allocated:
+            self._allocated = self._max_size = 0
             os.ftruncate(self._open(), self.size())
 
     def release(self) -> None:
@@ -162,36 +163,37 @@ class Disk:
         self.path.unlink(missing_ok=True)
 
 
-class Young(Disk):
-    """A file that survives the process, but need not reach the device: its pages are never old.
+class PageCacheFile(DiskFile):
+    """A memory-mapped file that survives the process but stays in the page cache.
 
-    Linux writes what was changed 30 seconds ago. Before that, `renew` moves the content to another
-    file, and the pages of the one before are discarded. A change through `memory` is not noted by
-    the file system either, other than the first one to each page. So those are made together.
+    Linux writes dirty pages back after 30 seconds. Before that happens, `renew` copies the content
+    to another file and discards the old file's pages. A write through `memory` only touches file
+    system metadata the first time for each page, so those first writes are done together up front.
 
-    There are three files, one of which has the content at a time, at `path`. Linux also takes a
-    file for old that was discarded a moment ago, and would write its new pages at once. Making
-    files costs most, so `removed` gets one that is no longer used.
+    The content rotates through three files, and `path` is the current one. Two are not enough,
+    because Linux still considers a just-discarded file old and would write its new pages at once.
+    Creating the files is the most expensive part, so `remove` returns the object to the pool
+    `removed` for reuse.
     """
 
     memory: mmap.mmap
 
     def __init__(
-        self, paths: Sequence[Path], size: int, removed: list[Young] | None = None
+        self, paths: Sequence[Path], size: int, removed: list[PageCacheFile] | None = None
     ) -> None:
         super().__init__(paths[0])
-        self._others = deque(paths[1:])
+        self._alternate_paths = deque(paths[1:])
         self._capacity = size
         self._removed = removed
         self._end = 0
-        # How many bytes were in use when it moved, and how many usually come until it moves again.
-        self._used, self._usual = 0, 4 * _PAGE
-        self._since: float | None = None
+        # The bytes in use at the last rotation, and the typical growth between two rotations.
+        self._used, self._typical_growth = 0, 4 * _PAGE_BYTES
+        self._dirty_since: float | None = None
         try:
-            for each in (*self._others, self.path):
+            for each in (*self._alternate_paths, self.path):
                 file = os.open(each, self._flags | os.O_CREAT | os.O_EXCL, 0o600)
                 try:
-                    # Without room for all of it, a later change would end the process.
+                    # Preallocate, or a write to the mapping on a full disk would raise SIGBUS.
                     fill(file, size)
                     self.memory = mmap.mmap(file, size)
                 finally:
@@ -201,54 +203,59 @@ class Young(Disk):
             raise
 
     def begin(self) -> None:
-        """Change at once the pages that will be needed. An `OSError` says that none can be."""
-        if self._since is None:
-            self._begin(self.path, self.memory, 0)
+        """Dirty the pages that will be needed, or raise `OSError` if the file is not writable."""
+        if self._dirty_since is None:
+            self._dirty_pages(self.path, self.memory, 0)
 
-    def _begin(self, path: Path, memory: mmap.mmap, used: int) -> None:
+    def _dirty_pages(self, path: Path, memory: mmap.mmap, used: int) -> None:
         file = os.open(path, self._flags)
         try:
-            os.pwrite(file, memory[:1], 0)  # where this fails, a change of a page ends the process
+            os.pwrite(file, memory[:1], 0)  # raises where a write to the mapping would crash
         finally:
             os.close(file)
-        # No more than that: a system that has much to write writes the pages of quiet disks early.
-        for at in range(0, min(self._capacity, used + self._usual * 5 // 4 + _PAGE), _PAGE):
+        # Dirty no more pages than needed, because a system under write pressure flushes them early.
+        for at in range(
+            0, min(self._capacity, used + self._typical_growth * 5 // 4 + _PAGE_BYTES), _PAGE_BYTES
+        ):
             memory[at] = memory[at]
-        self._since = time.monotonic()
+        self._dirty_since = time.monotonic()
 
     def renew(self, used: int, ahead: float) -> None:
-        """See that none of the first `used` bytes becomes too old within `ahead` seconds."""
-        if self._since is None or time.monotonic() - self._since + ahead < OLD:
+        """Move the first `used` bytes to the next file if writeback is due in `ahead` seconds."""
+        if (
+            self._dirty_since is None
+            or time.monotonic() - self._dirty_since + ahead < MAX_DIRTY_AGE_S
+        ):
             return
-        self._usual = max(used - self._used, self._usual * 31 // 32)
+        self._typical_growth = max(used - self._used, self._typical_growth * 31 // 32)
         self._used = used
-        path = self._others[0]
+        path = self._alternate_paths[0]
         try:
             file = os.open(path, self._flags)
             try:
                 memory = mmap.mmap(file, self._capacity)
             finally:
                 os.close(file)
-            self._begin(path, memory, used)
+            self._dirty_pages(path, memory, used)
         except OSError:
-            return  # the pages are written then, and that is all
-        # The first byte says that there is something. A kill leaves it in one file, or in both.
+            return  # the only consequence is that the pages are written back
+        # The first byte marks the content as valid. After a kill, it is in one file or in both.
         memory[1:used] = self.memory[1:used]
         memory[0] = self.memory[0]
         self.memory[:used] = bytes(used)
         self.memory.close()
         self.memory = memory
-        self._others.popleft()
-        self._others.append(self.path)
+        self._alternate_paths.popleft()
+        self._alternate_paths.append(self.path)
         self.path = path
         with suppress(OSError):
-            file = os.open(self._others[-1], self._flags)
+            file = os.open(self._alternate_paths[-1], self._flags)
             try:
-                _allocate(file, _ZERO_RANGE, 0, self._capacity)
+                _allocate(file, _FALLOC_ZERO_RANGE, 0, self._capacity)
             finally:
                 os.close(file)
 
-    # -- As the place of a segment ----------------------------------------------------------------
+    # -- Segment storage --------------------------------------------------------------------------
 
     def read(self, at: int, size: int) -> bytes:
         return self.memory[at : min(at + size, self._end)]
@@ -282,13 +289,13 @@ class Young(Disk):
             self.delete()
 
     def delete(self) -> None:
-        for each in (*self._others, self.path):
+        for each in (*self._alternate_paths, self.path):
             with suppress(OSError):
                 each.unlink()
 
 
 def is_gone(path: Path) -> bool:
-    """Return whether a path is known to lead nowhere. One that may not be looked at is there."""
+    """Return whether a path is known not to exist. An inaccessible path counts as existing."""
     try:
         path.lstat()
     except (FileNotFoundError, NotADirectoryError):
@@ -298,8 +305,8 @@ def is_gone(path: Path) -> bool:
     return False
 
 
-class Memory:
-    """Memory, for as long as the disk takes nothing."""
+class MemoryBuffer:
+    """Storage in process memory, which is the fallback if no file can be written."""
 
     def __init__(self) -> None:
         self._data = bytearray()
@@ -326,25 +333,27 @@ class Memory:
         self._data = bytearray()
 
 
-class Written:
-    """The bytes of a file that can't be mapped into memory, since its disk may become full.
+class UnmappedFile:
+    """Emulates a mapping with `pwrite`, on file systems where preallocation doesn't reserve space.
 
-    A change that the disk refuses is left out: a killed process loses it, a living one does not.
+    Failed writes are ignored, so their data is only lost if the process is killed.
     """
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        self._refused = False
+        self._write_failed = False
 
     def __setitem__(self, at: int | slice, data: int | bytes) -> None:
         start = at.start if isinstance(at, slice) else at
-        if self._refused and start:  # a full disk takes long to refuse, so it is asked once a batch
+        if (
+            self._write_failed and start
+        ):  # writes to a full disk fail slowly, so retry once per batch
             return
         try:
             os.pwrite(self._file, data if isinstance(data, bytes) else bytes((data,)), start)
-            self._refused = False
+            self._write_failed = False
         except OSError:
-            self._refused = True
+            self._write_failed = True
 
     def close(self) -> None:
         os.close(self._file)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is kept, how much of it, and how safely."""
+"""Settings of the disk buffer: its directory, maximum size, retention period and durability."""
 
 from __future__ import annotations
 
@@ -16,30 +16,31 @@ SIGNALS: Final[tuple[Signal, ...]] = get_args(Signal)
 
 @dataclass(frozen=True, slots=True)
 class Keep:
-    """What can't be delivered is kept in a folder, within limits.
+    """Settings for the disk buffer, which holds telemetry until it has been delivered.
 
         otel.configure(keep=Keep("/var/lib/shop", size=500_000_000))
 
     Attributes:
-        folder: Where. Several processes may name the same folder: each has a store of its own in
-            it, and sends what a dead one has left.
-        size: Bytes that one process may keep, at least 1 MiB. Beyond them the oldest are dropped,
-            spans before log events before metrics.
-        age: Seconds after which data are dropped.
-        sync: Seconds of data that a power cut may cost while the collector is away. Each sync
-            wears out a card a little; a killed process loses nothing, whatever this is.
-        batch: Seconds that a reading waits at most for others to be sent with it.
-        rate: Items a second that are sent of the backlog, beside live data; if None, the backlog
-            gets half of the time.
-        order: `"live"` sends new data first, then the backlog. `"time"` sends the oldest first, for
-            databases that refuse old data after new.
-        again: Seconds of delivered data that are sent again after a connection broke. A collector
-            confirms what it has in memory, and loses it when it is killed. 30 is enough for most;
-            the database then gets some points twice.
-        journal: A folder for data that are not on the disk yet, best one in memory; if None, one
-            that outlives the process: in a service's `RuntimeDirectory`, whose unit needs
-            `RuntimeDirectoryPreserve=yes`, or in `/dev/shm`. Where these are deleted with the
-            process, as in a container, it is in `folder`.
+        folder: The buffer's directory. Several processes can share it. Each uses its own
+            subdirectory, and takes over the data of processes that have exited.
+        size: Maximum size per process in bytes, at least 1 MiB. Beyond it, the oldest data is
+            evicted: spans first, then log records, then metrics.
+        age: Maximum age in seconds. Older data is dropped.
+        sync: Interval between fsyncs during an outage, in seconds, which is how much data a power
+            failure can lose. Frequent syncs wear out flash storage. Surviving a killed process does
+            not depend on this setting.
+        batch: Maximum time in seconds that a reading waits to be batched with others.
+        rate: Maximum number of backlog items per second that are sent alongside live data. If None,
+            the backlog gets half of the time.
+        order: `"live"` sends new data before the backlog. `"time"` sends the oldest data first, for
+            databases that reject out-of-order writes.
+        again: How many seconds of delivered data are resent after a connection failure. A collector
+            acknowledges data that is only in its memory, and loses it if it is killed. 30 is enough
+            for most collectors. The database then receives some points twice.
+        journal: Directory for data that has not been written to disk yet, ideally on an in-memory
+            file system. Defaults to one that outlives the process: a systemd service's
+            `RuntimeDirectory` (which needs `RuntimeDirectoryPreserve=yes`) or `/dev/shm`. Where
+            those are deleted with the process, as in a container, the journal is inside `folder`.
     """
 
     folder: str | os.PathLike[str]
@@ -54,15 +55,15 @@ class Keep:
 
     def __post_init__(self) -> None:
         if not os.fspath(self.folder):
-            raise ValueError("`folder` is empty; name a folder")
-        least = {"size": 1024**2, "age": 1.0, "sync": 0.0, "batch": 0.01, "again": 0.0}
+            raise ValueError("`folder` is empty; specify a directory")
+        minimums = {"size": 1024**2, "age": 1.0, "sync": 0.0, "batch": 0.01, "again": 0.0}
         if self.rate is not None:
-            least["rate"] = 1.0
-        for name, smallest in least.items():
+            minimums["rate"] = 1.0
+        for name, minimum in minimums.items():
             value = getattr(self, name)
             if isinstance(value, bool) or not isinstance(value, (int, float)):
-                raise TypeError(f"`{name}` is {value!r}; give a number")
-            if not smallest <= value < math.inf:
-                raise ValueError(f"`{name}` is {value!r}; give a number of at least {smallest:g}")
+                raise TypeError(f"`{name}` is {value!r}; pass a number")
+            if not minimum <= value < math.inf:
+                raise ValueError(f"`{name}` is {value!r}; pass a number of at least {minimum:g}")
         if self.order not in {"live", "time"}:
             raise ValueError(f"`order` is {self.order!r}; choose live or time")

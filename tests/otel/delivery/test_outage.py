@@ -344,7 +344,7 @@ class TestAnswers:
 
             assert bridge.flush(120).exported == {"traces": 3}
             assert len(receiver.taken("traces")) == 3
-        assert "took 3 spans, and warns: its answer is longer than 4 MiB" in caplog.text
+        assert "accepted 3 spans with a warning: the response exceeds 4 MiB" in caplog.text
 
     @pytest.mark.parametrize(
         ("code", "kept"),
@@ -540,7 +540,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     assert len({span.span_id for span in receiver.taken("traces")}) == 150
     assert len(lines(caplog, logging.WARNING)) == 1
     (recovered,) = lines(caplog, logging.INFO)
-    assert "50 were dropped" in recovered
+    assert "50 dropped" in recovered
     others = [r for r in caplog.records if r.name.startswith("opentelemetry")]
     assert others == []
 
@@ -583,7 +583,7 @@ def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: 
 def test_drops_become_few_events_however_many_they_are(
     start: Start, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(health_reports, "_BETWEEN_DROP_EVENTS", 3600.0)
+    monkeypatch.setattr(health_reports, "_DROP_REPORT_INTERVAL_S", 3600.0)
     told: list[int] = []
     telemetry.attach(
         "test",
@@ -710,7 +710,7 @@ def test_the_last_message_says_how_much_was_lost(
 
     first, last = lines(caplog, logging.WARNING)
     assert "connection refused. Is a collector running? " in first
-    assert last.startswith("The bridge ends. Lost in all: 7 spans, 1 log event")
+    assert last.startswith("Exporter shut down; dropped 7 spans, 1 log record")
 
 
 def test_a_busy_collector_is_reported_once(

@@ -386,7 +386,7 @@ threading.Event().wait()
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
 
     assert done.returncode == -signal.SIGTERM
-    assert "Lost in all: 1 span" in done.stderr
+    assert "shut down; dropped 1 span" in done.stderr
 
 
 @pytest.mark.thorough

@@ -20,7 +20,7 @@ from heliograph.events import PROCESS_MEMORY
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
-from heliograph.otel.process.worker_reports import Upkeep
+from heliograph.otel.process.worker_reports import WorkerUpkeep
 from tests.otel.endpoints import Receiver, http_receiver
 
 SHOP = Path(__file__).with_name("shop.yaml")
@@ -304,11 +304,11 @@ def test_the_variable_names_the_folder_too(
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"workers": ""}, "workers is ''; name a folder, such as '/run/shop'"),
-        ({"workers": 3}, "workers is 3; name a folder, such as '/run/shop'"),
+        ({"workers": ""}, "workers is ''; specify a directory, such as '/run/shop'"),
+        ({"workers": 3}, "workers is 3; specify a directory, such as '/run/shop'"),
         (
             {"workers": "/run/shop", "temporality": "delta"},
-            "workers keeps the totals of all worker processes, and differences are asked for;",
+            "workers requires cumulative temporality, but delta temporality is selected;",
         ),
     ],
 )
@@ -327,7 +327,7 @@ def test_each_report_measures_the_process(tmp_path: Path) -> None:
         if each.name.startswith("heliograph.process.")
     ]
     with Aggregate(definitions, telemetry=telemetry, workers=Workers(tmp_path)) as aggregate:
-        report = Upkeep(aggregate, telemetry, lambda: 7)
+        report = WorkerUpkeep(aggregate, telemetry, lambda: 7)
         assert (report(), report()) == (7, 7)
         found = {metric.name: metric.points[0].value for metric in aggregate.collect()}
 

@@ -80,9 +80,9 @@ def test_properties_are_sent_on_with_their_value(propagator):
 def test_a_program_that_sends_no_baggage_reads_none(monkeypatch):
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-    from heliograph.otel.settings.baggage import _WithBound
+    from heliograph.otel.settings.baggage import _BoundFieldsPropagator
 
-    only_traces = _WithBound(TraceContextTextMapPropagator())
+    only_traces = _BoundFieldsPropagator(TraceContextTextMapPropagator())
     headers = {}
     only_traces.inject(headers, baggage.set_baggage("tenant", "acme"))
     assert headers == {}

@@ -96,7 +96,7 @@ def test_all_that_configure_has_is_taken_from_it(
     assert wanted.items() <= settings.resource.attributes.items()
     (record,) = caplog.records
     assert record.getMessage().endswith(
-        "ignores them: resource.detection/development.detectors.3.container, "
+        ".yaml: resource.detection/development.detectors.3.container, "
         "tracer_provider.processors.0.simple.exporter.console"
     )
 
@@ -136,13 +136,17 @@ def test_samplers(tmp_path: Path, sampler: str, found: str) -> None:
         (
             "http://127.0.0.1:4318/v1/traces",
             "ftp://c",
-            r"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT at .*otel.yaml:24 is 'ftp://c', which begins",
+            r"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT at .*otel.yaml:24 is 'ftp://c', which starts",
         ),
-        ('"1.0"', '"0.4"', r"OTEL_CONFIG_FILE can't be used: has the file_format '0.4', and 1.0"),
+        (
+            '"1.0"',
+            '"0.4"',
+            r"OTEL_CONFIG_FILE can't be used: unsupported file_format '0.4': expected 1.x",
+        ),
         (
             "{baggage: }",
             "{pigeon: }",
-            r"OTEL_PROPAGATORS at .*otel.yaml:14 has pigeon, which no installed",
+            r"OTEL_PROPAGATORS at .*otel.yaml:14 lists pigeon, which no installed",
         ),
         (
             "readers:",

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Brings what waits to the collector: queues, threads, requests, and the collector's answers."""
+"""The OTLP export pipeline: queues, sender threads, retries and the HTTP and gRPC transports."""

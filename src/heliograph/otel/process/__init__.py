@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows the process: its forks, its children, its end, and what it says of itself."""
+"""The process lifecycle: forks, child processes, graceful shutdown and the process resource."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls the function that ends a process's export, and waits for it until a deadline.
+"""Graceful shutdown: runs the final flush at process exit, and waits for it until a deadline.
 
-The function is called in a thread that waits for this. So the process keeps its deadline whatever
-the function waits for: a gauge's callback that hangs, or a lock that some thread holds for ever.
+The flush runs in a dedicated thread. The process therefore meets its deadline even if the flush
+blocks, for example on a gauge callback that hangs or on a lock that is never released.
 """
 
 from __future__ import annotations
@@ -18,60 +18,63 @@ from typing import Final, Literal, TypeAlias
 _log: Final = logging.getLogger("heliograph.otel")
 
 When: TypeAlias = Literal["now", "first", "last", "killed soon"]
-"""Whether a process ends now, or `atexit` is about to call the functions of others, or has; or
-whether it goes on until something kills it."""
+"""The shutdown phase: the process exits immediately (`now`), the other `atexit` handlers are about
+to run (`first`) or have run (`last`), or the process continues until it is killed."""
 
-# Seconds beyond the deadline for what follows the last export.
-_GRACE: Final = 0.5
+# Extra time beyond the deadline, for the cleanup that follows the final export.
+_CLEANUP_GRACE_S: Final = 0.5
 
 ends: Final[list[tuple[Callable[[When], object], Callable[[], bool]]]] = []
-"""The function that ends the export, and one that says whether this thread holds no lock of it."""
+"""Pairs of a shutdown function and a check that the current thread holds none of its locks."""
 deadlines: Final[list[Callable[[], Callable[[], float]]]] = []
-"""Called when the end begins; the result gives the deadline, in seconds of the monotonic clock."""
+"""Called when shutdown starts. Each returns a function that returns the monotonic deadline."""
 waited_for: Final[list[None]] = []
-"""Has an item for each call of `end_and_wait` that has not returned."""
+"""An atomic counter, with one item for each `end_and_wait` call in progress."""
 in_callbacks: Final[list[None]] = []
-"""Has an item for each thread within `calling_back`."""
+"""An atomic counter, with one item for each thread that is inside `calling_back`."""
 
 
 @contextmanager
 def calling_back() -> Generator[None]:
-    """Say that the export may call the program's gauges, which may wait for the main thread."""
+    """Mark a block that may call gauge callbacks, which could be waiting for the main thread."""
     in_callbacks.append(None)
     try:
         yield
     finally:
-        del in_callbacks[-1:]  # it is empty in a child that was forked meanwhile
+        del in_callbacks[-1:]  # the list is empty in a child that was forked inside the block
 
 
 class End:
-    """The end that is under way."""
+    """A shutdown in progress. Creating an instance starts it."""
 
     def __init__(self, when: When) -> None:
         self.when: When = when
         self.done: threading.Event = threading.Event()
-        self._until = [deadline() for deadline in deadlines]
-        # At its end, Python starts no thread any more. So one waits for this from the beginning.
-        if _waiting and _waiting[0][0].is_alive():
-            _waiting[0][1].put(self)
+        self._deadlines = [deadline() for deadline in deadlines]
+        # Python can't start threads at interpreter shutdown, so this one was started in advance.
+        if _shutdown_thread and _shutdown_thread[0][0].is_alive():
+            _shutdown_thread[0][1].put(self)
         else:
             self.run()
 
     def run(self) -> None:
-        """Call the function in the present thread."""
+        """Run the shutdown functions in the current thread."""
         try:
             for end, _ in ends:
                 end(self.when)
-        except Exception:  # noqa: BLE001 - nothing else would say so
-            _log.exception("The last data of the process could not be exported")
+        except Exception:  # noqa: BLE001 - there is no caller to report it to
+            _log.exception("The final export at process exit failed")
         finally:
             self.done.set()
 
-    def wait(self, most: float = float("inf")) -> bool:
-        """Wait so many seconds at most; return whether it is done, or has had its time."""
-        stop = time.monotonic() + most
+    def wait(self, timeout: float = float("inf")) -> bool:
+        """Wait up to `timeout` seconds. Return whether shutdown finished or timed out."""
+        stop = time.monotonic() + timeout
         while not self.done.is_set():
-            now, until = time.monotonic(), max(until() for until in self._until) + _GRACE
+            now, until = (
+                time.monotonic(),
+                max(until() for until in self._deadlines) + _CLEANUP_GRACE_S,
+            )
             if now >= until:
                 return True
             if now >= stop:
@@ -80,38 +83,38 @@ class End:
         return True
 
 
-_waiting: Final[list[tuple[threading.Thread, SimpleQueue[End | None]]]] = []
-"""The thread that waits for the end, and what tells it."""
+_shutdown_thread: Final[list[tuple[threading.Thread, SimpleQueue[End | None]]]] = []
+"""The shutdown thread and the queue that wakes it."""
 
 
 def start_thread() -> None:
-    """Start the thread that waits for the end. It stays when the bridges have been shut down."""
-    begun: SimpleQueue[End | None] = SimpleQueue()
-    thread = threading.Thread(target=_run, args=(begun,), name="heliograph-end", daemon=True)
-    with suppress(RuntimeError):  # there is no thread to be had; see `End`
+    """Start the shutdown thread. It keeps running after the bridges have been shut down."""
+    requests: SimpleQueue[End | None] = SimpleQueue()
+    thread = threading.Thread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
+    with suppress(RuntimeError):  # without a thread, shutdown runs in the calling thread
         thread.start()
-        _waiting[:] = [(thread, begun)]
+        _shutdown_thread[:] = [(thread, requests)]
 
 
-def _run(begun: SimpleQueue[End | None]) -> None:
-    while (end := begun.get()) is not None:
+def _run(requests: SimpleQueue[End | None]) -> None:
+    while (end := requests.get()) is not None:
         end.run()
 
 
 def end_and_wait(when: When = "now") -> None:
-    """Call the function; return when it has returned, or has had its time."""
+    """Run the shutdown, and block until it finishes or its deadline expires."""
     waited_for.append(None)
     try:
         end, is_over = End(when), False
         while not is_over:
-            # The program's handler of a signal may call `sys.exit`, and the process ends anyway.
+            # The application's signal handler may call `sys.exit`, but we are exiting anyway.
             with suppress(SystemExit):
                 is_over = end.wait()
     finally:
-        del waited_for[-1:]  # it is empty in a child that was forked meanwhile
+        del waited_for[-1:]  # the list is empty in a child that was forked during the wait
 
 
 def stop_thread() -> None:
-    """Let the thread end that `start_thread` has started."""
-    for _, begun in _waiting:
-        begun.put(None)
+    """Stop the thread that `start_thread` started."""
+    for _, requests in _shutdown_thread:
+        requests.put(None)

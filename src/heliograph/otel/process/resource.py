@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The process, or the service of several, as OpenTelemetry's resource; right also after a fork.
+"""The OpenTelemetry resource of a process or a multiprocess service, kept correct across forks.
 
-Spans and log events hold on to their resource, so the child can't be given another object: the one
-there is says what is true of the process that asks.
+Spans and log records hold a reference to their resource, so a forked child can't switch to a new
+object. Instead, the existing one is updated in place.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ if TYPE_CHECKING:
     from heliograph.metrics.shared.workers import Workers
 
 
-def detected(attributes: Mapping[str, Any]) -> Resource:
-    """Return what `Resource.create` does, also in a thread that outlives the main thread.
+def detect_resource(attributes: Mapping[str, Any]) -> Resource:
+    """Return the same as `Resource.create`, even in a thread that outlives the main thread.
 
-    That function needs a pool of threads, and pools take no work once the main thread has ended.
+    That function uses a thread pool, which rejects new work once the main thread has exited.
     """
     try:
         return Resource.create(attributes)
     except RuntimeError:
-        # The main thread gets here in an exit handler, after which nothing would send the data.
+        # The main thread only gets here in an `atexit` handler, when it is too late to export.
         exiting = threading.current_thread() is threading.main_thread()
         if exiting or os.environ.get("OTEL_EXPERIMENTAL_RESOURCE_DETECTORS"):
             raise
@@ -60,31 +60,35 @@ def detected(attributes: Mapping[str, Any]) -> Resource:
 
 
 class ProcessResource(Resource):
-    """A resource whose process attributes can be brought up to date.
+    """A resource whose process attributes can be refreshed.
 
-    A platform gives all processes of a container the `service.instance.id` that a user chose. So
-    that a backend does not take their totals for one that jumps, all but the first add their
-    process ids to it.
+    If `service.instance.id` is set in the environment, all processes in a container share it. A
+    backend would then merge their totals into one erratic series, so every process except the first
+    appends its PID.
     """
 
     def __init__(self, base: Resource, fixed: frozenset[str] = frozenset()) -> None:
         super().__init__(dict(base.attributes), base.schema_url)
         self.fixed: frozenset[str] = fixed
-        self._present: Mapping[str, Any] = super().attributes
-        self.named: str | None = None
+        self._current_attributes: Mapping[str, Any] = super().attributes
+        self.configured_instance_id: str | None = None
         if SERVICE_INSTANCE_ID in fixed:
-            self.named = str(self._present[SERVICE_INSTANCE_ID])
-        self._process = os.getpid()
+            self.configured_instance_id = str(self._current_attributes[SERVICE_INSTANCE_ID])
+        self._pid = os.getpid()
 
     @property
     def attributes(self) -> Mapping[str, Any]:
-        return self._present
+        return self._current_attributes
 
     def refresh(self) -> None:
-        """Become the resource of the present process: its ids, and an instance of its own."""
-        forked = self._process != os.getpid()
-        instance = str(uuid.uuid4()) if self.named is None else self._instance(first=not forked)
-        self._change(
+        """Update the PID, the parent PID and the instance ID for the current process."""
+        forked = self._pid != os.getpid()
+        instance = (
+            str(uuid.uuid4())
+            if self.configured_instance_id is None
+            else self._instance_id(first=not forked)
+        )
+        self._update(
             {
                 PROCESS_PID: os.getpid(),
                 PROCESS_PARENT_PID: os.getppid(),
@@ -93,21 +97,25 @@ class ProcessResource(Resource):
         )
 
     def share(self, endpoint: str) -> None:
-        """Differ from other processes that send metrics to the same collector."""
-        if self.named is not None:
-            service = [self._present.get(key) for key in (SERVICE_NAMESPACE, SERVICE_NAME)]
-            first = _is_first(repr([endpoint, *service, self.named]))
-            self._change({SERVICE_INSTANCE_ID: self._instance(first=first)})
+        """Make the instance ID unique among the processes that send metrics to `endpoint`."""
+        if self.configured_instance_id is not None:
+            service = [
+                self._current_attributes.get(key) for key in (SERVICE_NAMESPACE, SERVICE_NAME)
+            ]
+            first = _claim_identity(repr([endpoint, *service, self.configured_instance_id]))
+            self._update({SERVICE_INSTANCE_ID: self._instance_id(first=first)})
 
-    def _instance(self, *, first: bool) -> str | None:
-        return self.named if first else f"{self.named}.{os.getpid()}"
+    def _instance_id(self, *, first: bool) -> str | None:
+        return (
+            self.configured_instance_id if first else f"{self.configured_instance_id}.{os.getpid()}"
+        )
 
-    def _change(self, new: Mapping[str, Any]) -> None:
-        present = dict(self._present)
-        changed = {key: value for key, value in new.items() if key in present}
-        self._present = Resource({**present, **changed}).attributes
+    def _update(self, new: Mapping[str, Any]) -> None:
+        current = dict(self._current_attributes)
+        changed = {key: value for key, value in new.items() if key in current}
+        self._current_attributes = Resource({**current, **changed}).attributes
 
-    # Encoders sort what they send by resource; this one is unique, so its identity will do.
+    # Encoders group items by resource. Each instance is unique, so identity is sufficient.
     def __eq__(self, other: object) -> bool:
         return self is other
 
@@ -116,7 +124,7 @@ class ProcessResource(Resource):
 
 
 class ServiceResource(ProcessResource):
-    """The service as one resource: the same whichever worker exports."""
+    """The resource of a multiprocess service, which is the same whichever worker exports."""
 
     def __init__(self, process: ProcessResource, workers: Workers) -> None:
         super().__init__(process)
@@ -125,37 +133,37 @@ class ServiceResource(ProcessResource):
 
     @property
     def attributes(self) -> Mapping[str, Any]:
-        """What is true of all workers; of this one alone if it shares nothing."""
+        """The attributes that all workers share, or this worker's own if sharing is inactive."""
         instance = self._workers.instance
         own = self.process.attributes
         if instance is None:
             return own
         common = {key: value for key, value in own.items() if not key.startswith("process.")}
-        common[SERVICE_INSTANCE_ID] = self.process.named or instance
+        common[SERVICE_INSTANCE_ID] = self.process.configured_instance_id or instance
         return common
 
     def refresh(self) -> None:
         self.process.refresh()
 
 
-_first: Final[dict[str, int]] = {}
-"""The process that was the first to have an identity, which may be this one's parent."""
+_identity_owners: Final[dict[str, int]] = {}
+"""The PID that first claimed each identity. After a fork, this may be the parent's."""
 
 
-def _is_first(identity: str) -> bool:
-    """Whether no other living process has an identity.
+def _claim_identity(identity: str) -> bool:
+    """Claim an identity, and return whether no other running process has claimed it.
 
-    On Linux, a socket without a file holds it until the process has ended.
+    On Linux, the claim is an abstract Unix socket, which is held until the process exits.
     """
-    if sys.platform != "linux":  # elsewhere, only children of `multiprocessing` are known
+    if sys.platform != "linux":  # elsewhere, only `multiprocessing` children can be detected
         return parent_process() is None
     name = f"\0heliograph-{hashlib.sha256(identity.encode()).hexdigest()}"
-    if name not in _first:
+    if name not in _identity_owners:
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as holder:
                 holder.bind(name)
                 holder.detach()
-        except OSError as failure:  # a service may be forbidden to make such sockets
+        except OSError as failure:  # a sandboxed service may not be allowed to create the socket
             return failure.errno != errno.EADDRINUSE
-        _first[name] = os.getpid()
-    return _first[name] == os.getpid()
+        _identity_owners[name] = os.getpid()
+    return _identity_owners[name] == os.getpid()

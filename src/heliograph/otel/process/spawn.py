@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Turns the bridge on in children of `multiprocessing` that begin as new programs.
+"""Starts the bridge in `multiprocessing` children that use the spawn or forkserver start method.
 
-A forked child has its parent's bridge. One that is spawned, or comes from a fork server, only
-imports the main module; a bridge that was configured below `if __name__ == "__main__":` is missing
-there, and all that the child's events say. So the settings travel with the child: `multiprocessing`
-pickles each new process together with `current_process()._config`, which holds what its children
-inherit, and unpickling our entry calls `configure`.
+A forked child inherits its parent's bridge, but a spawned one only imports the main module. If the
+bridge was configured under `if __name__ == "__main__":`, the child's events would be lost. The
+settings are therefore passed to the child: `multiprocessing` pickles `current_process()._config`
+along with each new process, and unpickling our entry in it calls `configure`.
 
-The arguments alone don't say everything: the working directory and the variables choose catalogs,
-too. Without its parent's catalogs, a child would export the fields that they call sensitive.
+The working directory and the environment are passed too, because they also select catalogs. Without
+its parent's catalogs, a child would export the fields that they mark as sensitive.
 """
 
 from __future__ import annotations
@@ -29,76 +28,80 @@ if TYPE_CHECKING:
 _log: Final = logging.getLogger("heliograph.otel")
 
 
-class _Inheritance:
-    """The arguments of `configure`; unpickled, it has called it."""
+class _InheritedSettings:
+    """The arguments of `configure`. Unpickling an instance calls `configure` with them."""
 
-    def __init__(self, arguments: Mapping[str, Any], folder: str) -> None:
+    def __init__(self, arguments: Mapping[str, Any], directory: str) -> None:
         self._arguments = arguments
-        self._folder = folder
+        self._directory = directory
 
     def __reduce__(self) -> tuple[Any, ...]:
         pickled = b""
-        starter = context.get_spawning_popen()
-        if starter is not None:
+        popen = context.get_spawning_popen()
+        if popen is not None:
             try:
                 pickled = pickle.dumps(self._arguments)
             except Exception as failure:  # noqa: BLE001 - an argument may be anything
                 _log.warning(
-                    "A child process can't get this process's settings of `configure`, so call it "
+                    "The arguments of `configure` can't be passed to a child process, so call it "
                     "there: %s",
                     failure,
                 )
-        # The child of a fork server has the variables that were set when that server began.
-        stale = getattr(starter, "method", None) == "forkserver"
-        return _inherit, (pickled, self._folder, _variables() if stale else None)
+        # A fork server's children inherit the environment from when that server was started.
+        stale = getattr(popen, "method", None) == "forkserver"
+        return _configure_child, (
+            pickled,
+            self._directory,
+            _telemetry_environment() if stale else None,
+        )
 
 
-def _variables() -> dict[str, str]:
-    # Not by `items`: another thread may remove a variable meanwhile.
-    ours = [name for name in os.environ if name.startswith(("OTEL_", "HELIOGRAPH_"))]
-    return {name: os.environ.get(name, "") for name in ours}
+def _telemetry_environment() -> dict[str, str]:
+    # Avoid `items()`, which raises if another thread removes a variable concurrently.
+    names = [name for name in os.environ if name.startswith(("OTEL_", "HELIOGRAPH_"))]
+    return {name: os.environ.get(name, "") for name in names}
 
 
-def _inherit(
-    pickled: bytes, folder: str, variables: Mapping[str, str] | None
-) -> _Inheritance | None:
+def _configure_child(
+    pickled: bytes, directory: str, variables: Mapping[str, str] | None
+) -> _InheritedSettings | None:
     if not pickled:
         return None
     if variables is not None:
-        for name in _variables().keys() - variables.keys():
+        for name in _telemetry_environment().keys() - variables.keys():
             del os.environ[name]
         os.environ.update(variables)
-    from heliograph.otel import configure  # which needs this module
+    from heliograph.otel import configure  # avoids a circular import
 
     try:
-        arguments = pickle.loads(pickled)  # noqa: S301 - from the parent, as the process itself
-        with ExitStack() as back:
-            with suppress(OSError):  # the folder is gone, and the settings may not need it
-                back.enter_context(chdir(folder))
+        arguments = pickle.loads(pickled)  # noqa: S301 - from the parent, like the process object
+        with ExitStack() as stack:
+            with suppress(OSError):  # the directory was deleted, but the settings may not need it
+                stack.enter_context(chdir(directory))
             configure(**arguments)
-    except Exception:  # noqa: BLE001 - the child has work of its own to do
+    except Exception:  # noqa: BLE001 - the child must still do its own work
         _log.exception("A child process can't export its events")
         return None
-    return _Inheritance(arguments, folder)
+    return _InheritedSettings(arguments, directory)
 
 
 def hand_down(number: int, arguments: Mapping[str, Any]) -> None:
-    """Let children configure a bridge as this process did."""
+    """Make child processes call `configure` with the same arguments as bridge `number`."""
     catalogs = arguments["catalogs"]
     if isinstance(catalogs, Catalog):
         arguments = {**arguments, "catalogs": [each.file for each in catalogs.documents]}
-    folder = os.curdir
+    directory = os.curdir
     with suppress(OSError):  # the working directory has been deleted
-        folder = str(Path.cwd())
-    _inheritable()[f"heliograph.otel.{number}"] = _Inheritance(arguments, folder)
+        directory = str(Path.cwd())
+    _inherited_config()[f"heliograph.otel.{number}"] = _InheritedSettings(arguments, directory)
 
 
 def stop_handing_down(number: int) -> None:
-    """Let children begin without this bridge."""
-    _inheritable().pop(f"heliograph.otel.{number}", None)
+    """Stop passing the settings of bridge `number` to child processes."""
+    _inherited_config().pop(f"heliograph.otel.{number}", None)
 
 
-def _inheritable() -> dict[str, Any]:
-    # Without the attribute, as another version of Python may be, children configure by themselves.
+def _inherited_config() -> dict[str, Any]:
+    # If a future Python lacks this private attribute, children have to call `configure` themselves.
     found: dict[str, Any] = getattr(process.current_process(), "_config", {})
     return found

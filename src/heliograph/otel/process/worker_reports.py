@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What each report of a worker process has beside the events that it counted."""
+"""Periodic upkeep of a worker process with multiprocess metrics (`workers=`)."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from heliograph.metrics import Aggregate
 
 
-class Upkeep:
-    """Does what belongs to each report of a worker, from when it starts to when it ends.
+class WorkerUpkeep:
+    """The tasks that a worker performs before each report of its metrics.
 
-    It measures the process, lets other libraries observe theirs, and shares again what could not be
-    shared before.
+    It retries sharing the series that could not be shared before, runs other libraries' observable
+    instruments, and measures the process's memory and CPU time.
     """
 
     def __init__(
@@ -30,25 +30,25 @@ class Upkeep:
         open_spans: Callable[[], int],
         observe: Callable[[], object] | None = None,
     ) -> None:
-        from heliograph.process import memory  # it loads asyncio, and few programs have workers
+        from heliograph.process import memory  # imported lazily, because it loads asyncio
 
-        self._rss = memory
+        self._read_memory = memory
         self._aggregate = aggregate
         self._open_spans = open_spans
         self._observe = observe
         self._memory = telemetry.event(PROCESS_MEMORY.name)
         self._cpu = telemetry.event(WORKER_CPU.name)
-        self._spent = (os.getpid(), 0)
+        self._last_cpu_sample = (os.getpid(), 0)
 
     def __call__(self) -> int:
-        """How many operations are under way, which is what a report asks for."""
+        """Perform the tasks, and return the number of open spans for the report."""
         self._aggregate.share_again()
         if self._observe is not None:
             self._observe()
-        self._memory.execute(self._rss())
-        process, before = self._spent
+        self._memory.execute(self._read_memory())
+        pid, before = self._last_cpu_sample
         now = (os.getpid(), time.process_time_ns())
-        self._spent = now
-        # The child of a fork has a clock of its own, which begins at 0.
-        self._cpu.execute({"cpu_time": now[1] - before if process == now[0] else now[1]})
+        self._last_cpu_sample = now
+        # The CPU clock of a forked child starts at 0.
+        self._cpu.execute({"cpu_time": now[1] - before if pid == now[0] else now[1]})
         return self._open_spans()

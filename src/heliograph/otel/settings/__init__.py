@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks arguments and variables, and settles what applies."""
+"""Validates arguments and environment variables, and resolves them into the export settings."""

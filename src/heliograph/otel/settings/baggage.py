@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bound fields in W3C baggage: to the services that this one calls, and from those that call it.
+"""Propagates bound fields between services as W3C Baggage.
 
-Baggage is what strangers may send and read. So a field leaves only if its binding or its catalog
-says so, and arrives only if a catalog or a setting names it. OpenTelemetry's global propagator does
-the sending, whatever client is used, if `OTEL_PROPAGATORS` has `baggage`, as by default.
+Untrusted parties can send and read baggage. A field is therefore only sent if its binding or its
+catalog allows that, and only accepted if a catalog or a setting lists it. OpenTelemetry's global
+propagator sends it with any client, provided that `OTEL_PROPAGATORS` includes `baggage` (the
+default).
 
-The header itself is read and written here. OpenTelemetry's propagator for Python has blanks as plus
-signs, as forms in web pages do, so that services in other languages get other values.
+This module parses and formats the header itself, because OpenTelemetry's Python propagator encodes
+spaces as plus signs, which services in other languages don't decode.
 """
 
 from __future__ import annotations
@@ -40,24 +41,25 @@ if TYPE_CHECKING:
     from heliograph.catalog import Catalog
 
 _log: Final = logging.getLogger("heliograph.otel")
-_IN_NAMES: Final = "!#$%&'*+.^_`|~-"  # beside letters and digits; a token of HTTP
-_NAME: Final = re.compile(rf"[0-9A-Za-z{re.escape(_IN_NAMES)}]+")
+_NAME_SYMBOLS: Final = "!#$%&'*+.^_`|~-"  # allowed in an HTTP token, besides letters and digits
+_VALID_NAME: Final = re.compile(rf"[0-9A-Za-z{re.escape(_NAME_SYMBOLS)}]+")
 _HEADER: Final = "baggage"
-_LONGEST: Final = 4096  # bytes of a name with its value; this and what follows as OpenTelemetry
-_MOST: Final = 180
-_LONGEST_HEADER: Final = 8192
-_PROPERTIES: Final = create_key("heliograph-baggage-properties")
-"""What senders have said about their values, which the next service gets with them."""
-_NUMBERS: Final = {"int": int, "float": float, "number": float}
+# The same limits as in OpenTelemetry's propagator.
+_MAX_ENTRY_BYTES: Final = 4096
+_MAX_ENTRIES: Final = 180
+_MAX_HEADER_BYTES: Final = 8192
+_PROPERTIES_KEY: Final = create_key("heliograph-baggage-properties")
+"""The properties of incoming baggage entries, which are forwarded along with their values."""
+_NUMBER_TYPES: Final = {"int": int, "float": float, "number": float}
 
 
 class Baggage:
-    """What a bridge sends and receives: fields with `context: baggage`.
+    """The baggage that a bridge sends and accepts: the fields declared with `context: baggage`.
 
-    It also receives the fields that `more` names.
+    The fields in `extra_accepted` are accepted too.
     """
 
-    def __init__(self, catalog: Catalog, more: Iterable[str] = ()) -> None:
+    def __init__(self, catalog: Catalog, extra_accepted: Iterable[str] = ()) -> None:
         self.sensitive: frozenset[str] = sensitive_keys(catalog.documents)
         self.declared: dict[str, str] = {
             field.key: field.type
@@ -65,52 +67,54 @@ class Baggage:
             for field in document.fields.values()
             if field.context == "baggage"
         }
-        self._accepted = dict.fromkeys([more] if isinstance(more, str) else more, "string")
+        self._accepted = dict.fromkeys(
+            [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted, "string"
+        )
         self._accepted |= self.declared
 
     def attach(self) -> None:
-        _users.append(self)
+        _attached.append(self)
         if self._accepted:
             ever_bound.set()
             received.append(self._receive)
-        present = get_global_textmap()
-        if not isinstance(present, _WithBound):
-            set_global_textmap(_WithBound(present))
+        current = get_global_textmap()
+        if not isinstance(current, _BoundFieldsPropagator):
+            set_global_textmap(_BoundFieldsPropagator(current))
 
     def detach(self) -> None:
-        if self in _users:
-            _users.remove(self)
+        if self in _attached:
+            _attached.remove(self)
         if self._receive in received:
             received.remove(self._receive)
 
     def _receive(self) -> Mapping[str, Any]:
-        present = get_all()
-        if not present:
+        current = get_all()
+        if not current:
             return EMPTY
         found = {
-            name: _typed(present[name], kind)
+            name: _convert(current[name], kind)
             for name, kind in self._accepted.items()
-            if name in present
+            if name in current
         }
         return {name: value for name, value in found.items() if value is not None}
 
 
-def _typed(value: object, kind: str) -> object:
-    """Return a value as its field declares it; None if it can't be."""
+def _convert(value: object, kind: str) -> object:
+    """Convert a value to its field's declared type, or return None if that fails."""
     if kind == "bool":
         return {"true": True, "false": False}.get(str(value).lower())
     try:
-        return _NUMBERS.get(kind, lambda same: same)(value)
+        return _NUMBER_TYPES.get(kind, lambda same: same)(value)
     except (TypeError, ValueError):
         return None
 
 
-_users: Final[list[Baggage]] = []
-_reported: Final[set[str]] = set()
+_attached: Final[list[Baggage]] = []
+_warned_names: Final[set[str]] = set()
 
 
-class _WithBound(TextMapPropagator):
-    """OpenTelemetry's global propagator, with baggage that has the bound fields as well."""
+class _BoundFieldsPropagator(TextMapPropagator):
+    """Wraps the global propagator to add bound fields to the outgoing baggage."""
 
     def __init__(self, inner: TextMapPropagator) -> None:
         self._inner = inner
@@ -118,28 +122,32 @@ class _WithBound(TextMapPropagator):
     def inject(
         self, carrier: Any, context: Context | None = None, setter: Any = default_setter
     ) -> None:
-        declared = frozenset[str]().union(*[user.declared for user in _users])
-        sensitive = frozenset[str]().union(*[user.sensitive for user in _users])
+        declared = frozenset[str]().union(*[user.declared for user in _attached])
+        sensitive = frozenset[str]().union(*[user.sensitive for user in _attached])
         for name, value in bound_as_baggage(declared).items():
-            if name not in sensitive and (text := _text(name, value)) is not None:
+            if name not in sensitive and (text := _to_baggage_value(name, value)) is not None:
                 context = set_baggage(name, text, get_current() if context is None else context)
-        self._inner.inject(carrier, context, _NoBaggageOut(setter))
-        if _HEADER in self.fields and (header := _written(context)):
+        self._inner.inject(carrier, context, _SetterWithoutBaggage(setter))
+        if _HEADER in self.fields and (header := _format_header(context)):
             setter.set(carrier, _HEADER, header)
 
     def extract(
         self, carrier: Any, context: Context | None = None, getter: Any = default_getter
     ) -> Context:
-        context = self._inner.extract(carrier, context, _NoBaggageIn(getter))
-        return _read(getter.get(carrier, _HEADER), context) if _HEADER in self.fields else context
+        context = self._inner.extract(carrier, context, _GetterWithoutBaggage(getter))
+        return (
+            _parse_headers(getter.get(carrier, _HEADER), context)
+            if _HEADER in self.fields
+            else context
+        )
 
     @property
     def fields(self) -> set[str]:
         return self._inner.fields
 
 
-class _NoBaggageOut(Setter[Any]):
-    """Keeps OpenTelemetry's propagator from writing the header."""
+class _SetterWithoutBaggage(Setter[Any]):
+    """Prevents the wrapped propagator from writing the baggage header."""
 
     def __init__(self, setter: Setter[Any]) -> None:
         self._setter = setter
@@ -149,8 +157,8 @@ class _NoBaggageOut(Setter[Any]):
             self._setter.set(carrier, key, value)
 
 
-class _NoBaggageIn(Getter[Any]):
-    """Keeps it from reading the header."""
+class _GetterWithoutBaggage(Getter[Any]):
+    """Prevents the wrapped propagator from reading the baggage header."""
 
     def __init__(self, getter: Getter[Any]) -> None:
         self._getter = getter
@@ -162,46 +170,47 @@ class _NoBaggageIn(Getter[Any]):
         return self._getter.keys(carrier)
 
 
-def _written(context: Context | None) -> str:
-    """Return the header, by the W3C's Baggage."""
-    properties: Any = get_value(_PROPERTIES, context) or {}
+def _format_header(context: Context | None) -> str:
+    """Format the W3C Baggage header for a context."""
+    properties: Any = get_value(_PROPERTIES_KEY, context) or {}
     header = ""
-    for name, value in list(get_all(context).items())[:_MOST]:
+    for name, value in list(get_all(context).items())[:_MAX_ENTRIES]:
         text = str(value)
-        member = f"{quote(str(name), safe=_IN_NAMES)}={quote(encodable(text), safe='')}"
-        said, about = properties.get(name, ("", ""))
-        member += about if said == text else ""
-        if len(member) <= _LONGEST and len(header) + 1 + len(member) <= _LONGEST_HEADER:
+        member = f"{quote(str(name), safe=_NAME_SYMBOLS)}={quote(encodable(text), safe='')}"
+        received_value, suffix = properties.get(name, ("", ""))
+        member += suffix if received_value == text else ""
+        if len(member) <= _MAX_ENTRY_BYTES and len(header) + 1 + len(member) <= _MAX_HEADER_BYTES:
             header += f",{member}" if header else member
     return header
 
 
-def _read(headers: Iterable[str] | None, context: Context) -> Context:
-    """Return a context with what the headers say, by the W3C's Baggage."""
+def _parse_headers(headers: Iterable[str] | None, context: Context) -> Context:
+    """Parse W3C Baggage headers, and return `context` with their entries added."""
     properties: dict[str, tuple[str, str]] = {}
-    for member in ",".join(headers or ())[:_LONGEST_HEADER].split(",")[:_MOST]:
-        pair, semicolon, about = member.partition(";")
+    for member in ",".join(headers or ())[:_MAX_HEADER_BYTES].split(",")[:_MAX_ENTRIES]:
+        pair, semicolon, suffix = member.partition(";")
         name, equals, value = (each.strip(" \t") for each in pair.partition("="))
-        if equals and _NAME.fullmatch(name):
+        if equals and _VALID_NAME.fullmatch(name):
             context = set_baggage(name, unquote(value), context)
-            # It may be sent on in a header of HTTP, which a line break would spoil.
-            if semicolon and about.isascii() and about.isprintable():
-                properties[name] = unquote(value), f";{about.strip()}"
-    return set_value(_PROPERTIES, properties, context) if properties else context
+            # Properties are forwarded verbatim in an HTTP header, so they must not contain
+            # newlines.
+            if semicolon and suffix.isascii() and suffix.isprintable():
+                properties[name] = unquote(value), f";{suffix.strip()}"
+    return set_value(_PROPERTIES_KEY, properties, context) if properties else context
 
 
-def _text(name: str, value: object) -> str | None:
-    """Return a value as baggage has it; None, and a warning once, if it can't be there."""
-    if isinstance(value, (str, int, float)) and _NAME.fullmatch(name):
+def _to_baggage_value(name: str, value: object) -> str | None:
+    """Convert a value to a baggage string. If that is impossible, warn once and return None."""
+    if isinstance(value, (str, int, float)) and _VALID_NAME.fullmatch(name):
         text = encodable(str(value).lower() if isinstance(value, bool) else str(value))
-        if len(name) + 1 + len(quote(text, safe="")) <= _LONGEST:
+        if len(name) + 1 + len(quote(text, safe="")) <= _MAX_ENTRY_BYTES:
             return text
-    if name not in _reported and len(_reported) < 100:
-        _reported.add(name)
+    if name not in _warned_names and len(_warned_names) < 100:
+        _warned_names.add(name)
         _log.warning(
-            "The bound field %r can't go to other services: baggage takes texts and numbers of up "
-            "to %d bytes, under names without spaces",
+            "The bound field %r can't be propagated: baggage only supports strings and numbers of "
+            "up to %d bytes, with names that contain no spaces",
             name,
-            _LONGEST,
+            _MAX_ENTRY_BYTES,
         )
     return None

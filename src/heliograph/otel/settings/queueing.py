@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How much of each signal waits in memory for the collector, and how often it is sent."""
+"""Default queue sizes, batch sizes and export intervals for each signal."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Queueing:
-    """How much of one signal is kept, and how often it is sent."""
+    """The maximum queue size, the maximum batch size and the export interval of one signal."""
 
     size: int
     batch: int
     delay: float
-    """Seconds between two exports; of metrics, between two collections."""
+    """Interval in seconds between exports, or for metrics between collections."""
 
 
-# The specification's defaults for batch processors, but for the size. Its 2,048 spans are two
-# seconds of a busy service, and a collector that restarts takes longer. 20,000 with eight
-# attributes each take about 24 MB, and only while the collector is away.
+# These are the specification's defaults for batch processors, except for the queue size. Its 2,048
+# spans last two seconds in a busy service, which is less than a collector restart takes. 20,000
+# spans with eight attributes each use about 24 MB, and only during an outage.
 DEFAULT_QUEUEING: Final[Mapping[str, Queueing]] = {
     "traces": Queueing(20_000, 512, 5.0),
     "logs": Queueing(20_000, 512, 1.0),
-    # A batch of points stays well within the 4 MiB that gRPC servers take by default.
+    # A batch of this many points stays well within the default 4 MiB limit of gRPC servers.
     "metrics": Queueing(0, 4000, 60.0),
 }
 READINGS: Final = Queueing(250_000, 4000, 60.0)
-"""Readings that wait where no store keeps them, about 45 MB, and those of one request."""
+"""The limits for readings if there is no disk buffer. A full queue uses about 45 MB."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The samplers that OpenTelemetry's specification and other packages name."""
+"""Resolves a sampler name, from the specification or from an entry point, to a head sampler."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from heliograph.otel.settings.variable_parsing import Environment
 
 _log: Final = logging.getLogger("heliograph.otel")
-_ARGUMENT: Final = "OTEL_TRACES_SAMPLER_ARG"
+_SAMPLER_ARG_ENV_VAR: Final = "OTEL_TRACES_SAMPLER_ARG"
 
 _SAMPLERS: Final[Mapping[str, Sampler]] = {
     "always_on": ALWAYS_ON,
@@ -31,48 +31,48 @@ _SAMPLERS: Final[Mapping[str, Sampler]] = {
     "parentbased_always_on": DEFAULT_ON,
     "parentbased_always_off": DEFAULT_OFF,
 }
-# Valid as well, but found only where a package brings them.
-_OTHER_SAMPLERS: Final = frozenset({"jaeger_remote", "parentbased_jaeger_remote", "xray"})
+# The specification lists these too, but they are only available if a package provides them.
+_THIRD_PARTY_SAMPLERS: Final = frozenset({"jaeger_remote", "parentbased_jaeger_remote", "xray"})
 _RATIO_SAMPLERS: Final = {
     "traceidratio": TraceIdRatioBased,
     "parentbased_traceidratio": ParentBasedTraceIdRatio,
 }
 
 
-def chosen_sampler(given: Sampler | str | None, env: Environment) -> Sampler:
-    """Return the sampler that is given or named; without either, that of `OTEL_TRACES_SAMPLER`."""
+def resolve_sampler(given: Sampler | str | None, env: Environment) -> Sampler:
+    """Return the given or named sampler. Defaults to the one in `OTEL_TRACES_SAMPLER`."""
     if isinstance(given, Sampler):
         return given
-    name, word = "sampler", given
-    if word is None:
-        name, word = env.first("OTEL_TRACES_SAMPLER")
-    if word is None:
-        if argument := env.text(_ARGUMENT):
+    name, sampler_name = "sampler", given
+    if sampler_name is None:
+        name, sampler_name = env.first("OTEL_TRACES_SAMPLER")
+    if sampler_name is None:
+        if argument := env.text(_SAMPLER_ARG_ENV_VAR):
             _log.warning(
                 "%s is %r, which has no effect without OTEL_TRACES_SAMPLER; "
-                "for a share of all traces, set that to parentbased_traceidratio",
-                _ARGUMENT,
+                "to sample a fraction of all traces, set that to parentbased_traceidratio",
+                _SAMPLER_ARG_ENV_VAR,
                 argument,
             )
         return DEFAULT_ON
-    known = _SAMPLERS.get(word.lower())
+    known = _SAMPLERS.get(sampler_name.lower())
     if known is not None:
         return known
-    if word.lower() in _RATIO_SAMPLERS:
-        ratio = env.ratio(_ARGUMENT)
-        return _RATIO_SAMPLERS[word.lower()](1.0 if ratio is None else ratio)
-    # Where the SDK too finds samplers of other packages.
-    for each in entry_points(group="opentelemetry_traces_sampler", name=word):
+    if sampler_name.lower() in _RATIO_SAMPLERS:
+        ratio = env.ratio(_SAMPLER_ARG_ENV_VAR)
+        return _RATIO_SAMPLERS[sampler_name.lower()](1.0 if ratio is None else ratio)
+    # The SDK uses the same entry points to find third-party samplers.
+    for each in entry_points(group="opentelemetry_traces_sampler", name=sampler_name):
         try:
-            made = each.load()(env.text(_ARGUMENT) or "")
-        except Exception as failure:  # noqa: BLE001 - a factory of another package may raise anything
-            env.fault(name, f"is {word!r}, whose factory raised {failure!r}", "correct it")
+            sampler = each.load()(env.text(_SAMPLER_ARG_ENV_VAR) or "")
+        except Exception as failure:  # noqa: BLE001 - a third-party factory may raise anything
+            env.fault(name, f"is {sampler_name!r}, whose factory raised {failure!r}", "correct it")
             return DEFAULT_ON
-        if isinstance(made, Sampler):
-            return made
-    if word.lower() in _OTHER_SAMPLERS and name != "sampler":
-        env.ignore(name, word, "parentbased_always_on is used")
+        if isinstance(sampler, Sampler):
+            return sampler
+    if sampler_name.lower() in _THIRD_PARTY_SAMPLERS and name != "sampler":
+        env.ignore(name, sampler_name, "parentbased_always_on is used")
         return DEFAULT_ON
     choices = ", ".join([*_SAMPLERS, *_RATIO_SAMPLERS])
-    env.fault(name, f"is {word!r}, which is no sampler", f"choose from {choices}")
+    env.fault(name, f"is {sampler_name!r}, which is not a known sampler", f"choose from {choices}")
     return DEFAULT_ON

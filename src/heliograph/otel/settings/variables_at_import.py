@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Imports modules of OpenTelemetry that raise for what a variable says.
+"""Safely imports OpenTelemetry modules that raise at import if an environment variable is invalid.
 
-A platform sets variables for programs in all languages, and each would end with its first import.
+A platform sets these variables for services in all languages, so a value that Python's SDK doesn't
+accept must not crash the application.
 """
 
 from __future__ import annotations
@@ -14,26 +15,26 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-def can_use(variable: str, module: str, others: Callable[[], str]) -> bool:
-    """Import a module that reads a variable; return whether it could use the value.
+def import_with_fallback(variable: str, module: str, fallback: Callable[[], str]) -> bool:
+    """Import a module that reads an environment variable, and return whether it accepted the value.
 
-    If it could not, `others` returns the value for this import.
+    If not, the import is retried with the variable temporarily set to the result of `fallback`.
     """
     try:
         import_module(module)
     except Exception:
-        given = os.environ.get(variable)
-        if given is None:
+        original = os.environ.get(variable)
+        if original is None:
             raise
     else:
         return True
-    os.environ[variable] = others()
+    os.environ[variable] = fallback()
     try:
         import_module(module)
     finally:
-        os.environ[variable] = given
+        os.environ[variable] = original
     return False
 
 
-# Its traces raise unless this is a number. It is read again, and named in the log, by `settle`.
-can_use("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "opentelemetry.sdk.trace", str)
+# The module raises unless this is a number. `settle` reads the variable again and logs the problem.
+import_with_fallback("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "opentelemetry.sdk.trace", str)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The requests that a store keeps until the collector has them."""
+"""Adapters that write export requests to the disk buffer (`keep=`) and read them back."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from heliograph.store import Store
 
 
-class Keeper:
-    """Puts requests into a store; for the sender that encodes them, it is the collector."""
+class DiskBufferWriter:
+    """Writes requests to the disk buffer. It replaces the transport for the encoding sender."""
 
     def __init__(self, signal: Signal, store: Store) -> None:
         self._signal: Signal = signal
@@ -38,11 +38,11 @@ class Keeper:
         return ExportResult(ExportStatus.DELIVERED)
 
     def close(self) -> None:
-        """Do nothing: the store outlives it."""
+        """Do nothing, because the pipeline closes the store."""
 
 
-class KeptRequests(RequestSource):
-    """One signal's requests in a store, for the sender that sends them."""
+class DiskBufferRequests(RequestSource):
+    """One signal's requests in the disk buffer, as the source of the delivering sender."""
 
     capacity = 0
 
@@ -50,20 +50,20 @@ class KeptRequests(RequestSource):
         self._signal: Signal = signal
         self._store = store
         self._source = source
-        self.source: KeptRequests = self
+        self.source: DiskBufferRequests = self
 
     def delivered(self) -> int:
         return self._store.delivered(self._signal)
 
     def queued(self) -> int:
-        """How many items wait, here and on their way into the store."""
+        """Return the number of items in the disk buffer or queued to be written to it."""
         return self._source.queued() + self._store.waiting(self._signal).items
 
     def dropped(self) -> Mapping[str, int]:
         return Counter(self._source.dropped()) + Counter(self._store.dropped(self._signal))
 
     def gather(self, *, early: bool, until: float | None) -> None:  # noqa: ARG002 - see `RequestSource`
-        """See that single readings are in a request if a caller waits for them."""
+        """Batch any journaled readings into requests if a flush is waiting for them."""
         if until is not None:
             self._store.commit()
 
@@ -71,8 +71,8 @@ class KeptRequests(RequestSource):
         found = self._store.next(self._signal, live=live)
         if found is None:
             return None
-        entry, packed = found
-        return ExportRequest(entry.items, packed, entry, urgent=live)
+        entry, compressed = found
+        return ExportRequest(entry.items, compressed, entry, urgent=live)
 
     def is_pending(self, request: ExportRequest) -> bool:
         return self._store.holds(self._signal, request.entry)
@@ -80,11 +80,11 @@ class KeptRequests(RequestSource):
     def body(self, request: ExportRequest) -> bytes:
         start, stop = request.parts[-1]
         if stop - start == request.items:
-            return request.content  # type: ignore[no-any-return] # as `next` has put it there
+            return request.content  # type: ignore[no-any-return] # `next` stores bytes
         return gzip.compress(self._part(request, start, stop), 1)
 
     def _part(self, request: ExportRequest, start: int, stop: int) -> bytes:
-        return _portion(self._signal, gzip.decompress(request.content), start, stop)
+        return _slice_request(self._signal, gzip.decompress(request.content), start, stop)
 
     def settle(self, request: ExportRequest, decision: Decision) -> None:
         store, signal, (start, stop) = self._store, self._signal, decision.part
@@ -103,11 +103,11 @@ class KeptRequests(RequestSource):
             store.done(signal, request.entry, request.delivered)
 
 
-# -- Parts of a request that a collector refuses as a whole ---------------------------------------
+# -- Splitting a rejected request -----------------------------------------------------------------
 
 
-def _lists(signal: Signal, request: Any) -> Iterator[Any]:
-    """The lists that hold a request's items."""
+def _item_lists(signal: Signal, request: Any) -> Iterator[Any]:
+    """Yield the repeated protobuf fields that hold a request's items."""
     for resource in getattr(request, f"resource_{'spans' if signal == 'traces' else signal}"):
         for scope in getattr(resource, f"scope_{'spans' if signal == 'traces' else signal}"):
             if signal == "traces":
@@ -121,46 +121,46 @@ def _lists(signal: Signal, request: Any) -> Iterator[Any]:
                         yield getattr(metric, kind).data_points
 
 
-def _portion(signal: Signal, request: bytes, start: int, stop: int) -> bytes:
-    """Return a request with some of the items of another one, and all that surrounds them."""
-    whole = REQUESTS[signal].FromString(request)
-    at = 0
-    for items in _lists(signal, whole):
+def _slice_request(signal: Signal, request: bytes, start: int, stop: int) -> bytes:
+    """Return a request with only items `start` to `stop`, and their resources and scopes."""
+    parsed = REQUESTS[signal].FromString(request)
+    offset = 0
+    for items in _item_lists(signal, parsed):
         size = len(items)
-        del items[max(0, stop - at) :]
-        del items[: max(0, start - at)]
-        at += size
-    _prune(signal, whole)
-    encoded: bytes = whole.SerializeToString()
+        del items[max(0, stop - offset) :]
+        del items[: max(0, start - offset)]
+        offset += size
+    _prune(signal, parsed)
+    encoded: bytes = parsed.SerializeToString()
     return encoded
 
 
 def _prune(signal: Signal, request: Any) -> None:
-    """Leave out metrics, scopes and resources that have no items any more."""
+    """Remove the metrics, scopes and resources that no longer contain any items."""
     name = "spans" if signal == "traces" else signal
     resources = getattr(request, f"resource_{name}")
     for resource in resources:
         scopes = getattr(resource, f"scope_{name}")
         for scope in scopes:
             if signal == "metrics":
-                _keep(scope.metrics, lambda metric: bool(_points(metric)))
-        _keep(scopes, lambda scope: bool(getattr(scope, _ITEMS[signal])))
-    _keep(resources, lambda resource: bool(getattr(resource, f"scope_{name}")))
+                _filter_in_place(scope.metrics, lambda metric: bool(_data_points(metric)))
+        _filter_in_place(scopes, lambda scope: bool(getattr(scope, _ITEM_FIELDS[signal])))
+    _filter_in_place(resources, lambda resource: bool(getattr(resource, f"scope_{name}")))
 
 
-_ITEMS: Final[Mapping[Signal, str]] = {
+_ITEM_FIELDS: Final[Mapping[Signal, str]] = {
     "traces": "spans",
     "metrics": "metrics",
     "logs": "log_records",
 }
 
 
-def _points(metric: Any) -> Any:
+def _data_points(metric: Any) -> Any:
     kind = metric.WhichOneof("data")
     return () if kind is None else getattr(metric, kind).data_points
 
 
-def _keep(items: Any, wanted: Any) -> None:
+def _filter_in_place(items: Any, predicate: Any) -> None:
     for position in range(len(items) - 1, -1, -1):
-        if not wanted(items[position]):
+        if not predicate(items[position]):
             del items[position]

@@ -1,0 +1,265 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The disk buffer's directories: each process claims its own subdirectories with a file lock."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import logging
+import os
+import time
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from heliograph.store.clock_correction import uptime
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+MEMORY_LINK_NAME: Final = "memory"
+"""The name of the symlink in the disk directory that points to the in-memory directory."""
+_LOCK_FILE: Final = "lock"
+# An arbitrary limit on the number of processes that share a directory.
+_MAX_PROCESSES: Final = 10_000
+_SHM_PATH: Final = "/dev/shm"  # noqa: S108 - all users share it, so the owner is checked
+# Docker and Podman create these files in their containers.
+_CONTAINER_MARKERS: Final = ("/.dockerenv", "/run/.containerenv")
+# Linux gives the host's PID namespace this fixed inode number. Containers have different ones.
+_PID_NAMESPACE_PATH: Final = "/proc/self/ns/pid"
+_HOST_PID_NAMESPACE_INODE: Final = 0xEFFFFFFC
+# This directory exists if the machine was booted with systemd.
+_SYSTEMD_MARKER: Final = "/run/systemd/system"
+# Regular users and systemd's dynamic users have at least this UID.
+_MIN_REGULAR_UID: Final = 1000
+
+_log: Final = logging.getLogger("heliograph.store")
+
+
+class Claim:
+    """The subdirectories that one process has locked: one on disk, and usually one in memory.
+
+    `number` is their name within the shared directories. `errors` has the reason for each directory
+    that could not be locked.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        directories: Sequence[Path],
+        locks: Sequence[int],
+        errors: Sequence[OSError] = (),
+    ) -> None:
+        self.number = number
+        self.directories: tuple[Path, ...] = tuple(directories)
+        self.errors: tuple[OSError, ...] = tuple(errors)
+        self._locks = tuple(locks)
+
+    def joined(self, other: Claim) -> Claim:
+        """Return a claim on the directories of both, with the number of `other`."""
+        return Claim(
+            other.number, (*self.directories, *other.directories), (*self._locks, *other._locks)
+        )
+
+    def without(self, folder: Path) -> Claim:
+        """Return this claim without a directory that has been deleted."""
+        others = [each for each in self.directories if each != folder]
+        return Claim(self.number, others, self._locks)
+
+    def end(self) -> None:
+        """Remove the empty directories and release the locks."""
+        for folder in self.directories:
+            with suppress(OSError):
+                if [each.name for each in folder.iterdir()] == [_LOCK_FILE]:
+                    (folder / _LOCK_FILE).unlink()
+                    folder.rmdir()
+        self.release()
+
+    def release(self) -> None:
+        """Close the lock files. In a forked child, this does not affect the parent's locks."""
+        for lock in self._locks:
+            with suppress(OSError):
+                os.close(lock)
+        self._locks = ()
+
+
+def _lock(folder: Path, *, create: bool) -> int | None:
+    """Lock a directory and return the lock's descriptor, or None if another process holds it."""
+    while True:
+        if create:
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
+        try:
+            lock = os.open(folder / _LOCK_FILE, flags, 0o600)
+        except OSError as failure:
+            if failure.errno != errno.EROFS:
+                raise
+            # The data on a disk that has become read-only can still be sent.
+            lock = os.open(folder / _LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if os.path.samestat(os.fstat(lock), (folder / _LOCK_FILE).stat()):
+                return lock
+        except BlockingIOError:
+            os.close(lock)
+            return None
+        except FileNotFoundError:
+            pass
+        except OSError:
+            os.close(lock)
+            raise
+        os.close(lock)  # the previous owner removed the lock file in the meantime
+
+
+def _claim(number: int, shared: Sequence[Path], *, create: bool) -> Claim | None:
+    directories: list[Path] = []
+    locks: list[int] = []
+    errors: list[OSError] = []
+    for each in shared:
+        folder = each / str(number)
+        try:
+            lock = _lock(folder, create=create)
+        except OSError as failure:
+            errors.append(failure)
+            continue
+        if lock is None:
+            Claim(number, directories, locks).release()
+            return None
+        directories.append(folder)
+        locks.append(lock)
+    return Claim(number, directories, locks, errors)
+
+
+def claim(shared: Sequence[Path]) -> Claim:
+    """Claim the lowest-numbered subdirectories that no running process has locked.
+
+    After a restart, these are the previous process's, including its pending data. Shared
+    directories that can't be used are skipped.
+    """
+    for number in range(1, _MAX_PROCESSES):
+        found = _claim(number, shared, create=True)
+        if found is not None:
+            return found
+    raise OSError(
+        f"{_MAX_PROCESSES - 1} processes use {shared[0]}; give this one its own directory"
+    )
+
+
+def numbers(shared: Sequence[Path]) -> list[int]:
+    """Return the numbers of all existing per-process subdirectories."""
+    found: set[int] = set()
+    for each in shared:
+        with suppress(OSError):
+            found |= {int(entry.name) for entry in each.iterdir() if entry.name.isdecimal()}
+    return sorted(found)
+
+
+def is_locked(shared: Sequence[Path], number: int) -> bool:
+    """Return whether a running process has locked the subdirectories with this number."""
+    for each in shared:
+        with suppress(OSError), (each / str(number) / _LOCK_FILE).open("rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+    return False
+
+
+def claim_orphaned(shared: Sequence[Path], own: int) -> Iterator[Claim]:
+    """Claim and yield the directories of exited processes. The caller must release each claim."""
+    for number in numbers(shared):
+        if number != own:
+            with suppress(OSError):
+                found = _claim(number, shared, create=False)
+                if found is not None:
+                    yield found
+
+
+def staging_directory(folder: Path, chosen: str | os.PathLike[str] | None) -> Path:
+    """Return the shared in-memory directory that belongs to a disk buffer.
+
+    It has to outlive the process. If no in-memory location does, a subdirectory of `folder` is
+    used. The name includes the UID, because all users share `/dev/shm`.
+    """
+    user, name = _owner_and_name(folder)
+    if chosen is not None:
+        return Path(chosen) / name
+    deleted = _find_deleted_target(folder / MEMORY_LINK_NAME)
+    if deleted is not None:
+        text = "%s was deleted and may have held unsaved data. Data is now staged in %s."
+        _log.warning(text, deleted, folder)
+    for each in () if deleted else _persistent_memory_directories():
+        path = Path(each) / name
+        if os.access(each, os.W_OK | os.X_OK):
+            with suppress(OSError):
+                path.mkdir(mode=0o700)
+            if _is_safe(path, user):
+                return path
+    return folder / "journal"
+
+
+def existing_staging_directories(folder: Path) -> list[Path]:
+    """Return all of a disk buffer's staging directories, including those of earlier processes."""
+    user, name = _owner_and_name(folder)
+    places = (*_systemd_runtime_directory(), _SHM_PATH, os.environ.get("XDG_RUNTIME_DIR", ""))
+    found = [folder / "journal", *(Path(each) / name for each in places if each)]
+    with suppress(OSError):
+        found.append((folder / MEMORY_LINK_NAME).readlink())
+    return [each for each in dict.fromkeys(found) if _is_safe(each, user)]
+
+
+def _owner_and_name(folder: Path) -> tuple[int, str]:
+    try:
+        user = folder.stat().st_uid
+    except OSError:
+        user = os.getuid()
+    path = sha256(os.fsencode(os.path.realpath(folder))).hexdigest()
+    return user, f"heliograph-{user}-{path[:16]}"
+
+
+def _systemd_runtime_directory() -> list[str]:
+    """Return the service's systemd runtime directory, as a list with at most one item."""
+    return [each for each in os.environ.get("RUNTIME_DIRECTORY", "").split(":")[:1] if each]
+
+
+def _persistent_memory_directories() -> list[str]:
+    """Return the in-memory directories that outlive this process."""
+    in_container = "KUBERNETES_SERVICE_HOST" in os.environ or any(
+        map(os.path.exists, _CONTAINER_MARKERS)
+    )
+    with suppress(OSError):
+        in_container = (
+            in_container or Path(_PID_NAMESPACE_PATH).stat().st_ino != _HOST_PID_NAMESPACE_INODE
+        )
+    # systemd deletes a dynamic user's shared memory when the service stops, and a regular user's
+    # when their last session ends.
+    cleaned = os.getuid() >= _MIN_REGULAR_UID and Path(_SYSTEMD_MARKER).exists()
+    if in_container or cleaned:
+        return _systemd_runtime_directory()
+    return [
+        *_systemd_runtime_directory(),
+        _SHM_PATH,
+        *filter(None, [os.environ.get("XDG_RUNTIME_DIR")]),
+    ]
+
+
+def _find_deleted_target(link: Path) -> Path | None:
+    """Return a killed process's in-memory directory if it was deleted along with the process.
+
+    That happens, for example, in a systemd service without `RuntimeDirectoryPreserve`.
+    """
+    try:
+        since, target = link.lstat().st_mtime, link.readlink()
+    except OSError:
+        return None
+    return None if target.exists() or since < time.time() - uptime() else target
+
+
+def _is_safe(path: Path, user: int) -> bool:
+    """Return whether we control a directory. In `/dev/shm`, any user could have created it."""
+    try:
+        found = path.lstat()
+    except OSError:
+        return False
+    return found.st_uid in {user, os.getuid()} and not found.st_mode & 0o022 and path.is_dir()
