@@ -216,7 +216,7 @@ def test_a_request_may_be_a_keyword_and_need_no_answer(server: VirtualServer) ->
     assert events[-1].metadata["result"] == Ok(None)
 
 
-def test_what_older_versions_give_in_place_of_an_answer() -> None:
+def test_error_values_of_older_pymodbus_versions_are_reported() -> None:
     assert fault_of(b"Broadcast write sent - no response expected", "") is None
     assert fault_of(ExceptionResponse(0xFF), "") is None
     lost = ModbusIOException(str(ConnectionException("Connection unexpectedly closed")))

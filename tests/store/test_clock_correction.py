@@ -88,7 +88,7 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
     assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
-def test_nothing_is_sent_with_a_time_of_1970(keep: Keep, clock_offset: Clock) -> None:
+def test_data_is_held_back_while_the_clock_says_1970(keep: Keep, clock_offset: Clock) -> None:
     store = Store(keep)
     nudged: list[None] = []
     store.on_put("metrics", lambda: nudged.append(None))
@@ -127,7 +127,7 @@ def test_times_that_nothing_can_correct_are_reported(
     store.close()
 
 
-def test_all_times_of_a_request_are_shifted_and_nothing_else() -> None:
+def test_shifting_a_request_changes_only_its_timestamps() -> None:
     metrics = ExportMetricsServiceRequest()
     metric = metrics.resource_metrics.add().scope_metrics.add().metrics
     for kind in ("gauge", "sum", "histogram", "exponential_histogram", "summary"):

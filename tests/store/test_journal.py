@@ -106,7 +106,7 @@ def test_a_complete_batch_is_announced_and_requests_are_bounded(tmp_path: Path) 
     assert found == [("pump", time, 1.0) for time in range(MAX_BATCH_ITEMS + 1)]
 
 
-def test_what_does_not_fit_is_counted(tmp_path: Path) -> None:
+def test_journal_overflow_is_counted(tmp_path: Path) -> None:
     lost: list[int] = []
     journal = Journal(tmp_path, lambda: None, lost.append)
     series = journal.series(FRAME, head("pump"))

@@ -72,7 +72,7 @@ def test_a_file_frees_the_room_that_it_did_not_need(
     assert taken[0] >= SIZE > taken[1]
 
 
-def test_what_a_full_disk_refuses_is_left_out() -> None:
+def test_failed_writes_to_a_full_disk_are_skipped() -> None:
     full = UnmappedFile(Path("/dev/full"))
     full[0] = 1
     full[1:3] = b"ab"

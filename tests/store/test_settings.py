@@ -28,7 +28,7 @@ from heliograph.store.inspection import requests
         ({"order": "newest"}, "`order` is 'newest'; choose live or time"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(settings: dict[str, Any], message: str) -> None:
+def test_invalid_settings_are_rejected(settings: dict[str, Any], message: str) -> None:
     with pytest.raises((TypeError, ValueError)) as raised:
         Keep(**{"folder": "kept", **settings})
     assert str(raised.value) == message
@@ -84,7 +84,7 @@ def keep_one(folder: Path) -> Store:
     return store
 
 
-def test_what_waits_in_memory_is_found_in_any_environment(
+def test_staged_data_is_found_in_any_environment(
     machine: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept = machine / "kept"

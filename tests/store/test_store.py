@@ -88,7 +88,7 @@ def memory(request: Any, tmp_path: Path) -> Iterator[Path]:
         yield Path(name)
 
 
-def test_what_is_delivered_at_once_never_reaches_the_disk(
+def test_promptly_delivered_data_never_reaches_the_disk(
     open_store: Open, folder: Path, memory: Path
 ) -> None:
     store = open_store(journal=memory, sync=60)
@@ -172,7 +172,7 @@ def test_the_next_process_goes_on_in_order_whatever_the_clock_says(open_store: O
     assert store.dropped("metrics") == {}
 
 
-def test_each_process_has_a_folder_and_takes_over_those_of_dead_ones(
+def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     open_store: Open, folder: Path
 ) -> None:
     first, second = open_store(), open_store()
@@ -239,7 +239,7 @@ def test_the_oldest_spans_make_room_before_log_events_and_readings(open_store: O
     assert store.dropped("traces") == {"store_full": 15 + 8}
 
 
-def test_what_is_too_old_is_dropped_and_counted(
+def test_expired_data_is_dropped_and_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = open_store(age=100)
@@ -526,7 +526,7 @@ def test_memory_is_bounded_while_the_disk_takes_nothing(
     }
 
 
-def test_what_had_to_wait_in_memory_is_saved_or_counted(
+def test_data_held_in_memory_is_saved_or_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def full(*_: Any) -> segments.Segment:
@@ -757,7 +757,7 @@ def test_a_request_beyond_every_limit_is_counted(
     assert store.waiting("metrics").items == 0
 
 
-def test_what_comes_after_the_end_is_counted(open_store: Open, folder: Path) -> None:
+def test_data_added_after_close_is_counted(open_store: Open, folder: Path) -> None:
     store = open_store()
     put(store, 1)
     store.close()

@@ -58,7 +58,7 @@ def bakery() -> Catalog:
 @pytest.mark.medium
 @pytest.mark.parametrize("onward", ["http", "grpc"])
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_all_signals_arrive_behind_the_collector(
+def test_signals_pass_through_a_real_collector(
     protocol: Protocol, onward: str, tmp_path: Path
 ) -> None:
     telemetry = Telemetry()
@@ -140,7 +140,7 @@ def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Pat
 
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_what_is_sent_after_an_outage_arrives_and_what_was_dropped_is_counted(
+def test_export_resumes_after_an_outage_and_drops_are_counted(
     protocol: Protocol, tmp_path: Path
 ) -> None:
     telemetry, queue_size = Telemetry(), 100

@@ -13,7 +13,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.store.inspection import look
 
 
-def test_nothing_is_sent_and_nobody_complains(caplog: pytest.LogCaptureFixture) -> None:
+def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
     telemetry = Telemetry()
     with (
         caplog.at_level(logging.INFO, "heliograph.otel"),

@@ -162,7 +162,7 @@ class TestAnswers:
     """What becomes of a batch is decided by the answer."""
 
     @pytest.mark.parametrize("status", [429, 502, 503, 504])
-    def test_what_may_be_taken_another_time_is_kept(
+    def test_retryable_failure_keeps_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
     ) -> None:
         with http_receiver() as receiver:
@@ -178,7 +178,7 @@ class TestAnswers:
             assert len(receiver.taken("traces")) == 2
 
     @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
-    def test_what_will_not_be_taken_is_dropped_and_counted(
+    def test_non_retryable_failure_drops_and_counts_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
     ) -> None:
         with http_receiver() as receiver:
@@ -334,7 +334,7 @@ class TestAnswers:
             assert bridge.flush(120).exported == {"traces": 1}
             assert len(receiver.arrived) == sent
 
-    def test_what_grpc_took_with_an_answer_that_is_too_long_is_not_sent_again(
+    def test_batch_with_an_oversized_grpc_response_is_not_resent(
         self, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
         with grpc_receiver() as receiver:
@@ -664,7 +664,7 @@ def test_the_process_exits_within_seconds(
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
-def test_what_waits_at_the_exit_is_exported(protocol: str) -> None:
+def test_pending_data_is_exported_at_exit(protocol: str) -> None:
     script = EXIT.replace("catalogs=", "exit_timeout=120, catalogs=")
     with (http_receiver if protocol == "http/protobuf" else grpc_receiver)() as receiver:
         subprocess.run(

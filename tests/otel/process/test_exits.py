@@ -43,7 +43,7 @@ def schemas(receiver: Receiver, program: str, status: int = 0) -> list[str]:
 
 
 @pytest.mark.thorough
-def test_what_a_library_emits_at_exit_arrives() -> None:
+def test_events_that_a_library_emits_at_exit_arrive() -> None:
     closes = 'atexit.register(read, "library")\n'
     with http_receiver() as receiver:
         arrived = schemas(receiver, f'{BEGIN}{closes}{CONFIGURE}atexit.register(read, "program")\n')

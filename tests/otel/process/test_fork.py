@@ -141,7 +141,7 @@ class TestResource:
         assert resource.attributes["service.name"] == "shop"
         assert "process.parent_pid" not in resource.attributes
 
-    def test_what_somebody_chose_stays(self) -> None:
+    def test_configured_attributes_are_preserved(self) -> None:
         resource = ProcessResource(
             Resource({"service.instance.id": "mine"}), frozenset({"service.instance.id"})
         )
@@ -150,7 +150,7 @@ class TestResource:
 
         assert resource.attributes["service.instance.id"] == "mine"
 
-    def test_it_is_equal_to_itself_alone(self) -> None:
+    def test_resource_equals_only_itself(self) -> None:
         one, two = ProcessResource(Resource({})), ProcessResource(Resource({}))
 
         assert one != two
@@ -290,7 +290,7 @@ with Aggregate([counter("shop.orders", event="shop.order")]) as aggregate:
 """
 
 
-def test_nothing_in_a_child_finds_its_parents_totals() -> None:
+def test_child_does_not_see_its_parents_totals() -> None:
     program = subprocess.run(
         [sys.executable, "-c", FIRST], check=False, capture_output=True, text=True, timeout=120
     )

@@ -116,7 +116,7 @@ def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
         os.close(writing)
 
 
-def test_when_the_worker_that_exports_is_killed_another_one_exports_at_once(
+def test_killed_leader_is_replaced_immediately(
     start: Start, receiver: Receiver, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()) as kill:
@@ -129,7 +129,7 @@ def test_when_the_worker_that_exports_is_killed_another_one_exports_at_once(
     assert (before, orders(receiver)[0]) == ([], 2)
 
 
-def test_one_worker_exports_in_each_interval(
+def test_only_one_worker_exports_per_interval(
     start: Start, receiver: Receiver, tmp_path: Path
 ) -> None:
     telemetry, rounds = Telemetry(), threading.Semaphore(0)
@@ -146,7 +146,7 @@ def test_one_worker_exports_in_each_interval(
 
 
 @pytest.mark.thorough
-def test_when_a_preloading_master_dies_one_of_its_workers_exports(
+def test_worker_takes_over_when_a_preloading_master_dies(
     start: Start, receiver: Receiver, tmp_path: Path
 ) -> None:
     reading, writing = os.pipe()
@@ -312,14 +312,14 @@ def test_the_variable_names_the_folder_too(
         ),
     ],
 )
-def test_what_can_not_be_meant_is_refused(options: Any, said: str, start: Start) -> None:
+def test_invalid_workers_settings_are_rejected(options: Any, said: str, start: Start) -> None:
     with pytest.raises(ConfigurationError) as failure:
         start(**options)
 
     assert said in str(failure.value)
 
 
-def test_each_report_measures_the_process(tmp_path: Path) -> None:
+def test_worker_report_measures_the_process(tmp_path: Path) -> None:
     telemetry = Telemetry()
     definitions = [
         each

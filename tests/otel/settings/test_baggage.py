@@ -64,7 +64,7 @@ def test_a_header_is_written(propagator):
     assert sent(propagator, **{"two words": 7, "a+b%": "100%"}) == "two%20words=7,a+b%=100%25"
 
 
-def test_what_is_too_long_is_left_out_and_the_rest_is_sent(propagator):
+def test_oversized_baggage_is_omitted_and_the_rest_is_sent(propagator):
     values = {"a": "x" * 5000, "b": "y" * 4000, "c": "z" * 4000, "d": "z" * 4000, "e": 1}
     names = [each[0] for each in sent(propagator, **values).split(",")]
     assert names == ["b", "c", "e"]

@@ -66,7 +66,7 @@ def test_the_projects_own_table_names_it(folder):
 
 
 @pytest.mark.medium
-def test_it_is_found_from_any_working_directory(folder, tmp_path_factory):
+def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_factory):
     (folder / "pyproject.toml").write_text(TABLE)
     (folder / "own.yaml").write_text(SECRET)
     (folder / "app").mkdir()
@@ -111,13 +111,13 @@ def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog
     assert "own.yaml" in caplog.text
 
 
-def test_who_names_catalogs_means_these(folder, caplog):
+def test_explicit_catalogs_exclude_all_others(folder, caplog):
     assert set(sold(catalogs=SHOP)) == {"shop.order.placed"}
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent. Declare them" in line  # heliograph.catalog is left out
 
 
-def test_each_undeclared_event_is_named_when_it_first_occurs(folder, caplog):
+def test_undeclared_event_is_logged_on_first_occurrence(folder, caplog):
     telemetry = Telemetry()
     returned = telemetry.event("shop.order.returned")
     with configure("none", telemetry=telemetry) as bridge:
@@ -177,7 +177,7 @@ metrics:
 """
 
 
-def test_what_is_emitted_under_an_old_name_is_exported_as_the_present_event(folder, caplog):
+def test_renamed_event_is_exported_under_its_current_name(folder, caplog):
     (folder / "ferry.yaml").write_text(FERRY)
     telemetry = Telemetry()
     with http_receiver() as receiver:

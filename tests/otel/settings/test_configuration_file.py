@@ -63,7 +63,7 @@ def settled(folder: Path, text: str, options: Options | None = None, **variables
     return settle(options or Options(), {"OTEL_CONFIG_FILE": str(file), **variables})
 
 
-def test_all_that_configure_has_is_taken_from_it(
+def test_supported_settings_are_read_from_the_file(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     variables = {"KEY": "a,b=$$", "ROOM": "12", "TEAM": "stock", "SERVICE": ""}

@@ -73,7 +73,7 @@ def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch):
         assert configure(url, catalogs=bakery(), telemetry=telemetry) is not first
 
 
-def test_what_would_lose_data_is_refused_with_the_reason(telemetry):
+def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry):
     with http_receiver() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         first = configure(url, catalogs=bakery(), telemetry=telemetry)
