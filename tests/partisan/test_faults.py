@@ -244,7 +244,7 @@ def test_partitions_are_between_groups_and_the_rest() -> None:
         ('[[fault]]\nkind = "drop"\nbegin = true', r"expected a number, found true in fault"),
         (
             '[[fault]]\nkind = "drop"\nbegin = 2\nend = 1',
-            r"fault\[0\]: it begins .* later",
+            r"fault\[0\]: begin is 2.* expected 0 <= begin < end",
         ),
         ('[[fault]]\nkind = "drop"\nend = nan', "expected a number, found the number nan"),
         ('[[fault]]\nkind = "drop"\nshare = 2', "share is 2; it must be from 0 to 1"),
@@ -253,7 +253,7 @@ def test_partitions_are_between_groups_and_the_rest() -> None:
         ('[[fault]]\nkind = "drop"\ngroups = [["a"]]', "a partition needs groups"),
         ('[[fault]]\nkind = "partition"', "a partition needs groups"),
         ('[[fault]]\nkind = "partition"\ngroups = ["a"]', "expected a list, found the text 'a'"),
-        ('[[fault]]\nkind = "partition"\ngroups = [[1]]', "expected the name of a node, found"),
+        ('[[fault]]\nkind = "partition"\ngroups = [[1]]', "expected a node name, found"),
         ('[[fault]]\nkind = "drop"\nbetween = [["a"]]', "the list has 1 items .*; write 2"),
         ("fault", "script.toml: "),
     ],

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.partisan import JoinError, ListenError, Node, own_addresses
-from heliograph.partisan.own_addresses import told_addresses
+from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.wire import ListenAddr
 
 HERE = ListenAddr("127.0.0.1", 10200)
@@ -18,7 +18,7 @@ EVERYWHERE = ListenAddr("0.0.0.0", 10200)
 
 
 def told(*advertise: str, listening: ListenAddr = HERE) -> list[str]:
-    return [*map(str, asyncio.run(told_addresses("a@127.0.0.1", advertise, [listening])))]
+    return [*map(str, asyncio.run(advertised_addresses("a@127.0.0.1", advertise, [listening])))]
 
 
 def test_one_address_is_told_as_it_is() -> None:
@@ -51,7 +51,9 @@ def test_an_unknown_host_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_machine_without_an_address_for_others_says_so(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(own_addresses, "_of_interfaces", lambda _: ["127.0.0.1", "169.254.0.1"])
+    monkeypatch.setattr(
+        own_addresses, "_interface_addresses", lambda _: ["127.0.0.1", "169.254.0.1"]
+    )
     monkeypatch.setattr(socket, "gethostname", lambda: "localhost")
 
     assert told(listening=EVERYWHERE) == ["127.0.0.1:10200"]
@@ -59,7 +61,7 @@ def test_a_machine_without_an_address_for_others_says_so(
 
 
 def test_addresses_with_a_zone_are_refused_with_the_reason() -> None:
-    with pytest.raises(ListenError, match=r"fe80::1\]:10200 alone: a link-local IPv6"):
+    with pytest.raises(ListenError, match=r"fe80::1\]:10200: a link-local IPv6"):
         told(listening=ListenAddr("fe80::1", 10200))
 
     async def join() -> None:

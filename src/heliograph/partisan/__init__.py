@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A cluster node that speaks the wire protocol of Erlang's Partisan 5.
+"""A cluster node that implements the wire protocol of Erlang's Partisan 5.
 
-`heliograph.partisan.events` has the handles and types of what `catalogs/partisan.yaml` describes,
-`heliograph.partisan.wire` Erlang's terms and the messages made of them, and
-`heliograph.partisan.protocol` the protocol without any I/O.
+Start with `Node`. `heliograph.partisan.events` contains the typed events generated from
+`catalogs/partisan.yaml`, `heliograph.partisan.wire` defines Erlang terms and protocol messages,
+and `heliograph.partisan.protocol` implements the protocol without I/O (sans-I/O).
 """
 
 from heliograph._util.import_errors import Extra

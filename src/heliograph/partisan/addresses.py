@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Addresses as people write them, and as the protocol needs them."""
+"""Parsing, validation and DNS resolution of addresses and node names."""
 
 from __future__ import annotations
 
@@ -11,34 +11,34 @@ from heliograph._util.name_lookup import addresses
 from heliograph.partisan.wire import ListenAddr
 
 NEEDS_ZONE: Final = (
-    "a link-local IPv6 address needs a zone, as in fe80::1%eth0, which means something else on "
-    "each machine; use another address of the host"
+    "a link-local IPv6 address needs a zone ID, as in fe80::1%eth0, which is only valid on one "
+    "machine; use another address of the host"
 )
 
 
-def parse_address(text: object, *, lowest: int = 0) -> tuple[str, int]:
-    """Read `host:port` or `[host]:port`.
+def parse_address(text: object, *, min_port: int = 0) -> tuple[str, int]:
+    """Parse `host:port` or `[host]:port`, where the port is at least `min_port`.
 
     Raises:
-        ValueError: It is neither, or the port is out of range.
+        ValueError: The address is malformed, or the port is out of range.
     """
     host, colon, port = text.rpartition(":") if isinstance(text, str) else ("", "", "")
     host = host.removeprefix("[").removesuffix("]") if host.startswith("[") else host
-    if not (colon and is_host(host) and port.isdecimal() and lowest <= int(port) <= 65535):
+    if not (colon and is_host(host) and port.isdecimal() and min_port <= int(port) <= 65535):
         raise ValueError(
-            f"address {text!r} is not of the form host:port with a port from {lowest} to 65535"
+            f"invalid address {text!r}: expected host:port with a port from {min_port} to 65535"
         )
     return host, int(port)
 
 
 async def resolve(text: str) -> tuple[ListenAddr, ...]:
-    """Return the addresses that `host:port` stands for.
+    """Resolve `host:port` to IP addresses.
 
     Raises:
-        ValueError: It is not of this form.
-        OSError: The host is unknown, or only has addresses that no other machine can use.
+        ValueError: The address is malformed.
+        OSError: The host is unknown, or only has link-local IPv6 addresses.
     """
-    host, port = parse_address(text, lowest=1)
+    host, port = parse_address(text, min_port=1)
     found = await addresses(host, port)
     usable = [at[0] for *_, at in found if not needs_zone(at[0])]
     if not usable:
@@ -47,24 +47,24 @@ async def resolve(text: str) -> tuple[ListenAddr, ...]:
 
 
 def needs_zone(address: str) -> bool:
-    """Return whether an IP address is of use only with a zone, so that nodes can't pass it on."""
+    """Return whether an IP address requires a zone ID, so that it can't be shared with peers."""
     found = ip_address(address)
     return found.version == 6 and found.is_link_local
 
 
 def check_node_name(name: object) -> str:
-    """Return a node's name.
+    """Validate and return a node name.
 
     Raises:
-        ValueError: It is not of the form `name@host`, or longer than an atom can be.
+        ValueError: The name is not of the form `name@host`, or is too long for an atom.
     """
     if isinstance(name, str) and len(name) <= 255 and name.isprintable():
         before, _, after = name.partition("@")
         if before and after:
             return name
-    raise ValueError(f"node name {name!r} is not of the form name@host with at most 255 characters")
+    raise ValueError(f"invalid node name {name!r}: expected name@host, at most 255 characters")
 
 
 def is_wildcard(address: str) -> bool:
-    """Return whether an IP address stands for all of a machine, as `0.0.0.0` and `::` do."""
+    """Return whether an IP address is a wildcard, `0.0.0.0` or `::`."""
     return ip_address(address).is_unspecified

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names from when nodes polled for more data before their event loops slept. They do nothing."""
+"""No-op remnants of the removed busy polling feature, retained for backward compatibility."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BUSY_POLL: Final = 0.0
 
 
 class BusyPoll:
-    """Does nothing; programs of earlier releases may name it."""
+    """A no-op, retained for backward compatibility."""
 
     polling: bool = False
 

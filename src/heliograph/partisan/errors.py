@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Errors of a cluster node: the caller asked for what cannot be done, or a peer is at fault."""
+"""Exceptions of a cluster node: `LocalError` for invalid use, `RemoteError` for peer failures."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ __all__ = [
 PartisanError = ErlangError
 """Base class of all errors of `heliograph.partisan`."""
 
-_SHOWN = 200  # characters of a term that an error repeats
+_MAX_TERM_REPR_CHARS = 200
 
 
 class InboxClosedError(LocalError, LookupError):
@@ -48,27 +48,27 @@ class InboxClosedError(LocalError, LookupError):
 
 
 class InboxEmpty(LocalError, LookupError):
-    """The inbox is empty now."""
+    """The inbox is empty, but still open."""
 
 
 class ListenError(LocalError, OSError):
-    """The node cannot listen at the address it was given."""
+    """The node cannot listen on or advertise the given address."""
 
 
 class NameTakenError(LocalError, ValueError):
-    """The name is already registered at this node."""
+    """The name is already registered on this node."""
 
 
 class NodeClosedError(LocalError, RuntimeError):
-    """The node is not running: its `async with` block has not begun, or has ended."""
+    """The node is not running: its `async with` block has not been entered, or has exited."""
 
 
 class QueueFullError(LocalError, BlockingIOError):
-    """Too many messages wait for an acknowledgement."""
+    """Too many messages are awaiting acknowledgment."""
 
 
 class UnknownHandlerError(LocalError, LookupError):
-    """Not raised any more: a node may broadcast what it does not subscribe to."""
+    """No longer raised, because a node may broadcast to topics that it doesn't subscribe to."""
 
 
 class UnknownNodeError(LocalError, LookupError):
@@ -76,34 +76,34 @@ class UnknownNodeError(LocalError, LookupError):
 
 
 class MismatchError(RemoteError, ValueError):
-    """A peer has other settings than this node, so they cannot share a cluster.
+    """A peer's configuration is incompatible with this node's, so they cannot form a cluster.
 
     Args:
-        setting: What differs.
-        own: What it is here.
-        theirs: What it is there.
+        setting: The name of the setting that differs.
+        own: Its value on this node.
+        theirs: Its value on the peer.
     """
 
     def __init__(self, setting: str, own: str, theirs: str) -> None:
-        super().__init__(f"its {setting} is {theirs}, and this node's is {own}; they must agree")
+        super().__init__(f"its {setting} is {theirs}, but this node's is {own}; they must match")
         self.setting = setting
         self.own = own
         self.theirs = theirs
 
 
 class JoinError(RemoteError, ConnectionError):
-    """The node cannot join: the other one does not answer, or has another name or protocol."""
+    """The join failed: the peer is unreachable, or has a different name or protocol."""
 
 
 class NotConnectedError(RemoteError, ConnectionError):
-    """The node is a member, but there is no connection to it now."""
+    """The node is a member, but is currently disconnected."""
 
 
 class CallError(RemoteError, RuntimeError):
-    """A function called at another node failed, or does not exist.
+    """A remotely called function failed or does not exist.
 
     Attributes:
-        reason: Why, as a term: `Atom("undef")` of one that is not there.
+        reason: The failure reason as a term, such as `Atom("undef")` for a missing function.
     """
 
     def __init__(self, text: str, reason: object) -> None:
@@ -116,21 +116,21 @@ class CallError(RemoteError, RuntimeError):
 
 
 class NoReplyError(RemoteError, TimeoutError):
-    """A request got no reply before its deadline, or a message was not accepted before it."""
+    """A request or call timed out, or a message could not be queued within its timeout."""
 
 
 class StateError(RemoteError, ValueError):
     """A membership state is malformed or too large.
 
     Attributes:
-        reason: What is wrong.
-        term: The part of it that is.
+        reason: A description of the problem.
+        term: The invalid part of the state.
     """
 
     def __init__(self, reason: str, term: object) -> None:
         shown = repr(term)
-        if len(shown) > _SHOWN:
-            shown = shown[:_SHOWN] + "..."
+        if len(shown) > _MAX_TERM_REPR_CHARS:
+            shown = shown[:_MAX_TERM_REPR_CHARS] + "..."
         super().__init__(f"{reason}: {shown}")
         self.reason = reason
         self.term = term

@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scripts of faults for tests: which frames between nodes are lost, delayed or changed, and when.
+"""Fault injection for tests: scripts that drop, duplicate, delay or reorder frames between nodes.
 
-One script does the same harm in the simulator and on sockets. It is a file in TOML, or made of the
-same in Python:
+A script has the same effect in the simulator and on real sockets. Write it in TOML, or build the
+equivalent objects in Python:
 
     seed = 7
 
     [[fault]]
     kind = "drop"            # or duplicate, delay, reorder, partition
-    begin = 0.5              # seconds after the script's begin
+    begin = 0.5              # seconds after the script starts
     end = 2.0
-    share = 0.1              # of the frames that it concerns
-    frames = "messages"      # of applications alone; "all" by default
-    between = [["py1@127.0.0.1"], ["py2@127.0.0.1"]]    # from the first to the second; else all
+    share = 0.1              # fraction of the matching frames
+    frames = "messages"      # application messages only; the default is "all"
+    between = [["py1@127.0.0.1"], ["py2@127.0.0.1"]]    # senders, receivers; the default is all
 
     [[fault]]
     kind = "partition"
@@ -20,9 +20,9 @@ same in Python:
     end = 3.0
     groups = [["py1@127.0.0.1"], ["py2@127.0.0.1", "py3@127.0.0.1"]]
 
-Connections are TCP's to the nodes: what a partition holds back arrives when it ends, in order, and
-what is delayed is not overtaken. Only `drop`, `duplicate` and `reorder` do what TCP never does, as
-a faulty proxy would, or a process that is killed with frames in its hands.
+Delays and network partitions preserve TCP semantics: a delayed frame is never overtaken, and the
+frames held back by a partition arrive in order when it heals. Only `drop`, `duplicate` and
+`reorder` violate them, to model a broken proxy or a process that is killed with frames in flight.
 """
 
 from __future__ import annotations
@@ -46,29 +46,29 @@ __all__ = ["Fault", "FaultKind", "Faults", "Way"]
 FaultKind: TypeAlias = Literal["drop", "duplicate", "delay", "reorder", "partition"]
 
 _KINDS: Final = ("drop", "duplicate", "delay", "reorder", "partition")
-_SECOND: Final = 1_000_000_000
-_LARGEST_SEED: Final = 2**63 - 1
+_NS_PER_S: Final = 1_000_000_000
+_MAX_SEED: Final = 2**63 - 1
 _NUMBER: Final = Number(finite=False)
-_GROUP: Final = ListOf(Text("the name of a node"))
+_GROUP: Final = ListOf(Text("a node name"))
 _FAULT: Final = Record(
     "a fault",
     "One fault",
     (
         Key("kind", Choice("kind", _KINDS), f"One of {', '.join(_KINDS)}", required=True),
-        Key("begin", _NUMBER, "When it begins"),
-        Key("end", _NUMBER, "When it ends"),
-        Key("share", _NUMBER, "Of the frames it concerns"),
-        Key("time", _NUMBER, "The longest delay"),
-        Key("frames", Choice("kind of frames", ("all", "messages")), "Which frames"),
+        Key("begin", _NUMBER, "Start time in seconds"),
+        Key("end", _NUMBER, "End time in seconds"),
+        Key("share", _NUMBER, "Fraction of the matching frames"),
+        Key("time", _NUMBER, "Maximum delay in seconds"),
+        Key("frames", Choice("kind of frames", ("all", "messages")), "Frames to match"),
         Key("between", ListOf(_GROUP, size=2), "Senders and receivers"),
-        Key("groups", ListOf(_GROUP), "The parts of a partition"),
+        Key("groups", ListOf(_GROUP), "The sides of a partition"),
     ),
 )
 _SCRIPT: Final = Record(
     "a script",
-    "A script of faults",
+    "A fault injection script",
     (
-        Key("seed", Whole(0, _LARGEST_SEED), "What all chance derives from"),
+        Key("seed", Whole(0, _MAX_SEED), "Random seed"),
         Key("fault", ListOf(_FAULT), "The faults"),
     ),
 )
@@ -76,23 +76,22 @@ _SCRIPT: Final = Record(
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault.
+    """One injected fault.
 
     Attributes:
-        kind: `"drop"` loses frames, `"duplicate"` sends them twice, `"delay"` holds them up for up
-            to `time`, `"reorder"` lets others overtake them meanwhile, `"partition"` lets nothing
-            pass between groups.
-        begin: When it begins, in seconds after the script's begin.
-        end: When it ends.
-        share: Of the frames it concerns, from 0 to 1.
-        time: The longest delay, in seconds; for `"delay"` and `"reorder"`.
-        frames: `"all"`, or `"messages"` of applications alone.
-        between: Two groups of names, senders and receivers, whose frames are affected; None for
-            all.
-        groups: The parts of a partition, each a group of names; nodes in none are one more.
+        kind: `"drop"` discards frames, `"duplicate"` sends them twice, `"delay"` holds them for up
+            to `time`, `"reorder"` also lets later frames overtake them, and `"partition"` blocks
+            all traffic between groups.
+        begin: Start time, in seconds after the script starts.
+        end: End time, on the same scale.
+        share: Fraction of the matching frames that are affected, from 0 to 1.
+        time: Maximum delay in seconds, for `"delay"` and `"reorder"`.
+        frames: `"all"`, or `"messages"` to match only application messages.
+        between: The names of the senders and of the receivers to match, or None to match all.
+        groups: The sides of a partition, each a group of names. Unlisted nodes form one more side.
 
     Raises:
-        ValueError: A value is out of range, or what the kind needs is missing.
+        ValueError: A value is out of range, or a field that the kind requires is missing.
     """
 
     kind: FaultKind
@@ -113,68 +112,68 @@ class Fault:
             raise ValueError(f"kind is {self.kind!r}; it must be one of {', '.join(_KINDS)}")
         if not 0 <= self.begin < self.end:
             raise ValueError(
-                f"it begins at {self.begin} s and ends at {self.end} s; it must end later"
+                f"begin is {self.begin} s and end is {self.end} s; expected 0 <= begin < end"
             )
         if not 0 <= self.share <= 1:
             raise ValueError(f"share is {self.share}; it must be from 0 to 1")
         if not self.time >= 0:
-            raise ValueError(f"time is {self.time}; it must not be below 0 s")
+            raise ValueError(f"time is {self.time}; it must not be negative")
         if self.frames not in {"all", "messages"}:
             raise ValueError(f"frames is {self.frames!r}; it must be all or messages")
         if (self.kind == "partition") != bool(self.groups):
-            raise ValueError("a partition needs groups; other faults have none")
+            raise ValueError("a partition needs groups, and other faults must not have any")
         if self.between is not None and len(self.between) != 2:
             raise ValueError("between must be two groups of names: senders and receivers")
 
     def concerns(self, sender: str, receiver: str) -> bool:
-        """Return whether it is about frames of one node to another."""
+        """Return whether the fault applies to frames from `sender` to `receiver`."""
         if self.between is None:
             return True
         return sender in self.between[0] and receiver in self.between[1]
 
 
 class Way(NamedTuple):
-    """What happens to one frame."""
+    """The outcome of fault injection for one frame."""
 
     delays: tuple[int, ...]
-    """Nanoseconds until each of its copies goes on; none if it is lost."""
+    """The delay of each copy of the frame, in nanoseconds. Empty if the frame is dropped."""
     overtaken: bool
-    """Whether frames behind it need not wait for it."""
+    """Whether later frames may overtake this one."""
 
 
-_PLAIN: Final = Way((0,), False)
+_UNAFFECTED: Final = Way((0,), False)
 
 
 class Faults:
-    """A script of faults, for any number of nodes of one process.
+    """A fault injection script, shared by any number of nodes in one process.
 
     Args:
-        faults: The faults.
-        seed: What all chance derives from, from 0 to 2⁶³ - 1.
+        faults: The faults to inject.
+        seed: The random seed, from 0 to 2⁶³ - 1.
 
     Attributes:
-        faults: See above.
-        seed: See above.
+        faults: The faults to inject.
+        seed: The random seed.
 
     Raises:
         ValueError: The seed is out of range.
     """
 
     def __init__(self, faults: Iterable[Fault], *, seed: int = 0) -> None:
-        if not 0 <= seed <= _LARGEST_SEED:
-            raise ValueError(f"seed is {seed}; it must be from 0 to {_LARGEST_SEED}")
+        if not 0 <= seed <= _MAX_SEED:
+            raise ValueError(f"seed is {seed}; it must be from 0 to {_MAX_SEED}")
         self.faults: tuple[Fault, ...] = tuple(faults)
         self.seed: int = seed
-        self._random = random.Random(seed)  # noqa: S311 - it does harm, and shall do it again
-        self._begin: int | None = None
+        self._random = random.Random(seed)  # noqa: S311 - faults must be reproducible
+        self._started_at: int | None = None
 
     @classmethod
     def from_file(cls, path: Path | str) -> Faults:
-        """Read a script.
+        """Load a script from a TOML file.
 
         Raises:
             OSError: The file cannot be read.
-            ValueError: It is not a script; the text names the place and the fix.
+            ValueError: The script is invalid. The message gives the location and the fix.
         """
         try:
             return cls.from_table(parse_toml(read_bytes(path)))
@@ -183,10 +182,10 @@ class Faults:
 
     @classmethod
     def from_table(cls, table: Mapping[str, Any]) -> Faults:
-        """Make a script of what TOML gives.
+        """Build a script from a parsed TOML table.
 
         Raises:
-            ValueError: It is no script.
+            ValueError: The script is invalid.
         """
         problems = FileProblems()
         found = check_values(dict(table), _SCRIPT, problems).plain()
@@ -200,37 +199,37 @@ class Faults:
                 raise ValueError(f"fault[{number}]: {error}") from None
         return cls(faults, seed=found.get("seed", 0))
 
-    # --- for transports ---
+    # -- Used by transports -----------------------------------------------------------------------
 
     def begin(self, now: int) -> None:
-        """Begin the script, unless it has begun; times are in nanoseconds of one clock."""
-        if self._begin is None:
-            self._begin = now
+        """Start the script unless it is running. All times are nanoseconds on the same clock."""
+        if self._started_at is None:
+            self._started_at = now
 
     def changes(self) -> list[int]:
-        """Return when something begins or ends, in nanoseconds, once the script has begun."""
-        begin = self._begin or 0
+        """Return the times at which a fault starts or ends, in nanoseconds. Call `begin` first."""
+        begin = self._started_at or 0
         times = {at for each in self.faults for at in (each.begin, each.end) if at != float("inf")}
-        return [begin + round(at * _SECOND) for at in sorted(times)]
+        return [begin + round(at * _NS_PER_S) for at in sorted(times)]
 
     def apart(self, one: str, other: str, now: int) -> bool:
-        """Return whether a partition is between two nodes."""
-        for fault in self._now(now):
-            if fault.kind == "partition" and _part(fault, one) != _part(fault, other):
+        """Return whether a network partition separates two nodes."""
+        for fault in self._active_at(now):
+            if fault.kind == "partition" and _side_of(fault, one) != _side_of(fault, other):
                 return True
         return False
 
     def way(self, sender: str, receiver: str, now: int, *, message: bool) -> Way:
-        """Return what happens to a frame.
+        """Decide whether to drop, duplicate or delay a frame.
 
         Args:
-            sender: Whose it is.
-            receiver: Name of the receiver.
-            now: Nanoseconds.
-            message: Whether it is a message of an application.
+            sender: The name of the sending node.
+            receiver: The name of the receiving node.
+            now: The current time in nanoseconds.
+            message: Whether the frame is an application message.
         """
         delay, copies, overtaken = 0, 1, False
-        for fault in self._now(now):
+        for fault in self._active_at(now):
             if (
                 fault.kind == "partition"
                 or (fault.frames == "messages" and not message)
@@ -243,16 +242,16 @@ class Faults:
             if fault.kind == "duplicate":
                 copies += 1
             else:
-                delay += round(self._random.random() * fault.time * _SECOND)
+                delay += round(self._random.random() * fault.time * _NS_PER_S)
                 overtaken = overtaken or fault.kind == "reorder"
         if not delay and copies == 1:
-            return _PLAIN
+            return _UNAFFECTED
         return Way((delay,) * copies, overtaken)
 
-    def _now(self, now: int) -> list[Fault]:
-        at = (now - (now if self._begin is None else self._begin)) / _SECOND
+    def _active_at(self, now: int) -> list[Fault]:
+        at = (now - (now if self._started_at is None else self._started_at)) / _NS_PER_S
         return [each for each in self.faults if each.begin <= at < each.end]
 
 
-def _part(fault: Fault, name: str) -> int:
+def _side_of(fault: Fault, name: str) -> int:
     return next((part for part, names in enumerate(fault.groups) if name in names), -1)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bounds of a node: which peers may connect, and how much they may send."""
+"""A node's peer allowlist and resource limits, and validation helpers for arguments."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ def _parse_network(value: object) -> Network:
 
 
 def check_seconds(name: str, value: object) -> float:
-    """Return how many seconds a call may take; None stands for as long as it takes.
+    """Validate a timeout in seconds, and convert None to infinity.
 
     Raises:
-        ValueError: It is no number.
+        ValueError: The value is not a number, or is NaN.
     """
     if value is None:
         return inf
@@ -43,11 +43,19 @@ def check_seconds(name: str, value: object) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """Which peers may connect. By default all that reach the listener, as with the original.
+    """An allowlist of peers. By default, as in Erlang's Partisan, any peer may connect.
+
+    Peers state their own names, so `peers` only authenticates them in combination with
+    `Tls(bind_names=True)`. Both arguments also accept a single item.
 
     Attributes:
-        peers: Names of the nodes that may connect and be connected to; None for all.
-        networks: Networks that peers may connect from; None for all.
+        peers: Names of the nodes allowed on incoming and outgoing connections, or None for all.
+        networks: Networks from which peers may connect, or None for all. Strings in CIDR notation
+            are converted to `ipaddress` networks.
+
+    Raises:
+        ValueError: A node name or a network is invalid.
+        TypeError: A network is neither a string nor an `ipaddress` network.
     """
 
     peers: frozenset[str] | None = None
@@ -61,11 +69,11 @@ class Admission:
             object.__setattr__(self, "networks", networks)
 
     def admits_peer(self, name: str) -> bool:
-        """Return whether a node of this name may take part."""
+        """Return whether the node name is allowed."""
         return self.peers is None or name in self.peers
 
     def admits_address(self, host: str) -> bool:
-        """Return whether a peer may connect from this address."""
+        """Return whether connections from this IP address are allowed."""
         if self.networks is None:
             return True
         address = ip_address(host.partition("%")[0])
@@ -75,22 +83,24 @@ class Admission:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Bounds of everything that could grow; the original has no such bounds.
+    """Resource limits and timeouts of a node. Erlang's Partisan 5 has no such limits.
 
     Attributes:
-        frame: Bytes a frame may have, here and at all others: what is larger is not sent.
-        connections: Connections accepted at a time, all peers together.
-        connections_per_address: Connections accepted at a time from one address.
+        frame: Maximum frame size in bytes. It also applies to sending, so use the same value on
+            all nodes.
+        connections: Maximum number of concurrent incoming connections.
+        connections_per_address: Maximum number of concurrent connections from one IP address.
         handshake: Seconds to wait for the peer's hello, on incoming and outgoing connections. After
-            failed attempts to reach a peer, up to four times as long.
-        unsent: Bytes that wait in one connection before senders wait.
-        inbox: Messages an inbox holds, unless `Node.register` says otherwise.
-        events: Membership events that wait in one stream; older ones are dropped, and counted.
-        closing: Seconds that the end of the node's block may take: peers read and acknowledge what
-            was sent to them.
-        leaving: Seconds that `Node.leave` and `Node.flush` wait for acknowledgements, unless
-            they get a `timeout`.
-        calls: Functions that run for other nodes at a time. Further calls are answered with
+            failed attempts to reach a peer, the timeout grows to at most four times this value.
+        unsent: Send buffer size per connection, in bytes. Senders wait while it is full.
+        inbox: Default capacity of an inbox, in messages.
+        events: Capacity of each `Node.changes` stream. On overflow, the oldest changes are dropped
+            and counted.
+        closing: Graceful shutdown timeout: seconds for peers to read and acknowledge pending
+            messages when the node's block exits.
+        leaving: Default number of seconds that `Node.leave` and `Node.flush` wait for
+            acknowledgments.
+        calls: Maximum number of remote calls served concurrently. Further calls are rejected with
             `{badrpc, system_limit}`.
     """
 
@@ -109,4 +119,4 @@ class Limits:
         for name in self.__slots__:
             value = getattr(self, name)
             if not value > 0:
-                raise ValueError(f"limit {name} is {value}; it must be above 0")
+                raise ValueError(f"limit {name} is {value}; it must be positive")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Managers choose a node's neighbors: the original's peer service managers, and a user's own."""
+"""Peer service managers, which define the cluster topology: Partisan's own, and custom ones."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 
 
 class Manager(ABC):
-    """Chooses a node's neighbors. All nodes of a cluster have the same one.
+    """Selects a node's neighbors. All nodes of a cluster must use the same kind of manager.
 
     Attributes:
-        mesh: Whether every member is a neighbor; no overlay is made then.
+        mesh: Whether every member is a neighbor, in which case no overlay is created.
     """
 
     mesh: ClassVar[bool] = False
 
     async def prepare(self) -> None:  # noqa: B027 - most managers have nothing to prepare
-        """Look up what it needs before the node starts.
+        """Resolve any required addresses before the node starts.
 
         Raises:
             OSError: An address cannot be resolved.
@@ -40,38 +40,38 @@ class Manager(ABC):
 
     @abstractmethod
     def overlay(self, footing: Footing) -> Overlay:
-        """Make a node's overlay."""
+        """Create the overlay for a node."""
 
 
 @dataclass(frozen=True, slots=True)
 class FullMesh(Manager):
-    """Every node is connected to every other: the original's pluggable manager, full strategy."""
+    """Connects every node to every other, like Partisan's full membership strategy."""
 
     mesh = True
 
-    def overlay(self, footing: Footing) -> Overlay:  # noqa: ARG002 - as all
+    def overlay(self, footing: Footing) -> Overlay:  # noqa: ARG002 - the base class's signature
         """Raise a `TypeError`: a full mesh has no overlay."""
         raise TypeError("a full mesh has no overlay")
 
 
 @dataclass(frozen=True, slots=True)
 class HyParView(Manager):
-    """A few neighbors, and more nodes known to replace them: the HyParView manager.
+    """HyParView: a small active view of neighbors, and a larger passive view of replacements.
 
         HyParView(HyParViewConfig(xbot=XBotConfig()), distance=lambda node: cost_to(node.name))
 
     Attributes:
-        config: Sizes and pace.
-        distance: Tells what a link from here to a node costs, in any unit, and None if that is not
-            known; for X-BOT. By default it is measured: how long a ping takes. Called in the event
-            loop with what the node tells of itself, its name and addresses; should be quick.
+        config: View sizes and intervals.
+        distance: For X-BOT, returns the cost of a link to a node in any unit, or None if it is
+            unknown. Defaults to the measured round-trip time. It receives the node's `NodeSpec`,
+            runs in the event loop, and must not block.
     """
 
     config: HyParViewConfig = field(default_factory=HyParViewConfig)
     distance: Callable[[NodeSpec], float | None] | None = None
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Make the views of a node."""
+        """Create the node's active and passive views."""
         return hyparview.HyParView(
             footing.spec,
             random=footing.random,
@@ -83,15 +83,15 @@ class HyParView(Manager):
 
 @dataclass(frozen=True, slots=True)
 class _Scamp(Manager):
-    """The common part of both versions, which differ in the views that they make."""
+    """Base class of the two SCAMP versions, which differ only in their overlay class."""
 
-    _views: ClassVar[type[scamp.ScampV1 | scamp.ScampV2]]
+    _overlay_class: ClassVar[type[scamp.ScampV1 | scamp.ScampV2]]
 
     config: ScampConfig = field(default_factory=ScampConfig)
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Make the view of a node."""
-        return self._views(
+        """Create the node's partial view."""
+        return self._overlay_class(
             footing.spec,
             random=footing.random,
             config=self.config,
@@ -102,36 +102,36 @@ class _Scamp(Manager):
 
 @dataclass(frozen=True, slots=True)
 class ScampV1(_Scamp):
-    """Views that grow with the logarithm of the cluster: the pluggable manager with SCAMP.
+    """SCAMP: partial views that grow logarithmically with the size of the cluster.
 
     Attributes:
-        config: Pace and bounds.
+        config: Intervals and limits.
     """
 
-    _views = scamp.ScampV1
+    _overlay_class = scamp.ScampV1
 
 
 @dataclass(frozen=True, slots=True)
 class ScampV2(_Scamp):
-    """SCAMP's second version: a node that leaves is replaced in the views of others.
+    """SCAMP version 2, in which a leaving node is replaced in the views of other nodes.
 
     Attributes:
-        config: Pace and bounds.
+        config: Intervals and limits.
     """
 
-    _views = scamp.ScampV2
+    _overlay_class = scamp.ScampV2
 
 
 @dataclass(frozen=True, slots=True)
 class ClientServer(Manager):
-    """A star: clients are connected to servers, and servers to each other.
+    """A star topology: clients connect to servers, and servers connect to each other.
 
     Attributes:
-        role: What the node is, `"client"` or `"server"`.
-        interval: Seconds between two attempts to connect to a missing neighbor.
+        role: This node's role, `"client"` or `"server"`.
+        interval: Seconds between attempts to reconnect to a missing neighbor.
 
     Raises:
-        ValueError: The role is none.
+        ValueError: The role is invalid.
     """
 
     role: Literal["client", "server"]
@@ -142,7 +142,7 @@ class ClientServer(Manager):
             raise ValueError(f"role is {self.role!r}; it must be 'client' or 'server'")
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Make a node's part of the star."""
+        """Create the overlay for this node's role."""
         return star.ClientServer(footing.spec, self.role, interval=int(self.interval * 1e9))
 
 
@@ -150,8 +150,8 @@ class Static(Manager):
     """A fixed list of neighbors.
 
     Args:
-        peers: Name and address (`host:port`) of each; the node itself may be among them.
-        interval: Seconds between two attempts to connect to a missing neighbor.
+        peers: The name and `host:port` address of each neighbor. May include this node.
+        interval: Seconds between attempts to reconnect to a missing neighbor.
 
     Raises:
         ValueError: A name or an address is malformed.
@@ -160,38 +160,38 @@ class Static(Manager):
     def __init__(self, peers: Iterable[tuple[str, str]], *, interval: float = 10.0) -> None:
         self.peers: dict[str, str] = {check_node_name(name): address for name, address in peers}
         for address in self.peers.values():
-            parse_address(address, lowest=1)
+            parse_address(address, min_port=1)
         self.interval = interval
-        self._found: dict[str, tuple[ListenAddr, ...]] = {}
+        self._resolved: dict[str, tuple[ListenAddr, ...]] = {}
 
     async def prepare(self) -> None:
         """Resolve the addresses.
 
         Raises:
-            OSError: One cannot be resolved.
+            OSError: An address cannot be resolved.
         """
         for name, address in self.peers.items():
-            self._found[name] = await resolve(address)
+            self._resolved[name] = await resolve(address)
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Make the list of a node."""
+        """Create the overlay from the resolved addresses."""
         nodes = [
             NodeSpec(Atom(name), addresses, footing.spec.channels)
-            for name, addresses in self._found.items()
+            for name, addresses in self._resolved.items()
         ]
         return star.Static(footing.spec, nodes, interval=int(self.interval * 1e9))
 
 
 @dataclass(frozen=True, slots=True)
 class Own(Manager):
-    """An overlay of the user's own; see `heliograph.partisan.protocol.overlay.interface`.
+    """A custom overlay; see `heliograph.partisan.protocol.overlay.interface`.
 
     Attributes:
-        make: Makes the overlay from the node's specification and a source of chance.
+        make: Creates the overlay from the node's `NodeSpec` and a random number generator.
     """
 
     make: Callable[[NodeSpec, Random], Overlay]
 
     def overlay(self, footing: Footing) -> Overlay:
-        """Make it."""
+        """Create the overlay by calling `make`."""
         return self.make(footing.spec, footing.random)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The addresses that a node tells others, so that they can connect to it."""
+"""Selection of the addresses that a node advertises to its peers."""
 
 from __future__ import annotations
 
@@ -24,68 +24,67 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 _LOOPBACK: Final = {4: "127.0.0.1", 6: "::1"}
-_LOOK_UP: Final = 2.0
-"""Seconds to look up this machine's own name. A name server may be silent."""
-_GET_ADDRESS: Final = 0x8915  # SIOCGIFADDR of Linux
+_LOOKUP_TIMEOUT_S: Final = 2.0
+_SIOCGIFADDR: Final = 0x8915  # the Linux ioctl that returns an interface's IPv4 address
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
-async def told_addresses(
+async def advertised_addresses(
     name: str, advertise: Sequence[str], listening: list[ListenAddr]
 ) -> list[ListenAddr]:
-    """Return the addresses at which others reach a node.
+    """Return the addresses that peers should connect to.
 
     Args:
-        name: The node's name.
-        advertise: What the program says, as `host:port`; empty if it says nothing.
-        listening: Where the node listens. `0.0.0.0` and `::` stand for all addresses of the
-            machine. To others they would mean their own machine.
+        name: The node name.
+        advertise: Explicitly configured `host:port` addresses, if any.
+        listening: The bound addresses. Wildcards (`0.0.0.0` and `::`) are replaced, because a peer
+            would interpret them as its own machine.
 
     Raises:
-        ListenError: A host in `advertise` is unknown, or has no address that others can use.
+        ListenError: A host in `advertise` is unknown, or there is no address that peers can use.
     """
-    told = listening
+    advertised = listening
     if advertise:
-        told = [at for text in advertise for at in await _looked_up(name, text)]
+        advertised = [at for text in advertise for at in await _resolve_advertised(name, text)]
         families = {":" in at.host for at in listening}
-        told = [at for at in told if (":" in at.host) in families] or told
+        advertised = [at for at in advertised if (":" in at.host) in families] or advertised
     elif all(needs_zone(at.host) for at in listening):
-        raise ListenError(f"{name} cannot listen at {listening[0]} alone: {NEEDS_ZONE}")
+        raise ListenError(f"{name} cannot listen only on {listening[0]}: {NEEDS_ZONE}")
     found = [
-        ListenAddr(await _of_machine(name, at), at.port) if is_wildcard(at.host) else at
-        for at in told
+        ListenAddr(await _pick_host_address(name, at), at.port) if is_wildcard(at.host) else at
+        for at in advertised
         if not needs_zone(at.host)
     ]
     return list(dict.fromkeys(found))
 
 
-async def _looked_up(name: str, text: str) -> tuple[ListenAddr, ...]:
+async def _resolve_advertised(name: str, text: str) -> tuple[ListenAddr, ...]:
     try:
         return await resolve(text)
     except OSError as error:
         raise ListenError(
-            f"{name} cannot advertise {text}: {reason_of(error)}; give a name or an address at "
-            "which other nodes reach it"
+            f"{name} cannot advertise {text}: {reason_of(error)}; specify a host name or address "
+            "that other nodes can reach"
         ) from error
 
 
-async def _of_machine(name: str, listening: ListenAddr) -> str:
-    """Return one address of this machine, the one that others most likely reach.
+async def _pick_host_address(name: str, listening: ListenAddr) -> str:
+    """Return the address of this machine that peers are most likely to reach.
 
-    It is one alone: Erlang nodes connect to each address that they are told.
+    Only one address is chosen, because Erlang nodes connect to every advertised address.
     """
     version = ip_address(listening.host).version
     family = socket.AF_INET if version == 4 else socket.AF_INET6
     for host in (name.partition("@")[2], socket.gethostname()):
-        with anyio.move_on_after(_LOOK_UP), suppress(OSError, UnicodeError):
+        with anyio.move_on_after(_LOOKUP_TIMEOUT_S), suppress(OSError, UnicodeError):
             for *_, found in await addresses(host, None, family=family):
-                if _is_for_others(found[0]) and _is_here(found[0], family):
+                if _is_external(found[0]) and _is_local_address(found[0], family):
                     return str(found[0])
-    for address in _of_interfaces(version):
-        if _is_for_others(address):
+    for address in _interface_addresses(version):
+        if _is_external(address):
             return address
     _log.warning(
-        "%s listens at %s, but this machine seems to have no address that others reach; nodes on "
+        "%s listens on %s, but no external address was found for this machine; nodes on "
         "other machines need advertise=",
         name,
         listening,
@@ -93,25 +92,25 @@ async def _of_machine(name: str, listening: ListenAddr) -> str:
     return _LOOPBACK[version]
 
 
-def _is_for_others(address: str) -> bool:
+def _is_external(address: str) -> bool:
     found = ip_address(address)
     return not (found.is_loopback or found.is_link_local or found.is_unspecified)
 
 
-def _is_here(address: str, family: int) -> bool:
-    """Return whether an address is one of this machine's."""
-    with socket.socket(family, socket.SOCK_DGRAM) as trial:
+def _is_local_address(address: str, family: int) -> bool:
+    """Return whether an address belongs to this machine."""
+    with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
-            trial.bind((address, 0))
+            probe.bind((address, 0))
         except OSError:
             return False
     return True
 
 
-def _of_interfaces(version: int) -> Iterator[str]:
-    """Yield the addresses of this machine's interfaces, that of the default route first.
+def _interface_addresses(version: int) -> Iterator[str]:
+    """Yield the addresses of the network interfaces. For IPv4, the default route's comes first.
 
-    Only Linux has these files. Elsewhere the machine's name leads to its address.
+    This only works on Linux. Other systems rely on resolving the host name.
     """
     with suppress(OSError):
         if version == 6:
@@ -120,16 +119,16 @@ def _of_interfaces(version: int) -> Iterator[str]:
             return
         routes = [line.split() for line in Path("/proc/net/route").read_text("ascii").splitlines()]
         default = [route[0] for route in routes if route[1] == "00000000"]
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as trial:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             for interface in (*default, *[name for _, name in socket.if_nameindex()]):
-                with suppress(OSError):  # it has no address
-                    yield _address(trial, interface)
+                with suppress(OSError):  # the interface has no address
+                    yield _interface_address(probe, interface)
 
 
-def _address(trial: socket.socket, interface: str) -> str:
-    if sys.platform == "win32":  # it has no file of routes
+def _interface_address(probe: socket.socket, interface: str) -> str:
+    if sys.platform == "win32":  # unreachable without /proc, but Windows has no fcntl to import
         raise OSError
     import fcntl
 
-    asked = struct.pack("40s", interface.encode())
-    return socket.inet_ntoa(fcntl.ioctl(trial, _GET_ADDRESS, asked)[20:24])
+    request = struct.pack("40s", interface.encode())
+    return socket.inet_ntoa(fcntl.ioctl(probe, _SIOCGIFADDR, request)[20:24])

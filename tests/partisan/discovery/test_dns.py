@@ -160,7 +160,7 @@ def test_a_headless_service_by_number_and_by_name_of_the_port(run: Run, server: 
 
 
 def test_a_pod_knows_its_namespace(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    place = "heliograph.partisan.discovery.kubernetes._NAMESPACE"
+    place = "heliograph.partisan.discovery.kubernetes._NAMESPACE_FILE"
     monkeypatch.setattr(place, tmp_path / "namespace")
     with pytest.raises(ValueError, match=r"k8s:SERVICE\.NAMESPACE:PORT"):
         KubernetesSource("orders", 7000)
@@ -175,9 +175,9 @@ def test_what_cannot_be_looked_up_is_refused_at_once() -> None:
         DnsSource("orders.test", 0)
     with pytest.raises(ValueError, match="any, a or aaaa"):
         DnsSource("orders.test", 1, family="b")  # type: ignore[arg-type] # wrong on purpose
-    with pytest.raises(ValueError, match="not the name of a service"):
+    with pytest.raises(ValueError, match="invalid service"):
         KubernetesSource("orders.shop", 1, namespace="x")
-    with pytest.raises(ValueError, match="has no name"):
+    with pytest.raises(ValueError, match="SRV name is empty"):
         SrvSource(".")
     with pytest.raises(ValueError, match="host:port"):
         SrvSource("orders", nameservers=["here:there"])

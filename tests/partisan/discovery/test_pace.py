@@ -10,34 +10,36 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.partisan.discovery import DiscoveryConfig
-from heliograph.partisan.discovery.pace import Pace
+from heliograph.partisan.discovery.backoff import PollSchedule
 
 
 def test_pauses_double_up_to_the_interval_and_begin_anew_once_all_is_well() -> None:
-    pace = Pace(DiscoveryConfig(interval=10, backoff=1, jitter=0), random.Random(1))
+    schedule = PollSchedule(DiscoveryConfig(interval=10, backoff=1, jitter=0), random.Random(1))
 
-    vain = [pace.after(well=False) for _ in range(6)]
-    well = [pace.after(well=True) for _ in range(2)]
+    vain = [schedule.next_delay(succeeded=False) for _ in range(6)]
+    succeeded = [schedule.next_delay(succeeded=True) for _ in range(2)]
 
     assert vain == [1, 2, 4, 8, 10, 10]
-    assert well == [10, 10]
-    assert pace.after(well=False) == 1
+    assert succeeded == [10, 10]
+    assert schedule.next_delay(succeeded=False) == 1
 
 
 @given(st.lists(st.booleans(), max_size=100), st.floats(0, 1), st.integers())
 def test_no_pause_is_longer_than_the_interval_nor_shorter_than_chance_allows(
     outcomes: list[bool], jitter: float, seed: int
 ) -> None:
-    pace = Pace(DiscoveryConfig(interval=60, backoff=0.5, jitter=jitter), random.Random(seed))
+    schedule = PollSchedule(
+        DiscoveryConfig(interval=60, backoff=0.5, jitter=jitter), random.Random(seed)
+    )
 
-    for well in outcomes:
-        pause = pace.after(well=well)
-        assert (60 if well else 0.5) * (1 - jitter) <= pause <= 60
+    for succeeded in outcomes:
+        pause = schedule.next_delay(succeeded=succeeded)
+        assert (60 if succeeded else 0.5) * (1 - jitter) <= pause <= 60
 
 
 @pytest.mark.parametrize("name", ["interval", "backoff", "timeout", "found", "at_once"])
 def test_what_is_not_above_zero_is_refused(name: str) -> None:
-    with pytest.raises(ValueError, match=f"DiscoveryConfig.{name} is 0; it must be above 0"):
+    with pytest.raises(ValueError, match=f"DiscoveryConfig.{name} is 0; it must be positive"):
         DiscoveryConfig(**{name: 0})
 
 

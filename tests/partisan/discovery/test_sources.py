@@ -74,7 +74,7 @@ def test_a_file_says_in_which_line_it_is_wrong(run: Run, tmp_path: Path) -> None
     path = tmp_path / "nodes"
     path.write_text("127.0.0.1:7000\nnonsense\n")
 
-    with pytest.raises(ValueError, match=r"nodes, line 2: address 'nonsense'"):
+    with pytest.raises(ValueError, match=r"nodes, line 2: invalid address 'nonsense'"):
         run(FileSource(path).find)
 
 
@@ -88,7 +88,7 @@ def test_a_file_that_is_far_too_large(run: Run, tmp_path: Path) -> None:
 
 
 def test_the_look_at_a_file_takes_time() -> None:
-    with pytest.raises(ValueError, match="above 0 seconds"):
+    with pytest.raises(ValueError, match="positive number of seconds"):
         FileSource("nodes", interval=0)
 
 
@@ -117,12 +117,12 @@ def test_what_is_written_is_what_events_call_it(text: str, kind: type) -> None:
     ["", "dns", "dns:orders", "dns:orders:x", "dns::1", "mdns:orders:1", "k8s:orders:", "file:"],
 )
 def test_what_is_no_source_is_told_what_there_is(wrong: str) -> None:
-    with pytest.raises(ValueError, match=r"none of list:HOST:PORT.* and k8s:SERVICE"):
+    with pytest.raises(ValueError, match=r"expected list:HOST:PORT.* or k8s:SERVICE"):
         parse_source(wrong)
 
 
 def test_other_mistakes_of_a_source_are_told_as_they_are() -> None:
-    with pytest.raises(ValueError, match="has no name"):
+    with pytest.raises(ValueError, match="SRV name is empty"):
         parse_source("srv:")
-    with pytest.raises(ValueError, match="the list of nodes to find is empty"):
+    with pytest.raises(ValueError, match="the list of nodes is empty"):
         parse_source("list:")

@@ -142,7 +142,7 @@ def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
                     await entered.wait()
 
             name = await tasks.start(serving)
-            with pytest.raises(NotConnectedError, match="is gone before"):
+            with pytest.raises(NotConnectedError, match="disconnected before"):
                 await a.call(name, "orders", "waits", deadline=100)
 
     run(main)

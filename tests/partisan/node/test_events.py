@@ -183,7 +183,7 @@ def test_gauges_of_queues(run_asyncio: Run, telemetry_events: Captured) -> None:
             where = {"node": a.name, "peer": b.name, "channel": "data"}
             message = b"m" * 100
             framing = a._driver.routes.framing
-            size = len(framing.acknowledged(0, framing.kept("sink", message)))
+            size = len(framing.acknowledged(0, framing.retained("sink", message)))
             async with polling(a):
 
                 async def expect(queue: str, count: int) -> None:

@@ -34,7 +34,7 @@ def test_a_reply_that_nothing_waits_for_says_so(
             with anyio.move_on_after(0.01):
                 await ant.request(boss.name, "jobs", b"cancelled", deadline=100)
             late, cancelled = await wanted.receive(), await wanted.receive()
-            await until(lambda: len(boss._messaging._given_up) == 2)
+            await until(lambda: len(boss._messaging._abandoned_requests) == 2)
 
             async def work() -> None:
                 assert await ant.request(boss.name, "jobs", b"in time", deadline=100) == b"job"
@@ -110,12 +110,12 @@ def test_the_first_of_two_replies_counts(run: Run) -> None:
 
 
 def test_only_the_latest_are_remembered(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(messaging, "_GIVEN_UP", 2)
+    monkeypatch.setattr(messaging, "_MAX_ABANDONED_REQUESTS", 2)
 
     async def main() -> None:
         async with make("a") as node:
             for number in (1, 2, 3):
-                node._messaging.given_up(number)
-            assert [*node._messaging._given_up] == [2, 3]
+                node._messaging.request_abandoned(number)
+            assert [*node._messaging._abandoned_requests] == [2, 3]
 
     run(main)

@@ -167,8 +167,8 @@ def test_a_frame_that_is_only_announced_takes_no_room(run: Run) -> None:
                 whole = HELLO + a._driver.routes.framing.plain("sink", body)
                 await stream.send(whole[:1000])
                 (link,) = await links(a)
-                await until(lambda: link._kept)
-                assert sum(map(len, link._kept)) < 1000
+                await until(lambda: link._partial_frame)
+                assert sum(map(len, link._partial_frame)) < 1000
                 await stream.send(whole[1000:])
                 assert await inbox.receive() == body
 
@@ -204,9 +204,9 @@ def nested(depth: int) -> tuple[Any, ...]:
 
 
 TOO_MUCH = {
-    "a large binary": (b"x" * 300_000, "is too large; at most 300000"),
-    "a larger term": ((b"x" * 300_000,), "is too large; at most 300000"),
-    "a term that just exceeds a frame": ((b"x" * 299_970,), "is too large; at most"),
+    "a large binary": (b"x" * 300_000, "is too large: the limit is 300000"),
+    "a larger term": ((b"x" * 300_000,), "is too large: the limit is 300000"),
+    "a term that just exceeds a frame": ((b"x" * 299_970,), "is too large: the limit is"),
     "a large integer": (1 << 8 * 600_000, "an integer has at most 524288 bytes"),
     "deep nesting": (nested(126), "nested deeper than 128 levels"),
 }

@@ -44,7 +44,7 @@ def test_what_comes_to_a_closed_inbox_waits_for_the_next(run: Run) -> None:
             done = numbers_of(await rest_of(jobs))
             # Others get theirs, though jobs wait; and what waits is known.
             assert numbers_of(await take(others, 3000)) == [*range(3000)]
-            await until(lambda: a._driver.owed() == 3000 - len(done))
+            await until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
             assert await a.flush(timeout=0.01) == 3000 - len(done)
             await send_all(a, b.name, "jobs", range(3000, 3010))
             with pytest.raises(InboxClosedError):

@@ -209,7 +209,7 @@ async def disk(folder: Path) -> None:
 def test_each_event_is_executed_by_its_cause(
     run: Run, strict: RunObserver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(statefile, "_RETRY", 0.02)
+    monkeypatch.setattr(statefile, "_RETRY_DELAY_S", 0.02)
 
     async def main() -> None:
         before = set_propagator(Carrying())

@@ -57,7 +57,7 @@ def test_acknowledgements_wait_for_a_connection(run_asyncio: Run, *, as_original
             await until(
                 lambda: sum(each.retransmitted for each in a._core.delivery.streams()) >= 30
             )
-            assert a._driver.owed() == 10
+            assert a._driver.unacknowledged_count() == 10
             proxy.harm = "none"
             proxy.cut()
             assert await a.flush(timeout=120) == 0

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where a node finds its cluster: sources to look in, and how often.
+"""Peer discovery: finding cluster nodes through DNS, Kubernetes, a file or a static list.
 
     Node("py1@10.0.0.1", discovery=[DnsSource("orders.example", 10200)])
 
-Sources of one's own are subclasses of `Source`.
+To add a custom source, subclass `Source`.
 """
 
+from heliograph.partisan.discovery.backoff import DiscoveryConfig
 from heliograph.partisan.discovery.dns import DnsSource, Family, SrvSource
 from heliograph.partisan.discovery.kubernetes import KubernetesSource
-from heliograph.partisan.discovery.pace import DiscoveryConfig
 from heliograph.partisan.discovery.parsing import parse_source
 from heliograph.partisan.discovery.sources import FileSource, Found, ListSource, Source
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes found by the domain name system: addresses and services."""
+"""Discovery through DNS A, AAAA and SRV records."""
 
 from __future__ import annotations
 
@@ -21,28 +21,26 @@ if TYPE_CHECKING:
 Family: TypeAlias = Literal["any", "a", "aaaa"]
 
 _FAMILIES: Final = {"any": socket.AF_UNSPEC, "a": socket.AF_INET, "aaaa": socket.AF_INET6}
-_LIFETIME: Final = 10.0
-"""Seconds after which a question is abandoned, also while a caller waits."""
-_TARGETS: Final = 256
-"""Targets of one service whose addresses are looked up."""
+_QUERY_TIMEOUT_S: Final = 10.0
+_MAX_SRV_TARGETS: Final = 256
 
 
 class DnsSource(Source):
-    """All addresses of a name, with one port: records of type A, AAAA or both.
+    """Discovers nodes from the A and AAAA records of a name. All nodes use the same port.
 
-    The system is asked as for any other connection, so that its hosts file counts too; name servers
-    that are given are asked themselves, which takes the extra `dns`.
+    By default, this uses the system resolver, which also honors the hosts file. Querying specific
+    name servers requires the `dns` extra.
 
     Args:
-        name: The name, `orders.example`.
-        port: Where all nodes listen.
-        family: `"a"` for IPv4 alone, `"aaaa"` for IPv6 alone.
-        node: What nodes are called before the `@`, if they are all called so, and after it by their
-            address: the original's `node_basename`. None asks each node for its name.
-        nameservers: Name servers, each `host` or `host:port`; the system's if there are none.
+        name: The DNS name, such as `orders.example`.
+        port: The port that the nodes listen on.
+        family: `"a"` for IPv4 only, `"aaaa"` for IPv6 only, or `"any"` for both.
+        node: The common part before the `@`, if every node is named `node@address`; Partisan's
+            `node_basename`. With None, any node name is accepted.
+        nameservers: Name servers to query, each as `host` or `host:port`.
 
     Raises:
-        ValueError: The port is out of range, or the family or a name server is none.
+        ValueError: The port, the family or a name server is invalid.
     """
 
     def __init__(
@@ -54,7 +52,7 @@ class DnsSource(Source):
         node: str | None = None,
         nameservers: Sequence[str] = (),
     ) -> None:
-        parse_address(f"{name}:{port}", lowest=1)
+        parse_address(f"{name}:{port}", min_port=1)
         if family not in _FAMILIES:
             raise ValueError(f"family is {family!r}; it must be any, a or aaaa")
         self.name: str = name
@@ -62,77 +60,82 @@ class DnsSource(Source):
         self.family: Family = family
         self.text: str = f"{'dns' if family == 'any' else family}:{name}:{port}"
         self._node = node
-        self._servers = _Servers(nameservers)
+        self._client = _DnsClient(nameservers)
 
     async def find(self) -> list[Found]:
-        hosts = await self._servers.hosts(self.name, self.family)
+        hosts = await self._client.hosts(self.name, self.family)
         return [
-            Found(_address(host, self.port), None if self._node is None else f"{self._node}@{host}")
+            Found(
+                _format_address(host, self.port),
+                None if self._node is None else f"{self._node}@{host}",
+            )
             for host in hosts
         ]
 
 
 class SrvSource(Source):
-    """The nodes of a service: records of type SRV, which have the host and port of each.
+    """Discovers nodes from SRV records, which specify a host and a port for each node.
 
-    Their targets' addresses are looked up as well. It takes the extra `dns`.
+    The targets are resolved to IP addresses. This source requires the `dns` extra.
 
     Args:
-        name: The service, `_partisan._tcp.orders.example`.
-        nameservers: As for `DnsSource`.
+        name: The service name, such as `_partisan._tcp.orders.example`.
+        nameservers: See `DnsSource`.
 
     Raises:
-        ValueError: The name or a name server is none.
-        ImportError: The extra is not installed.
+        ValueError: The name is empty, or a name server is invalid.
+        ImportError: The `dns` extra is not installed.
     """
 
     def __init__(self, name: str, *, nameservers: Sequence[str] = ()) -> None:
         if not name.strip("."):
-            raise ValueError("the service has no name; give one such as _partisan._tcp.example")
-        _dnspython()
+            raise ValueError("the SRV name is empty: expected one such as _partisan._tcp.example")
+        _require_dnspython()
         self.name: str = name
         self.text: str = f"srv:{name}"
-        self._servers = _Servers(nameservers)
+        self._client = _DnsClient(nameservers)
 
     async def find(self) -> list[Found]:
-        records = await self._servers.records(self.name, "SRV")
+        records = await self._client.records(self.name, "SRV")
         ports: dict[str, list[int]] = {}
         for record in records:
             ports.setdefault(str(record.target), []).append(record.port)
         found: dict[str, None] = {}
         failure: OSError | None = None
-        for target in [*ports][:_TARGETS]:
+        for target in [*ports][:_MAX_SRV_TARGETS]:
             try:
-                hosts = await self._servers.hosts(target, "any")
-            except OSError as error:  # one that is gone does not hide the others
+                hosts = await self._client.hosts(target, "any")
+            except OSError as error:  # a stale target must not hide the others
                 failure = error
                 continue
-            found |= dict.fromkeys(_address(host, port) for host in hosts for port in ports[target])
+            found |= dict.fromkeys(
+                _format_address(host, port) for host in hosts for port in ports[target]
+            )
         if failure is not None and not found:
             raise failure
         return [Found(address) for address in found]
 
 
-def _address(host: str, port: int) -> str:
+def _format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-class _Servers:
-    """Asks name servers, or the system."""
+class _DnsClient:
+    """Resolves names through the given name servers, or through the system resolver."""
 
     def __init__(self, nameservers: Sequence[str]) -> None:
-        self._given = [_server(each) for each in as_tuple(nameservers or ())]
-        if self._given:
-            _dnspython()
+        self._nameservers = [_parse_nameserver(each) for each in as_tuple(nameservers or ())]
+        if self._nameservers:
+            _require_dnspython()
 
     async def hosts(self, name: str, family: Family) -> list[str]:
-        """Return the addresses of a name, without ports.
+        """Resolve a name to IP addresses.
 
         Raises:
-            OSError: There are none, or no server answers.
+            OSError: The name has no addresses, or no server responded.
         """
-        if not self._given:
-            # A dot at the end marks a complete name: the system then tries no search domains.
+        if not self._nameservers:
+            # Keep a trailing dot, which marks a fully qualified name and disables search domains.
             found = await addresses(name, None, family=_FAMILIES[family])
             return [*dict.fromkeys(at[0].partition("%")[0] for *_, at in found)]
         hosts: list[str] = []
@@ -151,17 +154,17 @@ class _Servers:
         """Return the records of one type.
 
         Raises:
-            OSError: There are none, or no server answers.
+            OSError: There are no such records, or no server responded.
         """
-        # In a thread: on asyncio a question that is cancelled may leave its socket behind. One that
-        # no caller waits for any more comes to its end by itself, in time.
-        return await anyio.to_thread.run_sync(self._ask, name, kind, abandon_on_cancel=True)
+        # Use a thread, because a canceled asyncio query can leak its socket. An abandoned query
+        # finishes when its own timeout expires.
+        return await anyio.to_thread.run_sync(self._query, name, kind, abandon_on_cancel=True)
 
-    def _ask(self, name: str, kind: str) -> list[Any]:
+    def _query(self, name: str, kind: str) -> list[Any]:
         import dns.exception
 
         try:
-            answer = self._resolver().resolve(name, kind, lifetime=_LIFETIME)
+            answer = self._resolver().resolve(name, kind, lifetime=_QUERY_TIMEOUT_S)
         except dns.exception.DNSException as error:
             raise OSError(f"{kind} of {name}: {error}") from error
         return [*answer]
@@ -170,21 +173,21 @@ class _Servers:
         import dns.nameserver
         import dns.resolver
 
-        resolver = dns.resolver.Resolver(configure=not self._given)
-        if self._given:
+        resolver = dns.resolver.Resolver(configure=not self._nameservers)
+        if self._nameservers:
             resolver.nameservers = [
                 dns.nameserver.Do53Nameserver(address, port)
-                for host, port in self._given
-                for address in _addresses(host)
+                for host, port in self._nameservers
+                for address in _resolve_nameserver(host)
             ]
         return resolver
 
 
-def _addresses(host: str) -> list[str]:
-    """Return the addresses of a name server, which dnspython takes alone.
+def _resolve_nameserver(host: str) -> list[str]:
+    """Resolve the host name of a name server, because dnspython only accepts IP addresses.
 
     Raises:
-        OSError: It has none.
+        OSError: The host cannot be resolved.
     """
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
@@ -193,15 +196,15 @@ def _addresses(host: str) -> list[str]:
     return [*dict.fromkeys(str(at[0]) for *_, at in found)]
 
 
-def _server(text: str) -> tuple[str, int]:
-    return parse_address(text if text.rpartition(":")[0] else f"{text}:53", lowest=1)
+def _parse_nameserver(text: str) -> tuple[str, int]:
+    return parse_address(text if text.rpartition(":")[0] else f"{text}:53", min_port=1)
 
 
-def _dnspython() -> None:
+def _require_dnspython() -> None:
     try:
-        import dns.resolver  # noqa: F401 - whether it is there is the question
+        import dns.resolver  # noqa: F401 - only checks that the package is installed
     except ImportError as missing:
         raise ImportError(
-            'SRV records and your own name servers need dnspython: pip install "heliograph[dns]"',
+            'SRV records and custom name servers need dnspython: pip install "heliograph[dns]"',
             name=missing.name,
         ) from missing

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pods of a headless service of Kubernetes, found by its domain name."""
+"""Discovery through the DNS records of a Kubernetes headless service."""
 
 from __future__ import annotations
 
@@ -14,27 +14,27 @@ if TYPE_CHECKING:
 
     from heliograph.partisan.discovery.sources import Found
 
-_NAMESPACE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
-"""Where a pod finds the name of its namespace."""
+_NAMESPACE_FILE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
+"""The file in which Kubernetes provides a pod's namespace."""
 
 
 class KubernetesSource(Source):
-    """The pods of a headless service of Kubernetes, by its domain name.
+    """Discovers the pods of a Kubernetes headless service through DNS.
 
-    Make the service with `clusterIP: None`, and with `publishNotReadyAddresses: true` where nodes
-    are only ready once they have joined.
+    Create the service with `clusterIP: None`. Also set `publishNotReadyAddresses: true` if pods
+    only become ready after they have joined the cluster.
 
     Args:
-        service: Name of the service.
-        port: Where the nodes listen; or the port's name in the service, which takes the extra
-            `dns`.
-        namespace: The service's namespace; this pod's own if None.
-        domain: The cluster's domain.
-        nameservers: As for `DnsSource`.
+        service: The service name.
+        port: The port that the nodes listen on, or the name of a service port. A named port
+            requires the `dns` extra.
+        namespace: The service's namespace. Defaults to this pod's.
+        domain: The cluster domain.
+        nameservers: See `DnsSource`.
 
     Raises:
-        ValueError: A name or the port is none, or the namespace is not known.
-        ImportError: The extra is not installed.
+        ValueError: A name or the port is invalid, or the namespace cannot be determined.
+        ImportError: The `dns` extra is required but not installed.
     """
 
     def __init__(
@@ -49,8 +49,8 @@ class KubernetesSource(Source):
         namespace = _own_namespace() if namespace is None else namespace
         if not service or not namespace or "." in service or "." in namespace:
             raise ValueError(
-                f"{service!r} in namespace {namespace!r} is not the name of a service; give only "
-                "the names"
+                f"invalid service {service!r} in namespace {namespace!r}: expected non-empty "
+                "names without dots"
             )
         host = f"{service}.{namespace}.svc.{domain}"
         self.text: str = f"k8s:{service}.{namespace}:{port}"
@@ -66,8 +66,8 @@ class KubernetesSource(Source):
 
 def _own_namespace() -> str:
     try:
-        return _NAMESPACE.read_text("ascii").strip()
+        return _NAMESPACE_FILE.read_text("ascii").strip()
     except OSError as error:
         raise ValueError(
-            f"cannot read the namespace from {_NAMESPACE}; name it: k8s:SERVICE.NAMESPACE:PORT"
+            f"cannot read the namespace from {_NAMESPACE_FILE}; use k8s:SERVICE.NAMESPACE:PORT"
         ) from error

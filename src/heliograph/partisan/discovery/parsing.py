@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sources as they are written on a command line."""
+"""Parser for the command-line syntax of discovery sources."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _FAMILIES: dict[str, Family] = {"dns": "any", "a": "a", "aaaa": "aaaa"}
 
 
 def parse_source(text: str) -> Source:
-    """Make a source of a text.
+    """Create a source from its command-line specification.
 
-    | text | source |
+    | specification | source |
     | --- | --- |
     | `list:HOST:PORT,NAME=HOST:PORT` | `ListSource` |
     | `file:PATH` | `FileSource` |
@@ -28,8 +28,8 @@ def parse_source(text: str) -> Source:
     | `k8s:SERVICE:PORT`, `k8s:SERVICE.NAMESPACE:PORT` | `KubernetesSource` |
 
     Raises:
-        ValueError: The text is none of these.
-        ImportError: What the source needs is not installed.
+        ValueError: The specification is invalid.
+        ImportError: The source requires an extra that is not installed.
     """
     kind, colon, rest = text.partition(":")
     if kind == "list" and colon:
@@ -49,6 +49,6 @@ def parse_source(text: str) -> Source:
             namespace=namespace if dot else None,
         )
     raise ValueError(
-        f"source {text!r} is none of list:HOST:PORT,..., file:PATH, dns:NAME:PORT, a:NAME:PORT, "
-        "aaaa:NAME:PORT, srv:NAME and k8s:SERVICE[.NAMESPACE]:PORT"
+        f"invalid source {text!r}: expected list:HOST:PORT,..., file:PATH, dns:NAME:PORT, "
+        "a:NAME:PORT, aaaa:NAME:PORT, srv:NAME or k8s:SERVICE[.NAMESPACE]:PORT"
     )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where nodes may be found: a list, a file."""
+"""The base class of discovery sources, and the static list and file sources."""
 
 from __future__ import annotations
 
@@ -16,17 +16,16 @@ from heliograph.partisan.limits import as_tuple
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_FILE_SIZE: Final = 1 << 20
-"""Bytes of a file that are read; our choice, more than ten thousand nodes take."""
+_MAX_FILE_BYTES: Final = 1 << 20  # enough for more than ten thousand nodes
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A place where a node may be.
+    """A candidate node, as returned by a discovery source.
 
     Attributes:
-        address: Where it listens, `host:port`.
-        name: Its name; None if the source does not know. The node there is asked anyway.
+        address: The address, as `host:port`.
+        name: The expected node name, or None if unknown. The node is queried for it either way.
     """
 
     address: str
@@ -34,35 +33,35 @@ class Found:
 
 
 def parse_found(text: str) -> Found:
-    """Read `host:port` or `name@host=host:port`.
+    """Parse `host:port` or `name@host=host:port`.
 
     Raises:
-        ValueError: It is neither.
+        ValueError: The string has neither form.
     """
     before, equals, after = text.strip().rpartition("=")
-    parse_address(after, lowest=1)
+    parse_address(after, min_port=1)
     return Found(after, check_node_name(before) if equals else None)
 
 
 class Source(ABC):
-    """Where nodes may be found; subclasses look somewhere.
+    """Base class of discovery sources.
 
     Attributes:
-        text: What it is called in events, as on a command line: `dns:orders.example:10200`.
+        text: The source's label in events, in command-line syntax: `dns:orders.example:10200`.
     """
 
     text: str
 
     @abstractmethod
     async def find(self) -> list[Found]:
-        """Look, and return what there is now.
+        """Return the nodes that the source currently lists.
 
         Raises:
-            OSError: There is no answer. Whatever is raised counts as an attempt that failed.
+            OSError: The lookup failed. Any other exception also counts as a failed attempt.
         """
 
     async def changed(self) -> None:
-        """Return as soon as looking again is worth it; by default, never."""
+        """Wait for a change, to trigger an early poll. By default, this never returns."""
         await anyio.sleep_forever()
 
     def __repr__(self) -> str:
@@ -70,20 +69,20 @@ class Source(ABC):
 
 
 class ListSource(Source):
-    """A list that never changes.
+    """A static list of seed nodes.
 
     Args:
-        nodes: Each `host:port`, or `name@host=host:port`.
+        nodes: Entries of the form `host:port` or `name@host=host:port`.
 
     Raises:
-        ValueError: One is neither, or there is none.
+        ValueError: An entry is invalid, or the list is empty.
     """
 
     def __init__(self, nodes: Iterable[str]) -> None:
         nodes = [each.strip() for each in as_tuple(nodes)]
         self._found = [parse_found(each) for each in nodes]
         if not nodes:
-            raise ValueError("the list of nodes to find is empty; give host:port, or leave it out")
+            raise ValueError("the list of nodes is empty: add a host:port entry or omit the source")
         self.text: str = f"list:{','.join(nodes)}"
 
     async def find(self) -> list[Found]:
@@ -91,30 +90,30 @@ class ListSource(Source):
 
 
 class FileSource(Source):
-    """A file that may change: a node on each line, as in a list; what follows a `#` is a comment.
+    """A watched file with one `ListSource` entry per line. A `#` starts a comment.
 
     Args:
-        path: The file; it need not be there yet.
-        interval: Seconds between two looks at whether it has changed.
+        path: The path of the file, which doesn't have to exist yet.
+        interval: Seconds between checks for changes.
 
     Raises:
-        ValueError: The interval is not above 0.
+        ValueError: The interval is not positive.
     """
 
     def __init__(self, path: Path | str, *, interval: float = 1.0) -> None:
         if not interval > 0:
-            raise ValueError(f"interval is {interval}; it must be above 0 seconds")
+            raise ValueError(f"interval is {interval}; it must be a positive number of seconds")
         self.path: Path = Path(path)
         self.interval: float = interval
         self.text: str = f"file:{path}"
-        self._seen: tuple[int, int, int] | None = None
+        self._last_fingerprint: tuple[int, int, int] | None = None
 
     async def find(self) -> list[Found]:
-        self._seen = await self._state()
+        self._last_fingerprint = await self._fingerprint()
         async with await anyio.open_file(self.path, "rb") as file:
-            data = await file.read(_FILE_SIZE + 1)
-        if len(data) > _FILE_SIZE:
-            raise ValueError(f"{self.path} has more than {_FILE_SIZE} bytes; is it the right file?")
+            data = await file.read(_MAX_FILE_BYTES + 1)
+        if len(data) > _MAX_FILE_BYTES:
+            raise ValueError(f"{self.path} exceeds {_MAX_FILE_BYTES} bytes; is it the right file?")
         found = []
         for number, line in enumerate(data.decode("utf-8-sig").splitlines(), 1):
             text = line.partition("#")[0].strip()
@@ -126,14 +125,14 @@ class FileSource(Source):
         return found
 
     async def changed(self) -> None:
-        # Not every file system reports changed files.
-        same = await self._state() == self._seen
+        # Poll, because not every file system supports change notifications.
+        same = await self._fingerprint() == self._last_fingerprint
         while same:
             await anyio.sleep(self.interval)
-            same = await self._state() == self._seen
+            same = await self._fingerprint() == self._last_fingerprint
 
-    async def _state(self) -> tuple[int, int, int] | None:
-        """Return what differs once the file was written or replaced; None if it is not there."""
+    async def _fingerprint(self) -> tuple[int, int, int] | None:
+        """Return the file's modification time, size and inode, or None if it is missing."""
         try:
             found = await anyio.Path(self.path).stat()
         except OSError:

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Inside this node: inboxes, subscriptions to changes, and the events that it emits."""
+"""Node-local state: inboxes, membership watchers and telemetry reporting."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Changes of the membership, as callbacks and as a stream."""
+"""Membership change notifications: callbacks, streams and node monitors."""
 
 from __future__ import annotations
 
@@ -37,32 +37,36 @@ NodeDownReason: TypeAlias = Literal[
     "noconnection",
     "demonitored",
 ]
-"""Why a monitored node counts as down.
+"""The reason why a monitored node is considered down.
 
-`"leave"`: it has left the cluster, or was removed; `"evicted"`: a partial view had no room for it;
-`"closed"`: it closed the connection; `"failure"`: a connection broke; `"timeout"`: it was silent;
-`"shutdown"`: this node was left; `"noconnection"`: there was no connection when the monitor began;
-`"demonitored"`: the monitor was closed before.
+*   `"leave"`: the node left the cluster or was removed.
+*   `"evicted"`: it was evicted from a full partial view.
+*   `"closed"`: it closed the connection.
+*   `"failure"`: a connection failed.
+*   `"timeout"`: it stopped responding to heartbeats.
+*   `"shutdown"`: the local node stopped.
+*   `"noconnection"`: it was not connected when the monitor was created.
+*   `"demonitored"`: the monitor was closed before it fired.
 """
 
-_ENDS: Final = frozenset({"down", "leave", "neighbor_down"})
-"""Changes that end a monitor; the first one is its reason."""
+_DOWN_KINDS: Final = frozenset({"down", "leave", "neighbor_down"})
+"""The changes that fire a monitor. The first one to occur determines its reason."""
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of a peer: of its membership, or of its connections.
+    """A change in a peer's membership or connectivity.
 
     Attributes:
-        kind: `"join"` and `"leave"` are about membership; `"up"` and `"down"` about connections to
-            the peer: all there, or the last one gone; `"channel_up"` and `"channel_down"` the same
-            for one channel; `"neighbor_up"` and `"neighbor_down"` about this node's view, if it has
-            a partial one.
+        kind: `"join"` and `"leave"` are membership changes. `"up"` means that all connections to
+            the peer are established, and `"down"` that the last one has closed. `"channel_up"` and
+            `"channel_down"` mean the same for one channel. `"neighbor_up"` and `"neighbor_down"`
+            are changes to this node's partial view, if it has one.
         node: The peer's name.
-        channel: The channel's name, if it is about one.
-        reason: Why it is down: `"leave"`, `"evicted"`, `"closed"`, `"failure"`, `"timeout"` or
-            `"shutdown"`; None for all that is not about being down.
+        channel: The channel name, for channel changes.
+        reason: Why the peer is down: `"leave"`, `"evicted"`, `"closed"`, `"failure"`, `"timeout"`
+            or `"shutdown"`. None for other kinds of change.
     """
 
     kind: ChangeKind
@@ -72,16 +76,16 @@ class Change:
 
 
 class Subscription:
-    """Ends the calls that `Node.on_up` or `Node.on_down` has begun, when it is closed."""
+    """A handle that unregisters a callback of `Node.on_up`, `Node.on_down` or `Node.serve`."""
 
-    __slots__ = ("_end",)
+    __slots__ = ("_unregister",)
 
     def __init__(self, end: Callable[[], None]) -> None:
-        self._end: Callable[[], None] | None = end
+        self._unregister: Callable[[], None] | None = end
 
     def close(self) -> None:
-        """Call no more; closing twice is closing once."""
-        end, self._end = self._end, None
+        """Unregister the callback. This method is idempotent."""
+        end, self._unregister = self._unregister, None
         if end is not None:
             end()
 
@@ -93,16 +97,16 @@ class Subscription:
 
 
 class Changes:
-    """The changes of a cluster from now on, as an asynchronous iterator. Made by `Node.changes`.
+    """An asynchronous iterator of membership changes, returned by `Node.changes`.
 
         with node.changes() as changes:
             async for change in changes:
                 ...
 
-    It ends when it is closed or the node is left.
+    Iteration stops when the stream is closed or the node shuts down.
 
     Attributes:
-        dropped: Changes that were lost because the reader was too slow.
+        dropped: Number of changes dropped because the consumer was too slow.
     """
 
     __slots__ = (
@@ -134,7 +138,7 @@ class Changes:
         return self._items.popleft()
 
     def close(self) -> None:
-        """End it; what it holds can still be read."""
+        """Close the stream. Buffered changes can still be read."""
         if not self._closed:
             self._closed = True
             self._on_close(self)
@@ -165,8 +169,8 @@ class NodeDown:
 
     Attributes:
         node: The node's name.
-        reason: Why it counts as down.
-        at: When this node noticed, in seconds since 1970.
+        reason: Why it is considered down.
+        at: When this node noticed, as a Unix timestamp in seconds.
     """
 
     node: str
@@ -175,38 +179,38 @@ class NodeDown:
 
 
 class NodeMonitor:
-    """Reports once when and why a node is down. Made by `Node.monitor_node`.
+    """A one-shot monitor that reports when a node goes down, returned by `Node.monitor_node`.
 
         with node.monitor_node("n1@127.0.0.1") as monitor:
             down = await monitor.down()
 
-    It is `partisan:monitor_node/2` of the original, with the reason.
+    This corresponds to Erlang's `partisan:monitor_node/2`, but also reports the reason.
 
     Attributes:
         node: The node's name.
     """
 
-    __slots__ = ("_down", "_end", "_over", "node")
+    __slots__ = ("_down", "_fired", "_unregister", "node")
     _down: NodeDown
 
     def __init__(self, node: str, end: Callable[[NodeMonitor], None]) -> None:
         self.node: str = node
-        self._end = end
-        self._over = anyio.Event()
+        self._unregister = end
+        self._fired = anyio.Event()
 
     @property
     def ended(self) -> bool:
-        """Whether the node is down, or the monitor closed."""
-        return self._over.is_set()
+        """Whether the monitor has fired or was closed."""
+        return self._fired.is_set()
 
     async def down(self) -> NodeDown:
-        """Wait until the node is down; return at once if it was meanwhile, or never was up."""
-        await self._over.wait()
+        """Wait until the node is down. Return immediately if the monitor has already fired."""
+        await self._fired.wait()
         return self._down
 
     def close(self) -> None:
-        """End the monitor; closing twice is closing once."""
-        self._ended("demonitored")
+        """Cancel the monitor. This method is idempotent."""
+        self._fire("demonitored")
 
     def __enter__(self) -> Self:
         return self
@@ -214,15 +218,15 @@ class NodeMonitor:
     def __exit__(self, *exc: object) -> None:
         self.close()
 
-    def _ended(self, reason: NodeDownReason) -> None:
+    def _fire(self, reason: NodeDownReason) -> None:
         if not self.ended:
             self._down = NodeDown(self.node, reason, time.time())
-            self._end(self)
-            self._over.set()
+            self._unregister(self)
+            self._fired.set()
 
 
 class Watchers:
-    """The callbacks, streams and monitors that get changes of the membership."""
+    """Dispatches membership changes to callbacks, streams and monitors."""
 
     def __init__(self) -> None:
         self._monitors: dict[str, dict[NodeMonitor, None]] = {}
@@ -232,11 +236,11 @@ class Watchers:
         self._closed = False
 
     def call(
-        self, wanted: Callable[[Change], bool], callback: Callable[[Change], object]
+        self, matches: Callable[[Change], bool], callback: Callable[[Change], object]
     ) -> Subscription:
-        """Call whenever a change is wanted, until the subscription is closed."""
+        """Register a callback for the changes that match a predicate."""
         key = object()
-        self._callbacks[key] = (wanted, callback)
+        self._callbacks[key] = (matches, callback)
 
         def end() -> None:
             self._callbacks.pop(key, None)
@@ -250,7 +254,7 @@ class Watchers:
         channel: str | None,
         callback: Callable[[Change], object],
     ) -> Subscription:
-        """Call at each change of a kind, of a node or any; see `Node.on_up`."""
+        """Register a callback for one kind of change; see `Node.on_up`."""
         if iscoroutinefunction(callback):
             raise TypeError(
                 f"{callback!r} is a coroutine function, but callbacks are not awaited; "
@@ -264,7 +268,7 @@ class Watchers:
         )
 
     def stream(self, capacity: int) -> Changes:
-        """Make a stream of all changes."""
+        """Create a stream of all changes."""
         changes = Changes(capacity, self._streams.remove)
         self._streams.append(changes)
         if self._closed:
@@ -272,11 +276,11 @@ class Watchers:
         return changes
 
     def monitor(self, node: str, *, connected: bool) -> NodeMonitor:
-        """Monitor a node; the monitor has ended already if there is no connection to it."""
+        """Create a node monitor, which fires immediately if the node is not connected."""
         monitor = NodeMonitor(node, self._demonitor)
         self._monitors.setdefault(node, {})[monitor] = None
         if not connected:
-            monitor._ended("noconnection")
+            monitor._fire("noconnection")
         return monitor
 
     def _demonitor(self, monitor: NodeMonitor) -> None:
@@ -285,28 +289,28 @@ class Watchers:
         if not monitors:
             del self._monitors[monitor.node]
 
-    def _end_monitors(self, node: str, reason: NodeDownReason) -> None:
+    def _fire_monitors(self, node: str, reason: NodeDownReason) -> None:
         for monitor in [*self._monitors.get(node, ())]:
-            monitor._ended(reason)
+            monitor._fire(reason)
 
     def publish(self, change: Change) -> None:
-        """Pass on a change. A callback that raises is logged, and called again the next time."""
-        if change.kind in _ENDS and self._monitors:
-            self._end_monitors(change.node, cast("NodeDownReason", change.reason or "leave"))
+        """Dispatch a change. If a callback raises, the error is logged and it stays registered."""
+        if change.kind in _DOWN_KINDS and self._monitors:
+            self._fire_monitors(change.node, cast("NodeDownReason", change.reason or "leave"))
         for stream in self._streams:
             stream._put(change)
-        for wanted, callback in [*self._callbacks.values()]:
-            if wanted(change):
+        for matches, callback in [*self._callbacks.values()]:
+            if matches(change):
                 try:
                     callback(change)
-                except Exception:  # noqa: BLE001 - whatever it is, it is not the cluster's affair
+                except Exception:  # noqa: BLE001 - application errors must not stop the node
                     _log.exception("a callback failed on %r", change)
 
     def close(self) -> None:
-        """End all streams and monitors, and forget the callbacks."""
+        """Fire all monitors, close all streams and unregister all callbacks."""
         self._closed = True
         for node in [*self._monitors]:
-            self._end_monitors(node, "shutdown")
+            self._fire_monitors(node, "shutdown")
         self._callbacks.clear()
         for stream in [*self._streams]:
             stream.close()

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a program calls: messages, requests, calls, joining, broadcasts."""
+"""The implementation behind `Node`: messaging, requests, RPC, broadcasts and the lifecycle."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The present state of a node, measured from time to time by a poller."""
+"""Polled gauges for a node's connections, message queues, views and broadcast trees."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ _Series: TypeAlias = "tuple[Event[Any, Any], str, tuple[tuple[str, str], ...]]"
 """An event, the key of its measurement, and its metadata."""
 
 _numbers: Final = itertools.count(1)
-# Our choice: how often a look at what another thread changes meanwhile is tried.
-_ATTEMPTS: Final = 10
+# The node's thread may modify a dictionary during a snapshot, which then has to be retried.
+_MAX_SNAPSHOT_ATTEMPTS: Final = 10
 _TOTALS: Final = (
     events.QUEUE_RETRANSMITTED_COUNT,
     events.QUEUE_RETRANSMITTED_BYTES,
     events.QUEUE_DELIVERED_COUNT,
     events.QUEUE_DELIVERED_BYTES,
 )
-"""What these count stays true when the peer has left."""
+"""Cumulative totals, which must not be reset to 0 when a peer leaves."""
 
 
 class Gauges:
-    """The gauges of one node. A series that has ended is reported once more, as 0."""
+    """The gauges of one node. A series that disappears is reported one last time, as 0."""
 
     def __init__(self, driver: Callable[[], Driver]) -> None:
         self._driver = driver
@@ -41,43 +41,45 @@ class Gauges:
         self._opened = 0
 
     def poll_with(self, poller: Poller, period: float | None) -> str:
-        """Let a poller take them; return the measurement's name there."""
+        """Add the gauges to a poller, and return the name of the measurement."""
         name = f"partisan.gauges.n{next(_numbers)}"
         poller.add(name, self.measure, period=period)
         return name
 
     async def measure(self) -> None:
-        """Execute all the events; the poller may be in another thread than the node."""
-        for attempt in range(_ATTEMPTS):
+        """Emit all gauge events. The poller may call this from another thread than the node's."""
+        for attempt in range(_MAX_SNAPSHOT_ATTEMPTS):
             opened = self._driver().opened
             try:
-                found = self._look(opened - self._opened)
+                values = self._snapshot(opened - self._opened)
                 break
-            except RuntimeError:  # a dictionary has changed meanwhile
-                if attempt == _ATTEMPTS - 1:
+            except RuntimeError:  # a dictionary changed during iteration
+                if attempt == _MAX_SNAPSHOT_ATTEMPTS - 1:
                     raise
         self._opened = opened
-        ended = dict.fromkeys(self._reported - found.keys(), 0)
-        self._reported = {each for each in found if each[0] not in _TOTALS}
-        for (event, measurement, metadata), value in {**found, **ended}.items():
+        ended = dict.fromkeys(self._reported - values.keys(), 0)
+        self._reported = {each for each in values if each[0] not in _TOTALS}
+        for (event, measurement, metadata), value in {**values, **ended}.items():
             event.execute({measurement: value}, dict(metadata))
 
-    def _look(self, opened: int) -> Counter[_Series]:
+    def _snapshot(self, opened: int) -> Counter[_Series]:
         driver = self._driver()
         core, node = driver.core, str(driver.name)
-        found: Counter[_Series] = Counter()
+        values: Counter[_Series] = Counter()
 
-        def add(event: Event[Any, Any], value: int, of: str = "count", **where: str) -> None:
-            found[event, of, (("node", node), *where.items())] += value
+        def add(
+            event: Event[Any, Any], value: int, measurement: str = "count", **tags: str
+        ) -> None:
+            values[event, measurement, (("node", node), *tags.items())] += value
 
         links = [*driver.links.values()]
         for link in links:
             if link.peer is not None and link.channel is not None:
-                where = {"peer": link.peer, "channel": link.channel, "side": link.side}
-                add(events.CONNECTION_CONNECTIONS, 1, **where)
+                tags = {"peer": link.peer, "channel": link.channel, "side": link.side}
+                add(events.CONNECTION_CONNECTIONS, 1, **tags)
         add(events.CONNECTION_MONITORS, len(core.remote))
         add(events.CONNECTION_NEW, opened)
-        add(events.CONNECTION_OUTSTANDING, driver.dialler.under_way)
+        add(events.CONNECTION_OUTSTANDING, driver.dialer.in_progress)
         add(events.CONNECTION_OWNERS, len(links))
         if isinstance(core, OverlayCore):
             passive = getattr(core.overlay, "passive", ())
@@ -88,7 +90,7 @@ class Gauges:
         trees = core.trees.plumtree
         add(events.PLUMTREE_BROADCAST_OUTSTANDING, trees.outstanding)
         add(events.PLUMTREE_BROADCAST_ALL_MEMBERS, len(core.specs()))
-        # New trees begin with every neighbor eager.
+        # In a new tree, every neighbor is eager.
         add(events.PLUMTREE_BROADCAST_NEWEAGERS, len(trees.neighbors))
         add(events.PLUMTREE_BROADCAST_LAZY_SETS, 0)
         for root in trees.roots:
@@ -96,13 +98,13 @@ class Gauges:
             add(events.PLUMTREE_BROADCAST_LAZY_SETS, len(trees.lazy(root)), root=str(root))
         for stream in [*core.delivery.streams()]:
             unsent, unsent_bytes = stream.unsent, stream.unsent_bytes
-            where = {"peer": str(stream.peer), "channel": str(stream.channel)}
-            add(events.QUEUE_UNACKNOWLEDGED_COUNT, len(stream) - unsent, **where)
-            add(events.QUEUE_UNACKNOWLEDGED_BYTES, stream.bytes - unsent_bytes, "bytes", **where)
-            add(events.QUEUE_UNDELIVERED_COUNT, unsent, **where)
-            add(events.QUEUE_UNDELIVERED_BYTES, unsent_bytes, "bytes", **where)
-            add(events.QUEUE_RETRANSMITTED_COUNT, stream.retransmitted, **where)
-            add(events.QUEUE_RETRANSMITTED_BYTES, stream.retransmitted_bytes, "bytes", **where)
-            add(events.QUEUE_DELIVERED_COUNT, stream.delivered, **where)
-            add(events.QUEUE_DELIVERED_BYTES, stream.delivered_bytes, "bytes", **where)
-        return found
+            tags = {"peer": str(stream.peer), "channel": str(stream.channel)}
+            add(events.QUEUE_UNACKNOWLEDGED_COUNT, len(stream) - unsent, **tags)
+            add(events.QUEUE_UNACKNOWLEDGED_BYTES, stream.bytes - unsent_bytes, "bytes", **tags)
+            add(events.QUEUE_UNDELIVERED_COUNT, unsent, **tags)
+            add(events.QUEUE_UNDELIVERED_BYTES, unsent_bytes, "bytes", **tags)
+            add(events.QUEUE_RETRANSMITTED_COUNT, stream.retransmitted, **tags)
+            add(events.QUEUE_RETRANSMITTED_BYTES, stream.retransmitted_bytes, "bytes", **tags)
+            add(events.QUEUE_DELIVERED_COUNT, stream.delivered, **tags)
+            add(events.QUEUE_DELIVERED_BYTES, stream.delivered_bytes, "bytes", **tags)
+        return values

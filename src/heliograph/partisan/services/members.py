@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The members of a cluster as a node shows them, and its connections to them."""
+"""Snapshots of a node's membership and connections, as returned by the public API."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A node of the cluster, as this node knows it.
+    """A cluster member, as seen by this node.
 
     Attributes:
-        name: Its name.
-        listen_addrs: Addresses it listens at, as texts.
-        state: `"self"`; or which connections to it are there: `"up"` for all, `"partial"` for some,
-            `"down"` for none.
-        downs: How often its last connection was lost lately (within `ProtocolConfig.flap_window`)
-            though neither side meant to.
+        name: The node name.
+        listen_addrs: Its listen addresses, as `host:port` strings.
+        state: `"self"` for this node. For a peer, `"up"` if all connections are established,
+            `"partial"` if some are, and `"down"` if none are.
+        downs: The flap count: how often the peer disconnected unexpectedly within
+            `ProtocolConfig.flap_window`.
     """
 
     name: str
@@ -40,11 +40,11 @@ class Connection:
     """One open connection.
 
     Attributes:
-        socket: Its number, as events have it.
-        peer: Name of the node at the other end; None before its hello.
-        channel: The channel's name; None before the hello.
-        side: `"client"` if this node dialled, `"server"` if it was dialled.
-        peer_addr: Address of the other end.
+        socket: The connection ID, as reported in events.
+        peer: The peer's name, or None before the handshake.
+        channel: The channel name, or None before the handshake.
+        side: `"client"` for an outgoing connection, `"server"` for an incoming one.
+        peer_addr: The remote address.
     """
 
     socket: int
@@ -55,8 +55,8 @@ class Connection:
 
 
 def members_of(core: BaseCore) -> list[Member]:
-    """Return the members of a node's cluster, itself included, in the order of their names."""
-    found: dict[str, Member] = {}
+    """Return the cluster members, including the node itself, sorted by name."""
+    members: dict[str, Member] = {}
     for spec in core.specs():
         peer = core.peers.get(spec.name)
         state: Literal["self", "up", "partial", "down"] = "down"
@@ -65,14 +65,14 @@ def members_of(core: BaseCore) -> list[Member]:
         elif peer is not None and peer.connected:
             state = "up" if peer.up else "partial"
         downs = 0 if peer is None else peer.recent_downs(time.monotonic_ns())
-        # A node that came back elsewhere may have an entry for each time.
-        true = core.spec if state == "self" else spec if peer is None else peer.spec
-        found[str(spec.name)] = Member(str(spec.name), tuple(addresses(true)), state, downs)
-    return [found[name] for name in sorted(found)]
+        # A node that restarted at another address may have several entries, so use its latest spec.
+        latest = core.spec if state == "self" else spec if peer is None else peer.spec
+        members[str(spec.name)] = Member(str(spec.name), tuple(addresses(latest)), state, downs)
+    return [members[name] for name in sorted(members)]
 
 
 def connections_of(links: Mapping[int, Link]) -> list[Connection]:
-    """Return a node's connections in the order in which they were made."""
+    """Return a node's connections, oldest first."""
     return [
         Connection(link.number, link.peer, link.channel, link.side, link.peer_addr)
         for _, link in sorted(links.items())

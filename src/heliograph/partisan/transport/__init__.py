@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where bytes are handled: connections, queues, TLS and the state file."""
+"""The I/O layer of a node: connections, framing, flow control, TLS and the state file."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Faults on sockets, for tests: a transport that treats a link's frames as a script says."""
+"""Fault injection on real sockets: a transport wrapper that applies a `Faults` script."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from heliograph.partisan.transport.loops import Timer
 
 _length: Final = Struct(">I").unpack_from
-_HELD: Final = 65_536
-"""Frames that one connection holds back; one more ends it."""
-_PAUSE: Final = 1_000_000
-"""Nanoseconds after which something that is held back is looked at again."""
+_MAX_HELD_FRAMES: Final = 65_536
+"""The connection is aborted if it has to hold back more frames than this."""
+_RECHECK_INTERVAL_NS: Final = 1_000_000
+"""Minimum time between checks whether held frames can be released."""
 
 
 class FaultyTransport:
-    """Stands before a link's transport, and changes the frames that this link sends."""
+    """Wraps a link's transport to drop, duplicate, delay or reorder its outgoing frames."""
 
     def __init__(
         self,
@@ -43,49 +43,49 @@ class FaultyTransport:
         self._faults = faults
         self._now = now
         self._call_at = call_at
-        self._part = bytearray()
+        self._buffer = bytearray()
         self._held: list[tuple[int, int, bytes]] = []
         self._order = count()
-        self._clear_at = 0
+        self._last_ordered_at = 0
         self._timer: Timer | None = None
-        self._last: Callable[[], object] | None = None
+        self._on_drained: Callable[[], object] | None = None
 
     # -- Writing ----------------------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        part = self._part
-        part += data
+        buffer = self._buffer
+        buffer += data
         at = 0
-        while len(part) - at >= 4:
-            after = at + 4 + _length(part, at)[0]
-            if after > len(part):
+        while len(buffer) - at >= 4:
+            after = at + 4 + _length(buffer, at)[0]
+            if after > len(buffer):
                 break
-            self._frame(bytes(part[at:after]))
+            self._schedule_frame(bytes(buffer[at:after]))
             at = after
-        del part[:at]
+        del buffer[:at]
         self._release()
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:
         self.write(b"".join(list_of_data))
 
-    def _frame(self, frame: bytes) -> None:
+    def _schedule_frame(self, frame: bytes) -> None:
         now = self._now()
         message = frame_tag(frame[:256], 4) == "forward_message"
         way = self._faults.way(self._node, self._link.peer or "", now, message=message)
         for delay in way.delays:
             at = now + delay
             if not way.overtaken:
-                at = self._clear_at = max(at, self._clear_at)
+                at = self._last_ordered_at = max(at, self._last_ordered_at)
             heapq.heappush(self._held, (at, next(self._order), frame))
-        if len(self._held) > _HELD:
+        if len(self._held) > _MAX_HELD_FRAMES:
             self._transport.abort()
 
     def _release(self) -> None:
-        """Write what is due, and see when to look again."""
+        """Write the frames that are due, and schedule the next check."""
         now = self._now()
         held = self._held
         if self._transport.is_closing():
-            held.clear()  # the connection is gone, and takes along what was under way
+            held.clear()  # frames in flight are lost with the connection
         apart = self._faults.apart(self._node, self._link.peer or "", now)
         while held and held[0][0] <= now and not apart:
             self._transport.write(heapq.heappop(held)[2])
@@ -93,35 +93,35 @@ class FaultyTransport:
             self._timer.cancel()
             self._timer = None
         if held:
-            at = max(held[0][0], now + _PAUSE)
+            at = max(held[0][0], now + _RECHECK_INTERVAL_NS)
             self._timer = self._call_at(at, self._release)
-        elif self._last is not None:
-            last, self._last = self._last, None
-            last()
+        elif self._on_drained is not None:
+            callback, self._on_drained = self._on_drained, None
+            callback()
 
-    # -- The end ----------------------------------------------------------------------------------
+    # -- Closing ----------------------------------------------------------------------------------
 
-    def _finally(self, last: Callable[[], object]) -> None:
-        self._last = last
+    def _after_draining(self, callback: Callable[[], object]) -> None:
+        self._on_drained = callback
         self._release()
 
     def close(self) -> None:
-        self._finally(self._transport.close)
+        self._after_draining(self._transport.close)
 
     def write_eof(self) -> None:
-        self._finally(self._write_eof)
+        self._after_draining(self._write_eof)
 
     def _write_eof(self) -> None:
         try:
             self._transport.write_eof()
-        except OSError:  # the peer has reset the connection meanwhile
+        except OSError:  # the peer has reset the connection
             self._transport.abort()
 
     def abort(self) -> None:
         self._held.clear()
-        self._last = None
+        self._on_drained = None
         self._transport.abort()
 
     def __getattr__(self, name: str) -> Any:
-        """Return all else as the transport has it."""
+        """Delegate all other attributes to the wrapped transport."""
         return getattr(self._transport, name)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The addresses at which a node accepts connections."""
+"""The listening sockets of a node."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from heliograph.partisan.transport.link import Link
     from heliograph.partisan.transport.loops import Listener, Loop
 
-_ACCEPTING: Final = 3
-"""Turns of the loop until a connection that the listener had accepted already is there."""
+_ACCEPT_LOOP_ITERATIONS: Final = 3
+"""Loop iterations that it takes for an accepted socket to become a link."""
 
 
 class PlaintextWarning(UserWarning):
-    """Any program that reaches the node's address can send to every name; nothing is encrypted."""
+    """The node listens beyond loopback without TLS, so any client can connect and send messages."""
 
 
 class Listeners:
@@ -49,52 +49,52 @@ class Listeners:
         context: ssl.SSLContext | None,
         handshake: float,
     ) -> list[ListenAddr]:
-        """Take an address, and return what others may connect to. It accepts nothing yet.
+        """Bind an address without accepting connections yet, and return the bound addresses.
 
         Raises:
-            ListenError: The node cannot listen there.
+            ListenError: The address cannot be bound.
         """
-        with self._explained(f"{host}:{port}"):
+        with self._as_listen_error(f"{host}:{port}"):
             listener = await loop.listen(host, port, make_link, context, handshake)
-        found = []
+        bound = []
         for at, number in listener.addresses:
             address = ListenAddr(at.partition("%")[0], number)
-            found.append(address)
+            bound.append(address)
             if context is None and not ip_address(address.host).is_loopback:
                 warnings.warn(
-                    f"{self._node} listens at {address} without TLS: any program that connects can "
-                    "send to every name; give tls=, or listen at a loopback address",
+                    f"{self._node} listens on {address} without TLS: any client that connects can "
+                    "send to every registered name; pass tls=, or listen on a loopback address",
                     PlaintextWarning,
                     stacklevel=2,
                 )
             self._reporter.opened(str(address), tls=context is not None)
             self.opened[str(address)] = (listener, time.monotonic_ns())
-        return found
+        return bound
 
     async def serve(self) -> None:
-        """Begin to accept connections."""
+        """Start accepting connections."""
         for address, (listener, _) in self.opened.items():
-            with self._explained(address):
+            with self._as_listen_error(address):
                 await listener.serve()
 
     @contextmanager
-    def _explained(self, where: str) -> Iterator[None]:
+    def _as_listen_error(self, address: str) -> Iterator[None]:
         try:
             yield
         except (OSError, OverflowError) as error:
-            why = reason_of(error) if isinstance(error, OSError) else error
+            reason = reason_of(error) if isinstance(error, OSError) else error
             raise ListenError(
-                f"{self._node} cannot listen at {where}: {why}; choose another address, or port 0"
+                f"{self._node} cannot listen at {address}: {reason}; choose another one, or port 0"
             ) from error
 
     async def close(self) -> None:
-        """Accept no more. Connections that were accepted already are given their links."""
+        """Close the listeners, after already accepted connections have become links."""
         if not self.opened:
             return
         for listener, _ in self.opened.values():
             listener.pause()
         with anyio.CancelScope(shield=True):
-            for _ in range(_ACCEPTING):
+            for _ in range(_ACCEPT_LOOP_ITERATIONS):
                 await anyio.lowlevel.checkpoint()
         for address, (listener, opened) in self.opened.items():
             listener.close()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which peers may connect: by address, by name, by certificate, and how many."""
+"""Admission control: peer and network allowlists, certificate names and connection limits."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ if TYPE_CHECKING:
     from heliograph.partisan.transport.tls import Tls
     from heliograph.partisan.wire.messages import Message
 
-_UNNAMED: Final = 64
-"""Messages of the protocol kept of a peer whose name is not known yet."""
+_MAX_MESSAGES_BEFORE_HELLO: Final = 64
+"""How many control messages are buffered from a peer that has not identified itself."""
 
 
-class Entrance:
-    """Lets connections in, and counts those that were accepted."""
+class AdmissionControl:
+    """Decides which connections to admit, and counts the incoming ones."""
 
     def __init__(self, admission: Admission, limits: Limits, tls: Tls | None) -> None:
         self._admission = admission
         self._limits = limits
         self._bind_names = tls is not None and tls.bind_names
         self._accepted: Counter[str] = Counter()
-        self._unnamed: dict[int, list[Message]] = {}
+        self._before_hello: dict[int, list[Message]] = {}
         # Whether a peer's name must be known before its messages are delivered.
         self.strict: bool = admission.peers is not None or self._bind_names
 
     def accepts(self, link: Link) -> bool:
-        """Count an accepted connection, and return whether it may stay."""
+        """Count an incoming connection, and return whether the limits and networks allow it."""
         host = _host(link)
         self._accepted[host] += 1
         return (
@@ -42,40 +42,40 @@ class Entrance:
         )
 
     def closed(self, link: Link) -> None:
-        """Count an accepted connection no more."""
+        """Stop counting an incoming connection."""
         host = _host(link)
         self._accepted[host] -= 1
         if not self._accepted[host]:
             del self._accepted[host]
-        self._unnamed.pop(link.number, None)
+        self._before_hello.pop(link.number, None)
 
     def admitted(self, link: Link, messages: tuple[Message, ...]) -> tuple[Message, ...]:
-        """Return the messages that the protocol may have from a peer that has no name yet.
+        """Filter the control messages of a peer that has not been identified yet.
 
-        If names matter, there are none until the peer has given its own.
+        If admission depends on the name, messages are buffered until the peer's hello arrives.
 
         Raises:
-            PermissionError: The peer may not have the name that it gives.
+            PermissionError: The name in the hello is not allowed.
         """
         if self.strict:
-            waiting = self._unnamed.setdefault(link.number, [])
-            waiting += messages[: _UNNAMED - len(waiting)]
+            waiting = self._before_hello.setdefault(link.number, [])
+            waiting += messages[: _MAX_MESSAGES_BEFORE_HELLO - len(waiting)]
             if not any(type(message) is ClientHello for message in waiting):
                 return ()
-            messages = tuple(self._unnamed.pop(link.number))
+            messages = tuple(self._before_hello.pop(link.number))
         for message in messages:
-            if type(message) is ClientHello and not self.may_be(link, message.node):
+            if type(message) is ClientHello and not self.allows_name(link, message.node):
                 link.peer, link.channel = str(message.node), str(message.channel)
-                raise PermissionError(f"{message.node} is not a peer that may connect")
+                raise PermissionError(f"{message.node} is not allowed to connect")
         return messages
 
-    def may_dial(self, peer: str) -> None:
-        """Check that this node may connect to a peer."""
+    def check_outgoing(self, peer: str) -> None:
+        """Raise `PermissionError` unless this node may connect to the peer."""
         if not self._admission.admits_peer(peer):
-            raise PermissionError(f"{peer} is not among the peers that Admission lets in")
+            raise PermissionError(f"{peer} is not listed in Admission.peers")
 
-    def may_be(self, link: Link, peer: str) -> bool:
-        """Return whether the peer at the other end may have this name."""
+    def allows_name(self, link: Link, peer: str) -> bool:
+        """Return whether the allowlist and the link's certificate permit this node name."""
         if not self._admission.admits_peer(peer):
             return False
         if not self._bind_names:

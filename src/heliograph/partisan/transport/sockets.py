@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Connections to peers that never close without data.
+"""Outgoing sockets that never close without having carried data.
 
-If a connection closes before it has carried any data, an Erlang node ends its listener, and all
-connections that it has accepted. A cancelled task can do that unseen: the system has connected, but
-the event loop has not noticed yet. So a cancelled connect sends an empty frame before it closes.
+If a connection closes before it has carried any data, an Erlang node's listener crashes, along with
+all connections that it has accepted. Cancellation can cause this when the kernel has connected but
+the event loop hasn't noticed yet, so a canceled connect sends an empty frame before it closes.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from anyio.abc import ByteStream, SocketStream
 
 _EMPTY_FRAME: Final = b"\0\0\0\0"
-"""The shortest data that a peer accepts."""
+"""The smallest frame that a peer accepts."""
 
 
 async def connected_socket(host: str, port: int) -> socket.socket:
@@ -39,7 +39,7 @@ async def connected_socket(host: str, port: int) -> socket.socket:
         if failure:
             raise OSError(failure, os.strerror(failure))
     except BaseException:
-        with connection, suppress(OSError):  # it is not connected: then the peer accepts nothing
+        with connection, suppress(OSError):  # if it isn't connected, the peer is unaffected
             connection.send(_EMPTY_FRAME)
         raise
     return connection
@@ -48,13 +48,13 @@ async def connected_socket(host: str, port: int) -> socket.socket:
 async def connected_stream(host: str, port: int) -> SocketStream:
     """Return a stream that is connected to an IP address."""
     connection = await connected_socket(host, port)
-    with anyio.CancelScope(shield=True):  # waits for the event loop alone
+    with anyio.CancelScope(shield=True):  # doesn't wait for the peer
         stream = await anyio.abc.SocketStream.from_socket(connection)
-    return stream  # noqa: RET504 - mypy takes a scope for one that may swallow exceptions
+    return stream  # noqa: RET504 - mypy assumes that a cancel scope may swallow exceptions
 
 
 async def close(stream: ByteStream, *, carried: bool) -> None:
-    """Close a connection, also in a cancelled task. One without data carries some first."""
+    """Close a stream, even in a canceled task. Send an empty frame if it has carried no data."""
     with anyio.CancelScope(shield=True):
         if not carried:
             with suppress(anyio.BrokenResourceError, anyio.EndOfStream):

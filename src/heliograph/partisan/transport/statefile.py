@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The file that keeps a node's membership over restarts."""
+"""The state file, which persists a node's membership across restarts."""
 
 from __future__ import annotations
 
@@ -21,38 +21,38 @@ if TYPE_CHECKING:
 
 _log: Final = logging.getLogger("heliograph.partisan")
 
-# Our choice; the membership of ten thousand nodes takes a tenth of it.
-_MOST: Final = 16 * 1024 * 1024
-_RETRY: Final = 5.0  # seconds after a failure
+# About ten times the size of a membership of ten thousand nodes.
+_MAX_FILE_BYTES: Final = 16 * 1024 * 1024
+_RETRY_DELAY_S: Final = 5.0
 
 
 class StateFile:
-    """Keeps the newest state; a file that is read holds one whole state, never a part."""
+    """Writes the latest membership state atomically, so that readers never see a partial one."""
 
     def __init__(
         self, path: Path | None, failed: Callable[[OSError], object] = lambda _: None
     ) -> None:
         self._path = path
-        self._failed = failed
-        self.failure: OSError | None = None  # why the newest state is not on disk
+        self._on_failure = failed
+        self.failure: OSError | None = None  # why the latest state is not on disk
         self._unsaved: Term = None
-        self._released: anyio.Event | None = None
+        self._write_finished: anyio.Event | None = None
         self.busy: bool = False
 
     def load(self) -> Term:
-        """Return what was kept; None if there is no file.
+        """Return the saved state, or None if there is no file.
 
         Raises:
-            OSError: It cannot be read.
-            StateError: It is something else.
+            OSError: The file cannot be read.
+            StateError: The file doesn't contain a valid membership state.
         """
         if self._path is None or not self._path.exists():
             return None
         try:
-            content = read_bytes(self._path, _MOST)
+            content = read_bytes(self._path, _MAX_FILE_BYTES)
         except ValueError as error:
             raise StateError(
-                f"{self._path} holds no membership: {error}. Remove the file to start without one",
+                f"invalid state file {self._path}: {error}. Remove it to reset the membership",
                 self._path.stat().st_size,
             ) from error
         try:
@@ -60,14 +60,14 @@ class StateFile:
             MembershipState.parse(state)
         except (DecodeError, StateError) as error:
             raise StateError(
-                f"{self._path} holds no membership: {error.reason}. "
-                "Remove the file to start without one",
+                f"invalid state file {self._path}: {error.reason}. "
+                "Remove it to reset the membership",
                 error.term if isinstance(error, StateError) else content,
             ) from error
         return state
 
     def keep(self, state: Term) -> bool:
-        """Store a state; return whether to start a task that writes it."""
+        """Queue a state for writing. Return whether the caller must start a `write` task."""
         if self._path is None:
             return False
         self._unsaved = state
@@ -76,10 +76,7 @@ class StateFile:
         return start
 
     async def write(self) -> None:
-        """Write the newest state until there is none that was not written.
-
-        After a failure it tries again, with the newest state.
-        """
+        """Write the latest state until none is pending, retrying after failures."""
         assert self._path is not None  # otherwise `keep` starts no task
         try:
             while self._unsaved is not None:
@@ -88,28 +85,28 @@ class StateFile:
                     with anyio.CancelScope(shield=True):
                         await anyio.to_thread.run_sync(write_bytes, self._path, encode(state))
                 except OSError as error:
-                    if self._unsaved is None:  # otherwise a newer one came meanwhile
+                    if self._unsaved is None:  # unless a newer state was queued in the meantime
                         self._unsaved = state
-                    if self.failure is None:  # once, not with each attempt
-                        text = "%s; a restart would not find the cluster by this file; trying again"
+                    if self.failure is None:  # only log the first of consecutive failures
+                        text = "%s; the membership would not survive a restart; retrying"
                         _log.warning(text, error)
                     self.failure = error
-                    self._failed(error)
-                    self._release()
-                    await anyio.sleep(_RETRY)
+                    self._on_failure(error)
+                    self._wake_waiters()
+                    await anyio.sleep(_RETRY_DELAY_S)
                 else:
                     self.failure = None
         finally:
             self.busy = False
-            self._release()
+            self._wake_waiters()
 
-    def _release(self) -> None:
-        if self._released is not None:
-            self._released.set()
-            self._released = None
+    def _wake_waiters(self) -> None:
+        if self._write_finished is not None:
+            self._write_finished.set()
+            self._write_finished = None
 
     async def saved(self) -> None:
-        """Wait until nothing is left to be written, or it cannot be."""
+        """Wait until no write is pending, or writing has failed."""
         while self.busy and self.failure is None:
-            self._released = released = self._released or anyio.Event()
-            await released.wait()
+            self._write_finished = finished = self._write_finished or anyio.Event()
+            await finished.wait()

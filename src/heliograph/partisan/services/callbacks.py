@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls functions that the application gave to the node, so that none of them can end the node.
+"""Isolation of application callbacks, so that their exceptions can't stop the node.
 
-A task that ends with `CancelledError` or `SystemExit` takes its task group with it, and the node's
-task group is the node. So whatever such a function raises becomes a result here.
+A task that raises `CancelledError` or `SystemExit` would bring down the node's task group, so
+exceptions from application code are converted to results.
 """
 
 from __future__ import annotations
@@ -20,56 +20,56 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
 
-async def outcome(
+async def call_guarded(
     function: Callable[..., Any], arguments: Iterable[Any], seconds: float
 ) -> Ok[Any] | Error[BaseException] | None:
-    """Call a function, await what it returns if need be, and return its result or its failure.
+    """Call a function, await its result if necessary, and return `Ok` or `Error`.
 
-    None stands for a function that took too long.
+    Return None if the function did not finish within `seconds`.
     """
-    found: Ok[Any] | Error[BaseException]
+    wrapped: Ok[Any] | Error[BaseException]
     with anyio.move_on_after(seconds) as limit:
         try:
             result = function(*arguments)
             if inspect.isawaitable(result):
                 result = await result
-            found = Ok(result)
+            wrapped = Ok(result)
         except (GeneratorExit, KeyboardInterrupt):
             raise
         except BaseException as error:
-            # The node ends, or the time is over: then it is no failure of the function.
+            # Cancellation by a shutdown or by the timeout is not a failure of the function.
             if isinstance(error, anyio.get_cancelled_exc_class()) and _cancelled():
                 raise
-            found = Error(error)
+            wrapped = Error(error)
         if not _cancelled():
-            await _take_back_cancellation()
+            await _uncancel_current_task()
     if limit.cancel_called or anyio.current_time() >= limit.deadline:
         return None
-    return found
+    return wrapped
 
 
-def shown(error: BaseException) -> str:
-    """Return an error's type and text. Its text may fail, too."""
+def describe_error(error: BaseException) -> str:
+    """Format an exception's type and message, even if its `__str__` raises."""
     name = type(error).__name__
     try:
         return f"{name}: {error}"
-    except Exception:  # noqa: BLE001 - an error of the application's own
-        return f"{name}, whose text cannot be read"
+    except Exception:  # noqa: BLE001 - `__str__` is application code
+        return f"{name}: <str() failed>"
 
 
 def _cancelled() -> bool:
-    """Return whether a cancel scope wants this task to end."""
+    """Return whether an enclosing cancel scope has been canceled."""
     return anyio.current_effective_deadline() == float("-inf")
 
 
-async def _take_back_cancellation() -> None:
-    """Go on if the function has cancelled the task it runs in, which is the node's."""
+async def _uncancel_current_task() -> None:
+    """Undo the cancellation if the function canceled its own task, which belongs to the node."""
     try:
         task = asyncio.current_task()
-    except RuntimeError:  # another event loop: tasks can't be cancelled there
+    except RuntimeError:  # not asyncio, and Trio's tasks can't be canceled directly
         return
     if task is not None and task.cancelling():
         with suppress(asyncio.CancelledError):
-            await asyncio.sleep(0)  # it may not have been delivered yet
+            await asyncio.sleep(0)  # the cancellation may still be pending
         while task.cancelling():
             task.uncancel()

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Outgoing connections: how they are made, how they fail, and how they are cancelled.
+"""Outgoing connections: connecting to peers, recording failures and canceling attempts safely.
 
-If a connection closes before it has carried any data, an Erlang node ends its listener, and all
-connections that it has accepted. So this node never closes an outgoing connection before the peer
-has sent data. If the peer stays silent, this node sends its own hello first, and then closes.
+If a connection closes before it has carried any data, an Erlang node's listener crashes, along with
+all connections that it has accepted. This node therefore waits for the peer's first data before it
+closes an outgoing connection. If none arrives, it sends its own hello and then closes.
 """
 
 from __future__ import annotations
@@ -29,27 +29,26 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol import effects
     from heliograph.partisan.protocol.base_core import BaseCore
     from heliograph.partisan.transport.loops import Loop, Timer
-    from heliograph.partisan.transport.peer_admission import Entrance
+    from heliograph.partisan.transport.peer_admission import AdmissionControl
     from heliograph.partisan.transport.tls import Certificates
 
-_PATIENCE: Final = 500_000_000
-"""Nanoseconds that a cancelled connection may take to be made, and then again until the peer has
-sent data. A peer that listens needs a fraction of that."""
-_FAILURES: Final = 1_024
-"""Peers whose last failure is remembered."""
+_CANCEL_GRACE_NS: Final = 500_000_000
+"""How long a canceled attempt may take to connect, and then again to receive the peer's first data.
+A healthy peer needs a fraction of this."""
+_MAX_RECORDED_FAILURES: Final = 1_024
 
 
-class DiallerOwner(LinkOwner, Protocol):
-    """What the dialler needs of its node."""
+class DialerOwner(LinkOwner, Protocol):
+    """The part of the driver that the dialer depends on."""
 
     name: Atom
     limits: Limits
     loop: Loop
     core: BaseCore
     live: set[int]
-    """Connections that the protocol knows."""
+    """IDs of the connections that the protocol core tracks."""
     links: dict[int, Link]
-    """Connections that are open."""
+    """The open connections, by ID."""
     now: Callable[[], int]
 
     def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
@@ -62,55 +61,55 @@ class DiallerOwner(LinkOwner, Protocol):
         """Wake the tasks that wait for progress."""
 
     async def wait_for_progress(self) -> None:
-        """Wait until a connection or a dial has ended."""
+        """Wait until the state of a connection or a dial may have changed."""
 
 
-class Dialler:
-    """The dials of one node."""
+class Dialer:
+    """Establishes the outgoing connections of one node."""
 
     def __init__(
         self,
-        driver: DiallerOwner,
-        entrance: Entrance,
+        driver: DialerOwner,
+        admission: AdmissionControl,
         faults: Faults | None,
         reporter: EventReporter,
         certificates: Certificates | None,
     ) -> None:
         self._driver = driver
-        self._entrance = entrance
+        self._admission = admission
         self._faults = faults
         self._reporter = reporter
         self._certificates = certificates
-        self.failures: dict[str, object] = {}  # why the last dial of each peer failed
+        self.failures: dict[str, object] = {}  # why the last dial to each peer failed
         self._dials: dict[int, anyio.CancelScope] = {}
-        self._greeting: dict[int, int] = {}  # since when the peer's state is waited for
-        self._unwanted: dict[int, Link] = {}  # cancelled, but the peer has not sent anything yet
+        self._handshakes: dict[int, int] = {}  # start times of dials that await the peer's state
+        self._canceled: dict[int, Link] = {}  # canceled, but the peer has not sent data yet
         self._timers: dict[int, Timer] = {}
-        self._hasty = False
+        self._skip_grace_period = False
 
     def context(self) -> ssl.SSLContext | None:
-        """Return what encrypts the next connection; None for a plain one."""
+        """Return the TLS context for the next connection, or None without TLS."""
         return None if self._certificates is None else self._certificates.client
 
     @property
     def refusal(self) -> str:
-        """What may have made a peer close an encrypted connection; empty without TLS."""
+        """A hint at why a peer may have closed a TLS connection. Empty without TLS."""
         return "" if self._certificates is None else self._certificates.refusal
 
     @property
-    def under_way(self) -> int:
-        """How many dials wait for the peer's state."""
-        return len(self._greeting)
+    def in_progress(self) -> int:
+        """The number of dials whose handshake has not finished."""
+        return len(self._handshakes)
 
     @property
     def idle(self) -> bool:
-        """Whether no dial is under way, nor any that is given up."""
-        return not self._dials and not self._unwanted
+        """Whether no dial is in progress, and no canceled connection is waiting to close."""
+        return not self._dials and not self._canceled
 
-    # -- How they begin and end -------------------------------------------------------------------
+    # -- Dialing ----------------------------------------------------------------------------------
 
     def begin(self, dial: effects.Dial) -> None:
-        """Dial."""
+        """Start connecting to a peer."""
         driver = self._driver
         number = dial.connection
         link = Link(
@@ -118,20 +117,20 @@ class Dialler:
         )
         link.peer_addr = str(dial.address)
         driver.live.add(number)
-        self._greeting[number] = link.opened
+        self._handshakes[number] = link.opened
         driver.spawn(self._dial, dial, link)
 
     async def _dial(self, dial: effects.Dial, link: Link) -> None:
         driver = self._driver
         number = dial.connection
         failure: BaseException | None = None
-        # When all of the node is cancelled, dials are given up like any other.
+        # Shielded, so that canceling the node also goes through the safe cancellation below.
         self._dials[number] = scope = anyio.CancelScope(shield=True)
         with scope:
             try:
-                if number in driver.live:  # not closed before it began
-                    self._entrance.may_dial(dial.peer)
-                    self._keep_apart(dial.peer)
+                if number in driver.live:  # not canceled before this task started
+                    self._admission.check_outgoing(dial.peer)
+                    self._check_partition(dial.peer)
                     with anyio.fail_after(driver.limits.handshake):
                         await driver.loop.connect(
                             dial.address.host, dial.address.port, link, self.context()
@@ -139,12 +138,12 @@ class Dialler:
             except (OSError, ssl.SSLError) as error:  # a TimeoutError is an OSError
                 failure = error
         del self._dials[number]
-        if number not in self._unwanted:
+        if number not in self._canceled:
             self._cancel_timer(number)
         if scope.cancelled_caught and number in driver.links:
-            # uvloop closes a connection whose dial is cancelled without another word.
+            # When a dial is canceled, uvloop closes the socket without calling `connection_lost`.
             link.abort("shutdown")
-            driver.call_soon(partial(self._surely_closed, link))
+            driver.call_soon(partial(self._ensure_closed, link))
         if not link.connected:
             self.ended(link, failure or "cancelled")
             if number in driver.live:
@@ -152,19 +151,19 @@ class Dialler:
                 driver.do(inputs.DialFailed(number))
         driver.progressed()
 
-    def _keep_apart(self, peer: Atom) -> None:
+    def _check_partition(self, peer: Atom) -> None:
         driver = self._driver
         if self._faults is not None and self._faults.apart(driver.name, peer, driver.now()):
-            raise TimeoutError("a script of faults separates the two nodes")
+            raise TimeoutError("the nodes are separated by an injected network partition")
 
-    def _surely_closed(self, link: Link) -> None:
+    def _ensure_closed(self, link: Link) -> None:
         if link.number in self._driver.links:
             link.connection_lost(None)
 
     def ended(self, link: Link, failure: object) -> None:
-        """Emit how a dial has ended. It succeeds when the peer's state has come."""
-        began = self._greeting.pop(link.number, None)
-        if began is None:
+        """Report the result of a dial. It succeeds when the peer's membership state arrives."""
+        started_at = self._handshakes.pop(link.number, None)
+        if started_at is None:
             return
         driver = self._driver
         if failure is None:
@@ -172,89 +171,93 @@ class Dialler:
         elif Atom(link.peer or "") in driver.core.peers:
             self.fail(link.peer or "", failure)
         self._reporter.connected(
-            link, link.peer_addr, driver.now() - began, failure, tls=self._certificates is not None
+            link,
+            link.peer_addr,
+            driver.now() - started_at,
+            failure,
+            tls=self._certificates is not None,
         )
 
     def fail(self, peer: str, failure: object) -> None:
-        """Remember why a peer cannot be reached."""
-        if len(self.failures) < _FAILURES:
+        """Record why a peer is unreachable."""
+        if len(self.failures) < _MAX_RECORDED_FAILURES:
             self.failures[peer] = failure
 
-    # -- How they are given up --------------------------------------------------------------------
+    # -- Cancellation -----------------------------------------------------------------------------
 
     def give_up(self, number: int) -> None:
-        """Cancel a connection that is still being made."""
+        """Cancel a dial in progress, after a grace period."""
         scope = self._dials.get(number)
         if scope is not None and number not in self._timers:
-            self._timers[number] = self._soon(scope.cancel)
+            self._timers[number] = self._after_grace_period(scope.cancel)
 
-    def give_all_up(self) -> None:
-        """Dial no more."""
+    def give_up_all(self) -> None:
+        """Cancel all dials in progress."""
         for number in self._dials:
             self.give_up(number)
 
     async def wait_until_closed(self) -> None:
-        """Wait for those that were given up, but not for long."""
-        # Timers may not fire any more: on some event loops they belong to the cancelled tasks.
-        with anyio.move_on_after(_PATIENCE / 1e9):
+        """Wait for canceled dials to finish, and close them after the grace period."""
+        # Don't rely on the timers, because on Trio they run in a task that may be canceled.
+        with anyio.move_on_after(_CANCEL_GRACE_NS / 1e9):
             while not self.idle:
                 await self._driver.wait_for_progress()
         self.close_now()
 
     def close_now(self) -> None:
-        """Close cancelled connections now, whether their peers have sent something or not."""
-        self._hasty = True
+        """Close canceled connections now, sending a hello first so that they have carried data."""
+        self._skip_grace_period = True
         for scope in self._dials.values():
             scope.cancel()
-        for link in [*self._unwanted.values()]:
-            self._greet_and_close(link)
+        for link in [*self._canceled.values()]:
+            self._send_hello_and_close(link)
 
     def abort(self) -> None:
-        """Close all remaining connections, whether their peers have sent something or not."""
-        for link in [*self._unwanted.values()]:
+        """Abort the remaining canceled connections."""
+        for link in [*self._canceled.values()]:
             link.abort("shutdown")
 
     def waits_for(self, link: Link) -> bool:
-        """Return whether a dialled peer has not sent anything yet."""
-        return link.number in self._greeting
+        """Return whether a link is outgoing and its handshake has not finished."""
+        return link.number in self._handshakes
 
     def close(self, link: Link, reason: str) -> None:
-        """Close a dialled connection as soon as the peer has sent something."""
+        """Close an outgoing connection as soon as the peer has sent data."""
         number = link.number
         self.ended(link, reason)
         link.give_up(reason)
-        self._unwanted[number] = link
+        self._canceled[number] = link
         self._cancel_timer(number)
-        if self._hasty:
-            self._greet_and_close(link)
+        if self._skip_grace_period:
+            self._send_hello_and_close(link)
             return
-        self._timers[number] = self._soon(partial(self._greet_and_close, link))
+        self._timers[number] = self._after_grace_period(partial(self._send_hello_and_close, link))
 
     def received(self, link: Link) -> None:
-        """Note that a peer has sent something on a connection that is no longer wanted."""
-        if link.number in self._unwanted:
+        """Close a canceled connection, which is safe now that the peer has sent data."""
+        if link.number in self._canceled:
             link.abort("shutdown")
 
     def is_closing(self, link: Link) -> bool:
-        """Return whether a link is about to be closed by this."""
-        return link.number in self._unwanted
+        """Return whether the dialer is about to close a link."""
+        return link.number in self._canceled
 
     def closed(self, number: int) -> None:
-        """Note that a connection is gone."""
+        """Clean up after a closed connection."""
         self._cancel_timer(number)
-        if self._unwanted.pop(number, None) is not None:
+        if self._canceled.pop(number, None) is not None:
             self._driver.progressed()
 
-    def _greet_and_close(self, link: Link) -> None:
+    def _send_hello_and_close(self, link: Link) -> None:
         if link.transport.is_closing():
             return
         hello = ClientHello(self._driver.name, Atom(link.channel or ""))
         link.transport.write(framed(encode(hello.term())))
         link.transport.close()
 
-    def _soon(self, call: Callable[[], object]) -> Timer:
+    def _after_grace_period(self, call: Callable[[], object]) -> Timer:
         driver = self._driver
-        return driver.loop.call_at(driver.now() + _PATIENCE, call)
+        return driver.loop.call_at(driver.now() + _CANCEL_GRACE_NS, call)
 
     def _cancel_timer(self, number: int) -> None:
         timer = self._timers.pop(number, None)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How a node starts and joins a cluster, and how it leaves the cluster and stops."""
+"""The lifecycle of a node: startup, joining and leaving a cluster, and graceful shutdown."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import anyio.lowlevel
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.addresses import check_node_name, resolve
 from heliograph.partisan.errors import JoinError, MismatchError, UnknownNodeError
-from heliograph.partisan.own_addresses import told_addresses
+from heliograph.partisan.own_addresses import advertised_addresses
 from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.core import NodeCore
 from heliograph.partisan.protocol.overlay_core import OverlayCore
@@ -41,15 +41,15 @@ if TYPE_CHECKING:
     from heliograph.partisan.transport.statefile import StateFile
     from heliograph.partisan.wire import ListenAddr, Term
 
-JOIN_DEADLINE: Final = 10.0
-"""Seconds that joining may take by default; our choice, for a node that starts late."""
+JOIN_TIMEOUT_S: Final = 10.0
+"""The default join timeout in seconds, which allows for a peer that starts late."""
 
-_WAY_BACK: Final = 1.0
-"""Seconds to wait for the connection by which an Erlang node answers. It makes one as
-soon as it knows this node, unless it cannot reach it."""
+_CONNECT_BACK_TIMEOUT_S: Final = 1.0
+"""How long to wait for an Erlang node to connect back, which it must do before it can reply. It
+connects as soon as it learns of this node, unless this node is unreachable."""
 _log: Final = logging.getLogger("heliograph.partisan")
 
-# -- The start -------------------------------------------------------------------------------------
+# -- Startup ---------------------------------------------------------------------------------------
 
 
 async def listening_driver(
@@ -59,7 +59,7 @@ async def listening_driver(
     reporter: EventReporter,
     services: Services,
 ) -> Driver:
-    """Return the driver of a node that has its addresses, and accepts no connections yet."""
+    """Bind the listen addresses and create the driver, without accepting connections yet."""
     loop = _running_loop(tasks)
     tls, limits = setup.tls, setup.limits
     certificates = None if tls is None else Certificates(tls, setup.name)
@@ -68,15 +68,15 @@ async def listening_driver(
     listeners = Listeners(setup.name, reporter)
 
     def new_link() -> Link:
-        return driver.new_link()  # no peer is accepted before there is a driver
+        return driver.new_link()  # connections are only accepted after `driver` is assigned
 
     try:
         found: list[ListenAddr] = []
         for host, port in setup.listen:
             found += await listeners.open(loop, host, port, new_link, server, limits.handshake)
         await setup.manager.prepare()
-        told = await told_addresses(setup.name, setup.advertise, found)
-        core = _make_core(setup, told, state, loop.now())
+        advertised = await advertised_addresses(setup.name, setup.advertise, found)
+        core = _make_core(setup, advertised, state, loop.now())
         driver = Driver(
             setup, tasks, loop, core, listeners, certificates, state_file, reporter, services
         )
@@ -87,7 +87,7 @@ async def listening_driver(
 
 
 def _running_loop(tasks: TaskGroup) -> Loop:
-    """Return the event loop that runs now; what it has to do in tasks it does in `tasks`."""
+    """Return an adapter for the running event loop. On Trio, its tasks run in `tasks`."""
     try:
         return AsyncioLoop(asyncio.get_running_loop())
     except RuntimeError:
@@ -118,7 +118,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, now: int)
             now=now,
         )
     if setup.as_original:
-        # An actor as the original's, so that peers take this for an Erlang node.
+        # Use an actor ID in Erlang's format, so that peers treat this node as an Erlang node.
         core.identity = replace(core.identity, actor=setup.random.randbytes(20))
     core.delivery.name_of = itemgetter(0)
     return core
@@ -128,7 +128,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, now: int)
 
 
 class Joining:
-    """One node's attempts to join clusters."""
+    """Tracks the joins in progress, so that concurrent joins of the same peer share its state."""
 
     def __init__(self) -> None:
         self._joins: Counter[str] = Counter()
@@ -136,7 +136,7 @@ class Joining:
     async def join(
         self, driver: Driver, name: str, address: str, seconds: float, until: ChangeKind
     ) -> None:
-        """Join through a node, and wait for `"join"`, or `"up"`: all connections."""
+        """Join through a peer, and wait for membership (`"join"`) or all connections (`"up"`)."""
         atom = Atom(check_node_name(name))
         if name == driver.name:
             return
@@ -145,51 +145,51 @@ class Joining:
             found = await resolve(address)
         except OSError as error:
             raise JoinError(f"cannot join {name} at {address}: {reason_of(error)}") from error
-        why: object = None
-        driver.dialler.failures.pop(name, None)
+        reason: object = None
+        driver.dialer.failures.pop(name, None)
         done = False
         self._joins[name] += 1
         try:
             with anyio.move_on_after(seconds):
-                await anyio.lowlevel.checkpoint()  # a call that is late already does not even dial
+                await anyio.lowlevel.checkpoint()  # don't connect if the deadline has passed
                 driver.do(inputs.Join(atom, found))
-                while not _joined(driver, atom, until):
-                    if isinstance(driver.dialler.failures.get(name), MismatchError):
+                while not _is_joined(driver, atom, until):
+                    if isinstance(driver.dialer.failures.get(name), MismatchError):
                         break
                     await driver.wait_for_progress()
                 else:
                     done = True
-                    with anyio.move_on_after(_WAY_BACK):
-                        await _until_answered(driver, atom)
-                    # A member that comes back after this knows where.
+                    with anyio.move_on_after(_CONNECT_BACK_TIMEOUT_S):
+                        await _wait_for_connect_back(driver, atom)
+                    # Persist the membership, so that this node finds the cluster after a restart.
                     await driver.state_file.saved()
                     return
-            silence = "it does not answer"
-            if driver.dialler.context() is None:
-                silence += ", or expects TLS"
-            why = driver.dialler.failures.get(name) or silence
+            fallback_reason = "it does not respond"
+            if driver.dialer.context() is None:
+                fallback_reason += ", or expects TLS"
+            reason = driver.dialer.failures.get(name) or fallback_reason
         finally:
             self._joins[name] -= 1
             if not self._joins[name]:
                 del self._joins[name]
                 if not done:
-                    _give_up(driver, atom)
-        cause = why if isinstance(why, Exception) else None
-        if why in {"protocol_error", "closed", "timeout"}:
-            # uvloop does not pass on why the other side ends a TLS connection.
-            tls = f", or {driver.dialler.refusal}" if driver.dialler.refusal else ""
-            why = f"the program there is not {name}, or not a Partisan node{tls} ({why})"
-        elif why == "refused":
-            why = f"the certificate there is not for {name} (refused)"
-        elif isinstance(why, OSError):
-            why = reason_of(why)
+                    _abandon_join(driver, atom)
+        cause = reason if isinstance(reason, Exception) else None
+        if reason in {"protocol_error", "closed", "timeout"}:
+            # uvloop doesn't report why the peer aborted a TLS connection.
+            tls = f", or {driver.dialer.refusal}" if driver.dialer.refusal else ""
+            reason = f"the process there is not {name}, or not a Partisan node{tls} ({reason})"
+        elif reason == "refused":
+            reason = f"the certificate there is not for {name} (refused)"
+        elif isinstance(reason, OSError):
+            reason = reason_of(reason)
         raise JoinError(
-            f"{driver.name} could not join {name} at {address} in {seconds:g} s: {why}"
+            f"{driver.name} could not join {name} at {address} in {seconds:g} s: {reason}"
         ) from cause
 
 
-async def _until_answered(driver: Driver, name: Atom) -> None:
-    """Wait until a node can answer this one: heliograph nodes keep answers until they can."""
+async def _wait_for_connect_back(driver: Driver, name: Atom) -> None:
+    """Wait until an Erlang peer has connected back. Other peers queue their replies."""
     while (
         driver.manager.mesh
         and not driver.core.is_heliograph(name)
@@ -198,18 +198,18 @@ async def _until_answered(driver: Driver, name: Atom) -> None:
         await driver.wait_for_progress()
 
 
-def _give_up(driver: Driver, name: Atom) -> None:
-    """Forget a node that no `join` waits for any more, unless it is a member.
+def _abandon_join(driver: Driver, name: Atom) -> None:
+    """Remove a peer whose last join has failed, unless it has become a member.
 
-    Messages that were accepted for it are reported as lost.
+    Messages queued for the peer are reported as dropped.
     """
     if driver.stopped or name not in driver.core.peers or driver.core.is_member(name):
         return
-    with suppress(UnknownNodeError):  # it was removed already
+    with suppress(UnknownNodeError):  # already removed
         driver.do(inputs.Leave(name))
 
 
-def _joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
+def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
     core = driver.core
     if not core.joined(name):
         return False
@@ -218,48 +218,50 @@ def _joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
     connections = connections_of(driver.links)
     for spec in core.specs():
         peer = core.peers.get(spec.name)
-        # Of a full mesh, only the node that was asked matters.
+        # In a full mesh, only the contact node matters.
         if peer is None or (driver.manager.mesh and spec.name != name):
             continue
-        # It has dialled us, too: answers go over connections of its own. An Erlang node takes
-        # a second for each connection of a channel; one of them is enough to be answered.
-        ours = core.delivery.run(spec.name) is not None
-        wanted = sum(each.parallelism for each in driver.channels) if ours else 1
-        back = [each for each in connections if (each.side, each.peer) == ("server", spec.name)]
-        if not peer.up or len(back) < wanted:
+        # Replies travel over the peer's outgoing connections, so wait for those too. An Erlang node
+        # needs a second for each connection of a channel, and one is enough for it to reply.
+        is_heliograph = core.delivery.run(spec.name) is not None
+        wanted = sum(each.parallelism for each in driver.channels) if is_heliograph else 1
+        incoming = [each for each in connections if (each.side, each.peer) == ("server", spec.name)]
+        if not peer.up or len(incoming) < wanted:
             return False
     return True
 
 
-# -- The end ---------------------------------------------------------------------------------------
+# -- Leaving and shutdown --------------------------------------------------------------------------
 
 
 async def flush(driver: Driver, seconds: float) -> int:
-    """Wait until all that is kept now is acknowledged; return how much is not in that time."""
-    driver.owed()
+    """Wait until the currently queued messages are acknowledged. Return how many remain."""
+    driver.unacknowledged_count()
     streams = [*driver.core.delivery.streams()]
     wanted = {stream: stream.accepted for stream in streams if len(stream)}
     with anyio.move_on_after(seconds):
         while wanted:
             await driver.wait_for_progress()
-            kept = {*driver.core.delivery.streams()}  # others are reported as lost
-            # Messages for one name may have gone to a stream of their own meanwhile.
-            new = [stream for stream in kept.difference(streams) if stream.shared is not None]
+            current = {*driver.core.delivery.streams()}  # removed streams are reported as dropped
+            # Rejected messages may have moved to a dedicated stream for their name.
+            new = [stream for stream in current.difference(streams) if stream.shared is not None]
             wanted |= {stream: stream.accepted for stream in new}
             streams += new
             wanted = {
                 stream: accepted
                 for stream, accepted in wanted.items()
-                if stream.delivered - stream.recovered < accepted and len(stream) and stream in kept
+                if stream.delivered - stream.recovered < accepted
+                and len(stream)
+                and stream in current
             }
     return sum(map(len, wanted))
 
 
-async def _until_read(driver: Driver) -> None:
-    """Wait until peers have read what was written to them.
+async def _wait_until_read(driver: Driver) -> None:
+    """Wait until peers have read everything that was written to them.
 
-    They close their connections as soon as they read that this node has left, and that goes by
-    another connection than messages.
+    Peers close their connections as soon as they learn that this node has left. That notification
+    uses a different connection, so it could overtake messages.
     """
     with anyio.move_on_after(driver.limits.closing):
         since = driver.now()
@@ -269,16 +271,16 @@ async def _until_read(driver: Driver) -> None:
 
 
 async def leave(driver: Driver, seconds: float) -> int:
-    """Leave the cluster; return how many messages were not acknowledged before."""
+    """Leave the cluster, and return the number of unacknowledged messages that were dropped."""
     try:
         with anyio.move_on_after(seconds):
             await flush(driver, seconds)
-            # Nothing new is accepted from now on: a program that goes on sending would keep the
-            # node from leaving.
+            # Reject new messages from now on. Otherwise, an application that keeps sending would
+            # prevent the node from leaving.
             driver.leaving = True
             await flush(driver, seconds)
         driver.leaving = True
-        await _until_read(driver)
+        await _wait_until_read(driver)
         lost: Counter[str] = Counter()
         for stream in driver.core.delivery.streams():
             lost[str(stream.peer)] += len(stream)
@@ -287,7 +289,7 @@ async def leave(driver: Driver, seconds: float) -> int:
         driver.leaving = False
     if lost.total():
         _log.warning(
-            "%s left the cluster, and lost messages that were not acknowledged within %g s: %s",
+            "%s left the cluster and dropped messages that were not acknowledged within %g s: %s",
             driver.name,
             seconds,
             ", ".join(f"{count} by {peer}" for peer, count in lost.items() if count),
@@ -298,7 +300,7 @@ async def leave(driver: Driver, seconds: float) -> int:
 
 
 async def stop(driver: Driver) -> None:
-    """Close all connections once peers have what was sent to them, or the limit is reached."""
+    """Drain pending messages for up to `Limits.closing` seconds, then close all connections."""
     end = anyio.current_time() + driver.limits.closing
     with anyio.CancelScope(shield=True):
         driver.receiver.report_read()

@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Discovery settings, and the polling schedule: exponential backoff with jitter."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from random import Random
+
+_MAX_BACKOFF_EXPONENT: Final = 32  # the delay reaches `interval` long before this
+
+
+@dataclass(frozen=True, slots=True)
+class DiscoveryConfig:
+    """Polling schedule and limits for discovery. Times are in seconds.
+
+    Raises:
+        ValueError: A value is out of range.
+    """
+
+    interval: float = 60.0
+    """Delay between polls of a source after a success; Partisan's `polling_interval`."""
+    backoff: float = 1.0
+    """Initial delay after a poll that failed or found an unreachable node. It doubles with each
+    failure, up to `interval`. Erlang's Partisan has no backoff."""
+    jitter: float = 0.2
+    """Maximum fraction, from 0 to 1, by which delays are randomly shortened to spread out polls."""
+    timeout: float = 5.0
+    """Timeout for each poll, each query for a node's name, and each join; Partisan's `timeout`."""
+    found: int = 1_024
+    """Maximum number of addresses used per poll. A larger result is sampled at random."""
+    at_once: int = 8
+    """Maximum number of nodes queried for their names concurrently. Joins are sequential."""
+
+    def __post_init__(self) -> None:
+        for name in ("interval", "backoff", "timeout", "found", "at_once"):
+            value = getattr(self, name)
+            if not value > 0:
+                raise ValueError(f"DiscoveryConfig.{name} is {value}; it must be positive")
+        if not 0 <= self.jitter <= 1:
+            raise ValueError(f"DiscoveryConfig.jitter is {self.jitter}; it must be from 0 to 1")
+
+
+class PollSchedule:
+    """Computes the delays between polls of one source."""
+
+    def __init__(self, config: DiscoveryConfig, random: Random) -> None:
+        self._config = config
+        self._random = random
+        self._failed_polls = 0
+
+    def next_delay(self, *, succeeded: bool) -> float:
+        """Return the seconds until the next poll.
+
+        A poll has succeeded if the source responded and this node knows every node that it listed.
+        """
+        config = self._config
+        if succeeded:
+            self._failed_polls = 0
+            delay = config.interval
+        else:
+            factor = 1 << min(self._failed_polls, _MAX_BACKOFF_EXPONENT)
+            delay = min(config.backoff * factor, config.interval)
+            self._failed_polls += 1
+        return delay * (1 - config.jitter * self._random.random())
