@@ -32,7 +32,7 @@ metrics:
 - name: partisan.membership.peer.downs
   instrument: counter
   unit: '{peer}'
-  brief: Peers that could no longer be reached
+  brief: Peers that became unreachable
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -48,13 +48,13 @@ metrics:
 - name: partisan.membership.peer.losses
   instrument: counter
   unit: '{peer}'
-  brief: Peers lost without having left
+  brief: Peers that disconnected without leaving the cluster
   stability: development
   attributes:
   - ref: partisan.node.name
     requirement_level: required
   - ref: partisan.peer.name
-    brief: Name of the node concerned
+    brief: Name of the affected peer
     requirement_level: required
   annotations:
     heliograph:
@@ -67,13 +67,13 @@ metrics:
 - name: partisan.membership.peer.flaps
   instrument: gauge
   unit: '{occurrence}'
-  brief: How often a peer was down recently
+  brief: Recent unexpected disconnects of a peer
   stability: development
   attributes:
   - ref: partisan.node.name
     requirement_level: required
   - ref: partisan.peer.name
-    brief: Name of the node concerned
+    brief: Name of the affected peer
     requirement_level: required
   annotations:
     heliograph:
@@ -87,13 +87,13 @@ metrics:
 - name: partisan.membership.peer.suspicions
   instrument: counter
   unit: '{peer}'
-  brief: Peers that missed a ping
+  brief: Peers suspected after a missed heartbeat
   stability: development
   attributes:
   - ref: partisan.node.name
     requirement_level: required
   - ref: partisan.peer.name
-    brief: Name of the node concerned
+    brief: Name of the affected peer
     requirement_level: required
   annotations:
     heliograph:
@@ -122,7 +122,7 @@ metrics:
 - name: partisan.detection.health
   instrument: gauge
   unit: '1'
-  brief: The node's score of its own health; 0 is healthy
+  brief: Local health score of the failure detector; 0 is healthy
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -137,7 +137,7 @@ metrics:
 - name: partisan.membership.channel.sockets
   instrument: gauge
   unit: '{socket}'
-  brief: Connections a channel has
+  brief: Open connections of a channel
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -156,7 +156,7 @@ metrics:
 - name: partisan.membership.save.failures
   instrument: counter
   unit: '{failure}'
-  brief: Times that the membership could not be saved
+  brief: Failed attempts to save the membership
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -237,7 +237,7 @@ metrics:
 - name: partisan.membership.shuffles
   instrument: counter
   unit: '{shuffle}'
-  brief: Exchanges of passive nodes that this node began
+  brief: Passive view shuffles started by this node
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -251,7 +251,7 @@ metrics:
 - name: partisan.membership.promotions
   instrument: counter
   unit: '{node}'
-  brief: Passive nodes asked to be neighbors, and their answers
+  brief: Neighbor requests to passive nodes, and their responses
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -268,7 +268,7 @@ metrics:
 - name: partisan.membership.optimizations
   instrument: counter
   unit: '{node}'
-  brief: Nearer nodes asked to replace far neighbors, and their answers
+  brief: X-BOT requests to replace distant neighbors, and their responses
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -285,7 +285,7 @@ metrics:
 - name: partisan.membership.conflicts
   instrument: counter
   unit: '{conflict}'
-  brief: Connections to peers with other settings
+  brief: Configuration conflicts with peers
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -301,7 +301,7 @@ metrics:
 - name: partisan.protocol.drops
   instrument: counter
   unit: '{message}'
-  brief: Messages of the protocol that were ignored
+  brief: Dropped control messages
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -320,7 +320,7 @@ metrics:
 - name: partisan.socket.connect.duration
   instrument: histogram
   unit: s
-  brief: Time to connect, until the peer's hello
+  brief: Time to connect, including the handshake
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -479,7 +479,7 @@ metrics:
 - name: partisan.message.drops
   instrument: counter
   unit: '{message}'
-  brief: Messages lost
+  brief: Dropped messages
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -513,7 +513,7 @@ metrics:
 - name: partisan.rpc.call.duration
   instrument: histogram
   unit: s
-  brief: Time that remote calls took
+  brief: Duration of outgoing remote calls
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -536,7 +536,7 @@ metrics:
 - name: partisan.rpc.serve.duration
   instrument: histogram
   unit: s
-  brief: Time that calls of others took
+  brief: Duration of served remote calls
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -559,7 +559,7 @@ metrics:
 - name: partisan.discovery.attempt.duration
   instrument: histogram
   unit: s
-  brief: Time that looking for nodes took
+  brief: Duration of discovery polls
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -580,7 +580,7 @@ metrics:
 - name: partisan.discovery.found.count
   instrument: gauge
   unit: '{address}'
-  brief: Addresses that a source has
+  brief: Addresses returned by a discovery source
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -597,7 +597,7 @@ metrics:
 - name: partisan.discovery.contact.duration
   instrument: histogram
   unit: s
-  brief: Time that asking and joining those found took
+  brief: Time to identify and join a discovered node
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -620,7 +620,7 @@ metrics:
 - name: partisan.connection.latency
   instrument: histogram
   unit: s
-  brief: Round trip of keep-alive pings
+  brief: Round-trip latency of heartbeats
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -691,7 +691,7 @@ metrics:
 - name: partisan.connection.dial.count
   instrument: gauge
   unit: '{dial}'
-  brief: Outgoing connections that are being made
+  brief: Outgoing connection attempts in progress
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -706,7 +706,7 @@ metrics:
 - name: partisan.connection.owner.count
   instrument: gauge
   unit: '{connection}'
-  brief: Connections in both directions
+  brief: Incoming and outgoing connections
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -759,7 +759,7 @@ metrics:
 - name: partisan.queue.retransmitted.count
   instrument: gauge
   unit: '{message}'
-  brief: Messages sent again since the node started
+  brief: Messages retransmitted since the node started
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -778,7 +778,7 @@ metrics:
 - name: partisan.queue.retransmitted.size
   instrument: gauge
   unit: By
-  brief: Size of the messages sent again since the node started
+  brief: Size of the messages retransmitted since the node started
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -797,7 +797,7 @@ metrics:
 - name: partisan.queue.undelivered.count
   instrument: gauge
   unit: '{message}'
-  brief: Messages accepted and not yet sent
+  brief: Messages queued and not yet sent
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -816,7 +816,7 @@ metrics:
 - name: partisan.queue.undelivered.size
   instrument: gauge
   unit: By
-  brief: Size of the messages accepted and not yet sent
+  brief: Size of the messages queued and not yet sent
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -873,7 +873,7 @@ metrics:
 - name: partisan.broadcast.grafts
   instrument: counter
   unit: '{branch}'
-  brief: Branches grafted on
+  brief: Branches grafted
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -901,7 +901,7 @@ metrics:
 - name: partisan.broadcast.outstanding.count
   instrument: gauge
   unit: '{message}'
-  brief: Announcements that wait for an answer
+  brief: Lazy push announcements that await acknowledgment
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -916,7 +916,7 @@ metrics:
 - name: partisan.broadcast.eager.count
   instrument: gauge
   unit: '{node}'
-  brief: Peers that get the full message at once
+  brief: Eager push peers that receive the full message
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -933,7 +933,7 @@ metrics:
 - name: partisan.broadcast.lazy.count
   instrument: gauge
   unit: '{node}'
-  brief: Peers that get an announcement only
+  brief: Lazy push peers that only receive announcements
   stability: development
   attributes:
   - ref: partisan.node.name

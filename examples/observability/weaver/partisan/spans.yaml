@@ -5,9 +5,9 @@ spans:
   kind: producer
   name:
     note: partisan.message.send
-  brief: A message is sent; the span ends when the message is accepted for sending
+  brief: Sends a message; the span ends when the message is queued
   stability: development
-  note: Only executed by a node that carries trace context
+  note: Only emitted by nodes with tracing enabled
   attributes:
   - ref: partisan.node.name
     requirement_level: required
@@ -36,9 +36,9 @@ spans:
   kind: consumer
   name:
     note: partisan.message.process
-  brief: The application works on a message it has received
+  brief: Processes a received message in the application
   stability: development
-  note: Executed around `Inbox.processing`
+  note: Emitted by `Inbox.processing`
   attributes:
   - ref: partisan.node.name
     requirement_level: required
@@ -61,7 +61,7 @@ spans:
   kind: client
   name:
     note: partisan.rpc.call
-  brief: A function of another node is called
+  brief: Calls a function on another node
   stability: development
   attributes:
   - ref: partisan.node.name
@@ -89,9 +89,9 @@ spans:
   kind: server
   name:
     note: partisan.rpc.serve
-  brief: Another node calls a function of this node
+  brief: Serves a remote call from another node
   stability: development
-  note: A child of the caller's span, if both nodes carry trace context
+  note: A child of the caller's span, if both nodes have tracing enabled
   attributes:
   - ref: partisan.node.name
     requirement_level: required
@@ -118,7 +118,7 @@ spans:
   kind: client
   name:
     note: partisan.discovery.attempt
-  brief: The node asks a source for addresses of other nodes
+  brief: Polls a discovery source for node addresses
   stability: development
   note: Erlang's Partisan does not emit it
   attributes:
@@ -141,9 +141,9 @@ spans:
   kind: client
   name:
     note: partisan.discovery.contact
-  brief: The node connects to an address that it found, reads the name of the node there, and joins it if it is new
+  brief: Connects to a discovered address, reads the node's name, and joins the node if it is new
   stability: development
-  note: Erlang's Partisan does not emit it. Addresses of members do not count
+  note: Erlang's Partisan does not emit it. Addresses of known members are skipped
   attributes:
   - ref: partisan.node.name
     requirement_level: required
