@@ -258,7 +258,7 @@ def test_partitions_are_between_groups_and_the_rest() -> None:
         ("fault", "script.toml: "),
     ],
 )
-def test_what_is_no_script(tmp_path: Path, text: str, match: str) -> None:
+def test_invalid_script_is_rejected(tmp_path: Path, text: str, match: str) -> None:
     path = tmp_path / "script.toml"
     path.write_text(text)
 
@@ -274,7 +274,7 @@ def test_what_is_no_script(tmp_path: Path, text: str, match: str) -> None:
         ({"kind": "drop", "between": [("a",)]}, "between must be two groups"),
     ],
 )
-def test_what_is_no_fault(given: dict[str, Any], match: str) -> None:
+def test_invalid_fault_is_rejected(given: dict[str, Any], match: str) -> None:
     with pytest.raises(ValueError, match=match):
         Fault(**given)
 

@@ -21,7 +21,7 @@ def told(*advertise: str, listening: ListenAddr = HERE) -> list[str]:
     return [*map(str, asyncio.run(advertised_addresses("a@127.0.0.1", advertise, [listening])))]
 
 
-def test_one_address_is_told_as_it_is() -> None:
+def test_specific_address_is_advertised_unchanged() -> None:
     assert told() == ["127.0.0.1:10200"]
     assert told("127.0.0.2:1", "127.0.0.2:1") == ["127.0.0.2:1"]
 

@@ -86,7 +86,7 @@ def test_a_dot_at_the_end_of_a_name_reaches_the_system(
     assert asked == ["localhost."]
 
 
-def test_one_family_is_enough(run: Run, server: NameServer) -> None:
+def test_lookup_succeeds_with_one_address_family(run: Run, server: NameServer) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
 
     source = DnsSource("orders.test", 7000, node="py", nameservers=[server.address])
@@ -170,7 +170,7 @@ def test_a_pod_knows_its_namespace(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert KubernetesSource("orders", 7000).text == "k8s:orders.shop:7000"
 
 
-def test_what_cannot_be_looked_up_is_refused_at_once() -> None:
+def test_invalid_dns_arguments_are_rejected_immediately() -> None:
     with pytest.raises(ValueError, match="port from 1 to 65535"):
         DnsSource("orders.test", 0)
     with pytest.raises(ValueError, match="any, a or aaaa"):

@@ -38,7 +38,7 @@ def test_no_pause_is_longer_than_the_interval_nor_shorter_than_chance_allows(
 
 
 @pytest.mark.parametrize("name", ["interval", "backoff", "timeout", "found", "at_once"])
-def test_what_is_not_above_zero_is_refused(name: str) -> None:
+def test_non_positive_settings_are_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=f"DiscoveryConfig.{name} is 0; it must be positive"):
         DiscoveryConfig(**{name: 0})
 

@@ -105,7 +105,7 @@ def test_the_look_at_a_file_takes_time() -> None:
         ("k8s:orders.shop:partisan", KubernetesSource),
     ],
 )
-def test_what_is_written_is_what_events_call_it(text: str, kind: type) -> None:
+def test_source_label_matches_its_specification(text: str, kind: type) -> None:
     source = parse_source(text)
 
     assert type(source) is kind
@@ -116,7 +116,7 @@ def test_what_is_written_is_what_events_call_it(text: str, kind: type) -> None:
     "wrong",
     ["", "dns", "dns:orders", "dns:orders:x", "dns::1", "mdns:orders:1", "k8s:orders:", "file:"],
 )
-def test_what_is_no_source_is_told_what_there_is(wrong: str) -> None:
+def test_invalid_source_error_lists_the_valid_forms(wrong: str) -> None:
     with pytest.raises(ValueError, match=r"expected list:HOST:PORT.* or k8s:SERVICE"):
         parse_source(wrong)
 

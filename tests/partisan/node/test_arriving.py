@@ -59,7 +59,7 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
     assert [each for each in taken if type(each) is int] == [*range(50)]
 
 
-def test_who_leaves_waits_for_a_peer_that_is_away(run: Run) -> None:
+def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
     async def main() -> None:
         address = f"127.0.0.1:{free_port()}"
         async with (
@@ -89,7 +89,7 @@ def test_who_leaves_waits_for_a_peer_that_is_away(run: Run) -> None:
     run(main)
 
 
-def test_who_leaves_says_how_many_were_not_acknowledged(
+def test_leave_returns_the_unacknowledged_count(
     run: Run, telemetry_events: Captured, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:

@@ -63,7 +63,7 @@ def test_functions_of_either_kind_give_their_results(run: Run, telemetry_events:
     assert (served.metadata["node"], served.metadata["peer"]) == ("b@127.0.0.1", "a@127.0.0.1")
 
 
-def test_what_fails_over_there_is_an_error_here(run: Run, telemetry_events: Captured) -> None:
+def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) -> None:
     def fails(_: object) -> None:
         raise ZeroDivisionError("on purpose")
 

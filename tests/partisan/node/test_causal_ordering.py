@@ -125,7 +125,7 @@ def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> Non
     run(main)
 
 
-def test_what_cannot_be_sent_is_found_before_others_wait_for_it(run: Run) -> None:
+def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     async def main() -> None:
         async with make("a", causal_labels=["talk", "walk"]) as a:
             with pytest.raises(ValueError, match="'balk' is unknown; this node has talk, w"):
@@ -163,7 +163,7 @@ def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run)
     run(main)
 
 
-def test_it_carries_trace_context(run: Run) -> None:
+def test_causal_message_carries_trace_context(run: Run) -> None:
     carrying = Carrying()
 
     async def main() -> None:

@@ -195,7 +195,7 @@ def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
 
 
 @NODES
-def test_who_does_not_greet_is_told_who_dialled(run: Run, do: Doing) -> None:
+def test_silent_peer_receives_a_hello_before_the_close(run: Run, do: Doing) -> None:
     async def main() -> None:
         async with listening(greets=False) as peer:
             await do(peer)
@@ -215,7 +215,7 @@ def test_whoever_is_cancelled_waits_for_a_word_too(run_asyncio: Run) -> None:
     run_asyncio(main)
 
 
-def test_who_asks_for_a_name_waits_for_a_word(run: Run) -> None:
+def test_name_query_waits_for_data_before_closing(run: Run) -> None:
     async def main() -> None:
         async with listening(greets=True) as peer:
             await look(peer)
@@ -256,7 +256,7 @@ def test_a_connect_cancelled_at_any_moment_never_closes_without_data(
     assert all(found), found
 
 
-def test_who_is_late_does_not_even_dial(run: Run) -> None:
+def test_expired_deadline_prevents_dialing(run: Run) -> None:
     async def main() -> None:
         async with listening(greets=False) as peer:
             host, port = peer.address.split(":")
@@ -316,7 +316,7 @@ def test_a_transport_is_not_closed_while_it_says_that_it_has_room(run_asyncio: R
     run_asyncio(main)
 
 
-def test_nothing_is_written_to_a_connection_that_has_just_broken(
+def test_broken_connection_receives_no_writes(
     run_asyncio: Run, caplog: pytest.LogCaptureFixture, telemetry_events: Captured
 ) -> None:
     """asyncio logs each write after the fifth, and a node has much to write after a pause."""

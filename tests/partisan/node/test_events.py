@@ -217,7 +217,7 @@ def test_gauges_of_queues(run_asyncio: Run, telemetry_events: Captured) -> None:
 # -- What each carries -----------------------------------------------------------------------------
 
 
-def test_what_sockets_tell(run: Run, telemetry_events: Captured) -> None:
+def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
@@ -412,7 +412,7 @@ def test_trace_context_travels_with_messages(run: Run, telemetry_events: Capture
 
 
 @pytest.mark.parametrize("event", [SOCKET_SEND, SOCKET_RECV, SOCKET_TAG_MSG])
-def test_nobody_counts_frames_while_nobody_listens(
+def test_frames_are_not_counted_without_handlers(
     run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, unwatched: None
 ) -> None:
     counted: list[int] = []

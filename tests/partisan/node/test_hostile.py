@@ -71,7 +71,7 @@ def test_garbage_ends_the_connection_and_nothing_else(
     assert closed.metadata["reason"] in {"protocol_error", "timeout"}
 
 
-def test_who_says_nothing_is_hung_up_on(run: Run, telemetry_events: Captured) -> None:
+def test_silent_client_is_disconnected(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with make("a", limits=Limits(handshake=0.1)) as a, await connect(a) as stream:
             await read_all(stream)
@@ -213,7 +213,7 @@ TOO_MUCH = {
 
 
 @pytest.mark.parametrize("what", TOO_MUCH)
-def test_what_no_receiver_would_take_is_not_sent(
+def test_message_beyond_receiver_limits_is_not_sent(
     run: Run, telemetry_events: Captured, what: str
 ) -> None:
     message, text = TOO_MUCH[what]

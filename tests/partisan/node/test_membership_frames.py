@@ -56,7 +56,7 @@ def test_an_entry_that_came_before_is_not_decoded_again(monkeypatch: pytest.Monk
     assert len(decoded) == 1  # the new entry
 
 
-def test_what_heliograph_does_not_write_is_left_to_the_decoder() -> None:
+def test_foreign_encoding_falls_back_to_the_regular_decoder() -> None:
     state = MembershipState(ACTOR, members(3)).term()
     frame = encode(State(UNDEFINED, state).term())
     odd = spec(7, "h\x02t\0\0\0")  # a name that looks like the beginning of an entry

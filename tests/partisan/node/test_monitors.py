@@ -72,7 +72,7 @@ def test_a_connection_that_breaks_and_one_that_is_silent(run_asyncio: Run) -> No
     run_asyncio(lambda: main("swallow", "timeout"))
 
 
-def test_who_is_not_connected_is_down_at_once(run: Run) -> None:
+def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     async def main() -> None:
         async with make("a") as a:
             for name in ("nobody@127.0.0.1", "no name"):
@@ -175,7 +175,7 @@ def connected(node: Node, other: Node) -> bool:
         (Change("down", "m", None, "closed"), None),
     ],
 )
-def test_what_ends_a_monitor(change: Change, reason: str | None) -> None:
+def test_down_changes_fire_a_monitor(change: Change, reason: str | None) -> None:
     watchers = Watchers()
     monitors = [watchers.monitor("n", connected=True) for _ in range(2)]
     monitors.append(watchers.monitor("k", connected=True))

@@ -147,7 +147,7 @@ def connected(node: Node) -> bool:
 class TestBroadcasting:
     @pytest.mark.slow
     @pytest.mark.parametrize("manager", MANAGERS.values(), ids=MANAGERS)
-    def test_what_any_node_broadcasts_comes_once_to_all_others(
+    def test_broadcast_reaches_every_other_node_once(
         self, run: Run, manager: Callable[[], Manager]
     ) -> None:
         async def main() -> None:
@@ -371,7 +371,7 @@ class TestOtherManagers:
 
         run(main)
 
-    def test_who_dials_before_a_node_is_ready_does_it_no_harm(self, run: Run) -> None:
+    def test_connection_during_startup_is_harmless(self, run: Run) -> None:
         port = free_port()
         address = f"127.0.0.1:{port}"
 
@@ -410,7 +410,7 @@ class TestOtherManagers:
 
         run(main)
 
-    def test_what_is_configured_wrongly_is_said_at_once(self) -> None:
+    def test_invalid_configuration_is_rejected_immediately(self) -> None:
         with pytest.raises(ValueError, match="role is 'boss'"):
             ClientServer("boss")  # type: ignore[arg-type] # that is what is tested
         with pytest.raises(ValueError, match="host:port"):
@@ -451,7 +451,7 @@ class TestRelaying:
 
         run(main)
 
-    def test_nobody_to_pass_it_on_is_an_error(self, run: Run) -> None:
+    def test_transitive_send_without_a_relay_raises(self, run: Run) -> None:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a:
                 with pytest.raises(NotConnectedError, match="could forward the message"):
@@ -523,7 +523,7 @@ class TestHostility:
                 await made.reaches_all(node, node.name.encode())
 
     @pytest.mark.slow
-    def test_what_means_harm_is_counted_and_dropped(
+    def test_hostile_messages_are_counted_and_dropped(
         self, run: Run, telemetry_events: Captured
     ) -> None:
         def spec(number: int) -> NodeSpec:
@@ -568,7 +568,7 @@ class TestHostility:
 
         run(main)
 
-    def test_nobody_is_believed_before_saying_who_it_is(self, run: Run) -> None:
+    def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a:
                 liar = NodeSpec(Atom("liar@h"), (ListenAddr("127.0.0.1", 9),), ())
@@ -582,7 +582,7 @@ class TestHostility:
 
         run(main)
 
-    def test_who_is_not_on_the_list_changes_no_membership(self, run: Run) -> None:
+    def test_unlisted_peer_cannot_change_the_membership(self, run: Run) -> None:
         async def main() -> None:
             let_in = Admission(peers=frozenset({"b@127.0.0.1"}))
             async with make("a", admission=let_in) as a, make("b") as b:

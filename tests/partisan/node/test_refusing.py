@@ -30,7 +30,7 @@ async def rest_of(inbox: Inbox) -> list[Any]:
 
 
 @pytest.mark.thorough
-def test_what_comes_to_a_closed_inbox_waits_for_the_next(run: Run) -> None:
+def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
     async def main() -> None:
         async with (
             cluster("a", "b", protocol=SLOW_PINGS) as (a, b),
@@ -86,7 +86,7 @@ def test_a_worker_that_closes_and_ends_loses_nothing(run: Run) -> None:
 
 
 @pytest.mark.slow
-def test_nothing_is_acknowledged_once_the_block_has_ended(run: Run) -> None:
+def test_closing_node_acknowledges_nothing(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", protocol=SLOW_PINGS) as (a,):
             async with (

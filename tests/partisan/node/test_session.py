@@ -206,7 +206,7 @@ async def disk(folder: Path) -> None:
 
 
 @pytest.mark.slow
-def test_each_event_is_executed_by_its_cause(
+def test_events_are_emitted_by_their_causes(
     run: Run, strict: RunObserver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(statefile, "_RETRY_DELAY_S", 0.02)

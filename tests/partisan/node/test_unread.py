@@ -11,7 +11,7 @@ from tests.partisan.node.test_arriving import take
 from tests.partisan.node.test_refusing import numbers_of, send_all
 
 
-def test_what_a_program_has_not_read_comes_to_its_next_run(run: Run) -> None:
+def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", protocol=SLOW_PINGS) as (a,):
             async with cluster("b", protocol=SLOW_PINGS) as (b,):
