@@ -7,7 +7,7 @@
 # pylint: skip-file
 """Events of the catalog `heliograph`.
 
-The toolkit's own events: failing handlers, dropped data, contract violations, periodic
+heliograph's own events: handler failures, dropped data, catalog violations and periodic
 measurements.
 """
 
@@ -33,11 +33,11 @@ class TelemetryHandlerFailureMeasurements(TypedDict):
 
 class TelemetryHandlerFailureMetadata(TypedDict):
     event_name: str
-    """Name of the event concerned."""
+    """Name of the affected event."""
     handler_id: Any
-    """Id under which the handler was attached."""
+    """ID that the handler was attached with."""
     handler_config: Any
-    """Configuration given when the handler was attached."""
+    """Config that the handler was attached with."""
     kind: Literal["error", "exit", "cancelled"]
     """How the operation was left: by an error, by an exit, or cancelled."""
     reason: BaseException
@@ -45,37 +45,37 @@ class TelemetryHandlerFailureMetadata(TypedDict):
     stacktrace: "StackSummary"
     """The frames between the place that caught the exception and its origin."""
     events: list[str] | tuple[str, ...]
-    """Every event the failing handler was attached to."""
+    """All events that the handler was attached to."""
     measurements: Mapping[str, Any]
-    """Measurements the handler failed on."""
+    """Measurements of the event that the handler failed on."""
     metadata: Mapping[str, Any]
-    """Metadata the handler failed on."""
+    """Metadata of the event that the handler failed on."""
     on_failure: Literal["detach", "keep", "quarantine"]
-    """What heliograph did with the handler."""
+    """Failure policy that was applied to the handler."""
 
 
 class StreamOverflowMeasurements(TypedDict):
     count: int
     """Snapshots dropped since the previous overflow event of this stream (`{snapshot}`)."""
     capacity: int
-    """Snapshots the stream's buffer holds (`{snapshot}`)."""
+    """Capacity of the stream's buffer (`{snapshot}`)."""
 
 
 class StreamOverflowMetadata(TypedDict):
     stream: str
     """Name of the stream."""
     events: list[str] | tuple[str, ...]
-    """Events of the stream."""
+    """Events that the stream subscribes to."""
 
 
 class JsonlinesDroppedMeasurements(TypedDict):
     count: int
-    """Lines that were not written since the previous such event (`{line}`)."""
+    """Lines dropped since the previous report (`{line}`)."""
 
 
 class JsonlinesDroppedMetadata(TypedDict):
     path: str
-    """File that should have received the lines."""
+    """Path of the output file."""
     reason: Literal["oversize", "unencodable", "write_failed", "closed"]
     """Why lines were dropped."""
 
@@ -87,9 +87,9 @@ class CatalogViolationMeasurements(TypedDict):
 
 class CatalogViolationMetadata(TypedDict):
     event_name: str
-    """Name of the event concerned."""
+    """Name of the affected event."""
     problems: list[str] | tuple[str, ...]
-    """What breaks the contract, one sentence each."""
+    """Description of each violation."""
     catalog: NotRequired[str]
     """Catalog that declares the event."""
 
@@ -103,7 +103,7 @@ class PollerMeasurementMetadata(TypedDict):
     name: str
     """Name of the periodic measurement."""
     outcome: Literal["ok", "error", "timeout", "overrun"]
-    """How one run of a measurement ended."""
+    """Outcome of the run."""
 
 
 class PollerFailureMeasurements(TypedDict):
@@ -121,7 +121,7 @@ class PollerFailureMetadata(TypedDict):
     stacktrace: "StackSummary"
     """The frames between the place that caught the exception and its origin."""
     policy: Literal["keep", "remove"]
-    """What the poller does with a measurement that failed."""
+    """Failure policy that was applied to the measurement."""
 
 
 class ProcessMemoryMeasurements(TypedDict):
@@ -133,12 +133,12 @@ class ProcessFilesMeasurements(TypedDict):
     open: int
     """Open file descriptors (`{file}`)."""
     limit: NotRequired[int]
-    """Descriptors the process may hold (soft limit) (`{file}`)."""
+    """Soft limit on open file descriptors (`{file}`)."""
 
 
 class ProcessThreadsMeasurements(TypedDict):
     count: int
-    """Living threads (`{thread}`)."""
+    """Number of live threads (`{thread}`)."""
 
 
 class ProcessGcMeasurements(TypedDict):
@@ -157,17 +157,17 @@ class ProcessGcMetadata(TypedDict):
 
 class ProcessLoopLagMeasurements(TypedDict):
     latency: int
-    """How late a due callback of the event loop ran (`ns`)."""
+    """Delay before the event loop ran a callback that was due (`ns`)."""
 
 
 class WorkerCpuMeasurements(TypedDict):
     cpu_time: int
-    """Processor time spent since the previous measurement (`ns`)."""
+    """CPU time used since the previous measurement (`ns`)."""
 
 
 class OtelExportMeasurements(TypedDict):
     count: int
-    """Spans, points or log events of one attempt (`{item}`)."""
+    """Spans, data points or log records in the export attempt (`{item}`)."""
     duration: int
     """Time the operation took (`ns`)."""
 
@@ -176,12 +176,12 @@ class OtelExportMetadata(TypedDict):
     signal: Literal["traces", "metrics", "logs"]
     """OpenTelemetry signal."""
     result: Ok[Any] | Error[Any]
-    """Ok, or an Error whose reason is a word such as timeout or http_503."""
+    """Ok, or an Error with a code such as timeout or http_503."""
 
 
 class OtelDroppedMeasurements(TypedDict):
     count: int
-    """Spans, points or log events dropped since the previous such event (`{item}`)."""
+    """Spans, data points or log records dropped since the previous report (`{item}`)."""
 
 
 class OtelDroppedMetadata(TypedDict):
@@ -198,14 +198,14 @@ class OtelDroppedMetadata(TypedDict):
         "too_old",
         "damaged",
     ]
-    """Why they were dropped."""
+    """Why the items were dropped."""
 
 
 class OtelQueueMeasurements(TypedDict):
     size: int
-    """Items waiting to be exported (`{item}`)."""
+    """Items in the export queue (`{item}`)."""
     capacity: int
-    """Items that may wait (`{item}`)."""
+    """Capacity of the export queue (`{item}`)."""
 
 
 class OtelQueueMetadata(TypedDict):
@@ -215,30 +215,30 @@ class OtelQueueMetadata(TypedDict):
 
 class OtelKeptMeasurements(TypedDict):
     items: int
-    """Items kept on the disk until the collector has them (`{item}`)."""
+    """Undelivered items in the disk buffer (`{item}`)."""
     size: int
-    """Bytes that they take (`By`)."""
+    """Size of the undelivered data in the disk buffer (`By`)."""
     age: int
-    """How long the oldest has waited (`ns`)."""
+    """Age of the oldest undelivered item (`ns`)."""
     failing: int
-    """1 if the disk takes nothing, else 0 (`1`)."""
+    """1 if writes to the disk buffer are failing, otherwise 0 (`1`)."""
 
 
 class OtelSpansMeasurements(TypedDict):
     open: int
-    """Operations under way (`{span}`)."""
+    """Spans in progress (`{span}`)."""
 
 
 class OtelUnusableMeasurements(TypedDict):
     count: int
-    """Items concerned since the previous such event (`{item}`)."""
+    """Items affected since the previous report (`{item}`)."""
 
 
 class OtelUnusableMetadata(TypedDict):
     signal: Literal["traces", "metrics", "logs"]
     """OpenTelemetry signal."""
     reason: str
-    """What went wrong."""
+    """Why the items could not be exported as declared."""
 
 
 ProcessMemoryMetadata = Nothing
@@ -256,17 +256,18 @@ TELEMETRY_HANDLER_FAILURE: Final = Event[
 STREAM_OVERFLOW: Final = Event[StreamOverflowMeasurements, StreamOverflowMetadata](
     "heliograph.stream.overflow"
 )
-"""A stream's reader is too slow and its full buffer drops snapshots. Executed when a buffer
-begins to drop, and once more when it has room again or closes, so that the counts add up."""
+"""A stream dropped snapshots because its reader is too slow and its buffer is full. Emitted when
+an overflow starts, and again with the remaining count when the reader catches up or the stream
+closes."""
 JSONLINES_DROPPED: Final = Event[JsonlinesDroppedMeasurements, JsonlinesDroppedMetadata](
     "heliograph.jsonlines.dropped"
 )
-"""The JSON lines handler could not write."""
+"""The JSON Lines handler dropped lines."""
 CATALOG_VIOLATION: Final = Event[CatalogViolationMeasurements, CatalogViolationMetadata](
     "heliograph.catalog.violation"
 )
-"""An executed event is unknown or breaks its catalog's contract. An event that no catalog
-declares has no `catalog`."""
+"""An event is undeclared or does not conform to its catalog. `catalog` is omitted if no catalog
+declares the event."""
 POLLER_MEASUREMENT: Final = Event[PollerMeasurementMeasurements, PollerMeasurementMetadata](
     "heliograph.poller.measurement"
 )
@@ -274,7 +275,7 @@ POLLER_MEASUREMENT: Final = Event[PollerMeasurementMeasurements, PollerMeasureme
 POLLER_FAILURE: Final = Event[PollerFailureMeasurements, PollerFailureMetadata](
     "heliograph.poller.failure"
 )
-"""A periodic measurement raised or took longer than its timeout."""
+"""A periodic measurement raised an exception or timed out."""
 PROCESS_MEMORY: Final = Event[ProcessMemoryMeasurements, Nothing]("heliograph.process.memory")
 """Memory of the process."""
 PROCESS_FILES: Final = Event[ProcessFilesMeasurements, Nothing]("heliograph.process.files")
@@ -282,25 +283,24 @@ PROCESS_FILES: Final = Event[ProcessFilesMeasurements, Nothing]("heliograph.proc
 PROCESS_THREADS: Final = Event[ProcessThreadsMeasurements, Nothing]("heliograph.process.threads")
 """Threads of the process."""
 PROCESS_GC: Final = Event[ProcessGcMeasurements, ProcessGcMetadata]("heliograph.process.gc")
-"""Work of one generation of the garbage collector since the previous measurement. One event for
-each generation and poll; the first counts from the start of the process."""
+"""Garbage collector activity in one generation since the previous measurement. Each poll emits
+one event per generation. The first poll counts from the start of the process."""
 PROCESS_LOOP_LAG: Final = Event[ProcessLoopLagMeasurements, Nothing]("heliograph.process.loop_lag")
-"""Lateness of the event loop."""
+"""Event loop lag."""
 WORKER_CPU: Final = Event[WorkerCpuMeasurements, Nothing]("heliograph.worker.cpu")
-"""Processor time of a worker process. Executed by workers that share their metrics."""
+"""CPU time of a worker process. Only emitted with multiprocess metrics."""
 OTEL_EXPORT: Final = Event[OtelExportMeasurements, OtelExportMetadata]("heliograph.otel.export")
-"""One attempt to export a batch ended."""
+"""An attempt to export a batch finished."""
 OTEL_DROPPED: Final = Event[OtelDroppedMeasurements, OtelDroppedMetadata]("heliograph.otel.dropped")
-"""Spans, points or log events were dropped and will never be exported. Executed at most every
-half minute for each signal and reason while it goes on, so that the report does not cause
-further drops."""
+"""Spans, data points or log records were dropped and will never be exported. Emitted at most
+every 30 seconds per signal and reason, so that the reports don't cause further drops."""
 OTEL_QUEUE: Final = Event[OtelQueueMeasurements, OtelQueueMetadata]("heliograph.otel.queue")
-"""How full a queue of the bridge is."""
+"""Utilization of an export queue."""
 OTEL_KEPT: Final = Event[OtelKeptMeasurements, OtelQueueMetadata]("heliograph.otel.kept")
-"""What is kept on the disk until the collector has it."""
+"""State of the disk buffer."""
 OTEL_SPANS: Final = Event[OtelSpansMeasurements, Nothing]("heliograph.otel.spans")
-"""Spans that the bridge has open."""
+"""Spans that are in progress in the bridge."""
 OTEL_UNUSABLE: Final = Event[OtelUnusableMeasurements, OtelUnusableMetadata](
     "heliograph.otel.unusable"
 )
-"""Events could not be exported as their catalog says, or only in part."""
+"""Events could not be fully exported as their catalog declares."""

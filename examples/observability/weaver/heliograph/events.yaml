@@ -26,9 +26,9 @@ events:
     heliograph:
       severity: error
 - name: heliograph.stream.overflow
-  brief: A stream's reader is too slow and its full buffer drops snapshots
+  brief: A stream dropped snapshots because its reader is too slow and its buffer is full
   stability: development
-  note: Executed when a buffer begins to drop, and once more when it has room again or closes, so that the counts add up
+  note: Emitted when an overflow starts, and again with the remaining count when the reader catches up or the stream closes
   attributes:
   - ref: heliograph.stream.dropped
     requirement_level: required
@@ -45,7 +45,7 @@ events:
     heliograph:
       severity: warn
 - name: heliograph.jsonlines.dropped
-  brief: The JSON lines handler could not write
+  brief: The JSON Lines handler dropped lines
   stability: development
   attributes:
   - ref: heliograph.jsonlines.dropped
@@ -61,9 +61,9 @@ events:
     heliograph:
       severity: warn
 - name: heliograph.catalog.violation
-  brief: An executed event is unknown or breaks its catalog's contract
+  brief: An event is undeclared or does not conform to its catalog
   stability: development
-  note: An event that no catalog declares has no `catalog`
+  note: '`catalog` is omitted if no catalog declares the event'
   attributes:
   - ref: heliograph.catalog.problem.count
     requirement_level: required
@@ -80,7 +80,7 @@ events:
     heliograph:
       severity: warn
 - name: heliograph.poller.failure
-  brief: A periodic measurement raised or took longer than its timeout
+  brief: A periodic measurement raised an exception or timed out
   stability: development
   attributes:
   - ref: heliograph.poller.measurement.name
@@ -100,9 +100,9 @@ events:
     heliograph:
       severity: error
 - name: heliograph.otel.dropped
-  brief: Spans, points or log events were dropped and will never be exported
+  brief: Spans, data points or log records were dropped and will never be exported
   stability: development
-  note: Executed at most every half minute for each signal and reason while it goes on, so that the report does not cause further drops
+  note: Emitted at most every 30 seconds per signal and reason, so that the reports don't cause further drops
   attributes:
   - ref: heliograph.otel.dropped
     requirement_level: required

@@ -4,7 +4,7 @@ metrics:
 - name: heliograph.handler.failures
   instrument: counter
   unit: '{failure}'
-  brief: Handlers that raised
+  brief: Exceptions raised by handlers
   stability: development
   attributes:
   - ref: heliograph.event.name
@@ -38,7 +38,7 @@ metrics:
 - name: heliograph.jsonlines.dropped_lines
   instrument: counter
   unit: '{line}'
-  brief: Lines that the JSON lines handler could not write
+  brief: Lines that the JSON Lines handler could not write
   stability: development
   attributes:
   - ref: heliograph.jsonlines.reason
@@ -53,7 +53,7 @@ metrics:
 - name: heliograph.catalog.violations
   instrument: counter
   unit: '{violation}'
-  brief: Events executed that break their contract
+  brief: Emitted events that do not conform to their catalog
   stability: development
   attributes:
   - ref: heliograph.event.name
@@ -67,7 +67,7 @@ metrics:
 - name: heliograph.poller.measurement.duration
   instrument: histogram
   unit: s
-  brief: Time one run of a periodic measurement took
+  brief: Duration of a periodic measurement
   stability: development
   attributes:
   - ref: heliograph.poller.measurement.name
@@ -116,7 +116,7 @@ metrics:
 - name: heliograph.process.cpu.time
   instrument: counter
   unit: s
-  brief: Processor time spent
+  brief: CPU time used
   stability: development
   annotations:
     heliograph:
@@ -141,7 +141,7 @@ metrics:
 - name: heliograph.process.file.limit
   instrument: gauge
   unit: '{file}'
-  brief: Descriptors the process may hold
+  brief: Soft limit on open file descriptors
   stability: development
   annotations:
     heliograph:
@@ -153,7 +153,7 @@ metrics:
 - name: heliograph.process.thread.count
   instrument: gauge
   unit: '{thread}'
-  brief: Living threads
+  brief: Number of live threads
   stability: development
   annotations:
     heliograph:
@@ -211,7 +211,7 @@ metrics:
 - name: heliograph.process.loop.lag
   instrument: histogram
   unit: s
-  brief: How late due callbacks of the event loop ran
+  brief: Event loop lag
   stability: development
   annotations:
     heliograph:
@@ -224,7 +224,7 @@ metrics:
 - name: heliograph.otel.export.duration
   instrument: histogram
   unit: s
-  brief: Time one attempt to export a batch took
+  brief: Duration of an export attempt
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -242,7 +242,7 @@ metrics:
 - name: heliograph.otel.exported_items
   instrument: counter
   unit: '{item}'
-  brief: Items of all attempts to export; those without error.type were taken
+  brief: Items in all export attempts; attempts without error.type succeeded
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -277,7 +277,7 @@ metrics:
 - name: heliograph.otel.queue.size
   instrument: gauge
   unit: '{item}'
-  brief: Items waiting to be exported
+  brief: Items in the export queue
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -293,7 +293,7 @@ metrics:
 - name: heliograph.otel.queue.capacity
   instrument: gauge
   unit: '{item}'
-  brief: Items that may wait
+  brief: Capacity of the export queue
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -309,7 +309,7 @@ metrics:
 - name: heliograph.otel.kept.items
   instrument: gauge
   unit: '{item}'
-  brief: Items kept on the disk until the collector has them
+  brief: Undelivered items in the disk buffer
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -325,7 +325,7 @@ metrics:
 - name: heliograph.otel.kept.size
   instrument: gauge
   unit: By
-  brief: Bytes kept on the disk until the collector has them
+  brief: Size of the undelivered data in the disk buffer
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -341,7 +341,7 @@ metrics:
 - name: heliograph.otel.kept.age
   instrument: gauge
   unit: s
-  brief: How long the oldest of the data kept on the disk has waited
+  brief: Age of the oldest undelivered item in the disk buffer
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -357,7 +357,7 @@ metrics:
 - name: heliograph.otel.kept.failing
   instrument: gauge
   unit: '1'
-  brief: Whether the disk takes nothing that is to be kept
+  brief: Whether writes to the disk buffer are failing
   stability: development
   attributes:
   - ref: heliograph.otel.signal
@@ -373,7 +373,7 @@ metrics:
 - name: heliograph.otel.span.open
   instrument: gauge
   unit: '{span}'
-  brief: Operations that the bridge has open
+  brief: Spans that are in progress in the bridge
   stability: development
   annotations:
     heliograph:
@@ -386,7 +386,7 @@ metrics:
 - name: heliograph.otel.unusable_items
   instrument: counter
   unit: '{item}'
-  brief: Spans, points and log events that could not be exported as their catalog says
+  brief: Spans, data points and log records that could not be exported as their catalog declares
   stability: development
   attributes:
   - ref: heliograph.otel.signal
