@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 import heliograph
 from heliograph import Telemetry
 from heliograph.events import STREAM_OVERFLOW
-from heliograph.stream import Snapshot, Stream, _forget_parent, events
+from heliograph.stream import Snapshot, Stream, _close_inherited_streams, events
 
 Run = Callable[[Callable[[], Awaitable[Any]]], Any]
 OVERFLOW = STREAM_OVERFLOW.name
@@ -634,7 +634,7 @@ class TestEnding:
     ) -> None:
         stream = events("a.b", capacity=1, telemetry=telemetry)
         emit(telemetry, 1, 2, 3)
-        _forget_parent()
+        _close_inherited_streams()
 
         assert stream.closed
         assert [measured["count"] for measured, _ in overflows] == [1]

@@ -1,23 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Events as an asynchronous iterator, through a bounded buffer.
+"""Consume events as an async iterator, through a bounded buffer.
 
     async with heliograph.stream.events("shop.order.placed") as placed:
         async for snapshot in placed:
             print(snapshot.measurements, snapshot.metadata)
 
-Emitters may be in any thread and never wait. When the buffer is full, the oldest snapshot is
-dropped and counted. The reader may be a task of asyncio or of trio; neither is imported before one
-runs.
+Emitters can run in any thread and never block. If the buffer is full, the oldest snapshot is
+dropped and counted. The reader can be an asyncio or Trio task.
 
-How it works:
+Implementation notes:
 
-*   What is attached is the `_Buffer`, which does not know its `Stream`. So a stream without
-    references is collected, and its finaliser detaches the buffer.
-*   Under the buffer's lock nothing is called and no container is made, so that no finaliser can run
-    there and wait for another lock. The lock is re-entrant, because a signal handler may emit.
-*   A waiting reader leaves a function that wakes it, and the emitter (or `close`) takes that
-    function away and calls it outside the lock. Items are taken only after waiting, never
-    while waiting, so that cancelling a reader loses nothing.
+*   The attached handler is the `_Buffer`, which has no reference to its `Stream`. An abandoned
+    stream is therefore garbage collected, and its finalizer detaches the buffer.
+*   Code under the buffer's lock calls no user code and allocates no containers, so it can't
+    trigger a finalizer that waits for another lock. The lock is reentrant because a signal handler
+    may emit an event.
+*   A waiting reader registers a wake-up callback, which the next emitter or `close` calls outside
+    the lock. The reader only takes an item after it has woken up, so canceling it loses no events.
 """
 
 from __future__ import annotations
@@ -43,33 +42,33 @@ if TYPE_CHECKING:
     from heliograph.events import StreamOverflowMeasurements, StreamOverflowMetadata
     from heliograph.telemetry import Event, Telemetry
 
-    # Returns an event's measurements and metadata as its reader gets them.
+    # Filters an event's measurements and metadata before the reader sees them.
     _Guard: TypeAlias = Callable[
         [str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]
     ]
 
 __all__ = ["Snapshot", "Stream", "events"]
 
-# Our choice: a reader that always finds something lets other tasks run after so many snapshots.
-_READS_BEFORE_PAUSE: Final = 64
+# A reader that never has to wait would otherwise starve the other tasks.
+_MAX_READS_WITHOUT_YIELD: Final = 64
 
-_numbers: Final = count(1)
+_stream_ids: Final = count(1)
 _streams: Final[weakref.WeakSet[Stream]] = weakref.WeakSet()
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """One event as it was when it was executed.
+    """A copy of one event, taken when it was emitted.
 
-    The two mappings are copies, and so are the lists, dictionaries and sets directly in them; what
-    lies deeper, and every other object, is the emitter's own.
+    The two mappings are copied, along with any lists, dicts and sets directly inside them. All
+    other objects are shared with the emitter.
 
     Attributes:
-        event: Its name.
-        measurements: Its measurements.
-        metadata: Its metadata, with the fields that were bound to its context.
-        thread: Identifier of the emitter's thread, as `threading.get_ident` gives it.
-        dropped: How many snapshots were dropped from the buffer since the one read before this.
+        event: The event name.
+        measurements: The event's measurements.
+        metadata: The event's metadata, plus the fields that were bound in the emitter's context.
+        thread: The `threading.get_ident()` of the emitting thread.
+        dropped: How many snapshots were dropped between the previous one read and this one.
     """
 
     event: str
@@ -82,25 +81,25 @@ class Snapshot:
     def take(
         cls, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> Snapshot:
-        """Return one event as it is now, executed in this thread."""
+        """Take a snapshot of an event that is being emitted in the current thread."""
         return cls(event, _copy(measurements), _copy(with_bound(metadata)), get_ident())
 
 
 class _Buffer:
-    """The handler of a stream: keeps the newest snapshots until the reader takes them."""
+    """A stream's handler, which buffers the most recent events until the reader takes them."""
 
     __slots__ = (
-        "about",
         "capacity",
         "closed",
         "dropped",
-        "gap",
+        "dropped_since_read",
         "guard",
         "items",
         "lock",
         "overflow",
+        "overflow_metadata",
         "overflowing",
-        "reported",
+        "reported_drops",
         "wake",
     )
 
@@ -118,13 +117,13 @@ class _Buffer:
         self.lock = RLock()
         self.wake: Callable[[], None] | None = None
         self.closed = False
-        self.dropped = 0  # in all
-        self.gap = 0  # since the last snapshot was taken
-        self.reported = 0  # of all dropped, those that an overflow event has reported
+        self.dropped = 0
+        self.dropped_since_read = 0
+        self.reported_drops = 0
         self.overflowing = False
         self.overflow: Event[StreamOverflowMeasurements, StreamOverflowMetadata]
         self.overflow = telemetry.event(STREAM_OVERFLOW.name)
-        self.about: StreamOverflowMetadata = {"stream": name, "events": names}
+        self.overflow_metadata: StreamOverflowMetadata = {"stream": name, "events": names}
 
     def push(
         self,
@@ -133,14 +132,14 @@ class _Buffer:
         metadata: Mapping[str, Any],
         _config: object = None,
     ) -> None:
-        if metadata is self.about:
+        if metadata is self.overflow_metadata:
             return  # the stream's own overflow events would fill its buffer
         try:
             item = (event, _copy(measurements), _copy(with_bound(metadata)), get_ident())
-        except Exception:  # noqa: BLE001 - an unreadable mapping is one lost event, not the end
+        except Exception:  # noqa: BLE001 - an unreadable mapping counts as a dropped event
             item = None
-        begins = False
-        oldest = None  # released after the lock: releasing may run any finaliser
+        overflow_started = False
+        oldest = None  # freed outside the lock, because that can run arbitrary finalizers
         with self.lock:
             if self.closed:
                 return
@@ -150,14 +149,14 @@ class _Buffer:
                 if item is not None:
                     oldest = self.items.popleft()
                 self.dropped += 1
-                self.gap += 1
+                self.dropped_since_read += 1
                 if not self.overflowing:
-                    begins = self.overflowing = True
-                    self.reported += 1
+                    overflow_started = self.overflowing = True
+                    self.reported_drops += 1
             wake, self.wake = self.wake, None
         del oldest
-        if begins:
-            self.report(1)
+        if overflow_started:
+            self.report_drops(1)
         if wake is not None:
             wake()
 
@@ -166,42 +165,44 @@ class _Buffer:
             if not self.items:
                 return None
             event, measurements, metadata, thread = self.items.popleft()
-            gap, self.gap = self.gap, 0
+            dropped_since_read, self.dropped_since_read = self.dropped_since_read, 0
             unreported = 0
-            # Half empty, so that a reader that is a little slow causes one report, not thousands.
+            # Hysteresis: without it, a slightly slow reader would cause thousands of reports.
             if self.overflowing and len(self.items) <= self.capacity // 2:
-                unreported = self.settle()
-        self.report(unreported)
+                unreported = self.end_overflow()
+        self.report_drops(unreported)
         if self.guard is not None:
             measurements, metadata = self.guard(event, measurements, metadata)
-        return Snapshot(event, measurements, metadata, thread, gap)
+        return Snapshot(event, measurements, metadata, thread, dropped_since_read)
 
     def close(self) -> None:
         with self.lock:
             if self.closed:
                 return
             self.closed = True
-            unreported = self.settle()
+            unreported = self.end_overflow()
             wake, self.wake = self.wake, None
-        self.report(unreported)
+        self.report_drops(unreported)
         if wake is not None:
             wake()
 
-    def settle(self) -> int:
-        """End a period of dropping. Return how many drops no event has reported yet."""
+    def end_overflow(self) -> int:
+        """End the current overflow, and return the number of drops that are still unreported."""
         self.overflowing = False
-        unreported = self.dropped - self.reported
-        self.reported = self.dropped
+        unreported = self.dropped - self.reported_drops
+        self.reported_drops = self.dropped
         return unreported
 
-    def report(self, lost: int) -> None:
+    def report_drops(self, lost: int) -> None:
         if lost and self.overflow.handlers:
-            self.overflow.execute({"count": lost, "capacity": self.capacity}, self.about)
+            self.overflow.execute(
+                {"count": lost, "capacity": self.capacity}, self.overflow_metadata
+            )
 
-    def expect(self, wake: Callable[[], None]) -> bool:
-        """Call `wake` when there is something to read, or when the stream closes.
+    def add_waiter(self, wake: Callable[[], None]) -> bool:
+        """Register `wake` to be called when an event arrives or the stream closes.
 
-        Without calling it, return False if there is something to read already.
+        Returns False without registering it if either has already happened.
         """
         with self.lock:
             if self.items or self.closed:
@@ -209,29 +210,29 @@ class _Buffer:
             self.wake = wake
             return True
 
-    def forget(self, wake: Callable[[], None]) -> None:
+    def remove_waiter(self, wake: Callable[[], None]) -> None:
         with self.lock:
             if self.wake is wake:
                 self.wake = None
 
 
 class Stream:
-    """An asynchronous iterator over snapshots of events; `events` makes one.
+    """An async iterator of event snapshots, as returned by `events`.
 
-    It receives events from the moment it is made, until `async with` ends, `close` is called or the
-    last reference is dropped. Snapshots that are in the buffer then can still be read. Only one
-    task may read at a time.
+    The stream receives events from its creation until it is closed by `async with`, by `close`, or
+    by garbage collection. Buffered snapshots can still be read after it is closed. Only one task
+    may read at a time.
 
     Attributes:
-        name: What it is called in `heliograph.stream.overflow`.
-        events: The names it listens to; empty if it listens to every event.
-        capacity: How many snapshots the buffer holds.
+        name: The name that identifies the stream in `heliograph.stream.overflow` events.
+        events: The event names that the stream subscribes to, or empty for all events.
+        capacity: Maximum number of buffered snapshots.
     """
 
     __slots__ = (
         "__weakref__",
         "_buffer",
-        "_end",
+        "_finalizer",
         "_reading",
         "_reads",
         "capacity",
@@ -248,10 +249,10 @@ class Stream:
         guard: _Guard | None = None,
     ) -> None:
         if isinstance(capacity, bool) or not isinstance(capacity, int):
-            raise TypeError(f"capacity {capacity!r} is not an integer; give a number of snapshots")
+            raise TypeError(f"capacity {capacity!r} is not an integer")
         if capacity < 1:
             raise ValueError(f"capacity is {capacity}; the buffer must hold at least 1 snapshot")
-        self.name: str = f"events-{next(_numbers)}" if name is None else name
+        self.name: str = f"events-{next(_stream_ids)}" if name is None else name
         self.events: tuple[str, ...] = tuple(dict.fromkeys(map(check_name, names)))
         self.capacity: int = capacity
         self._reading = False
@@ -263,20 +264,20 @@ class Stream:
             telemetry.attach_many(handler_id, self.events, buffer.push, on_failure="keep")
 
             def detach() -> None:
-                with suppress(HandlerNotFoundError):  # it may have been detached by its id
+                with suppress(HandlerNotFoundError):  # the application may have detached it
                     telemetry.detach(handler_id)
 
         else:
             detach = telemetry.observe(buffer.push).close
-        self._end = weakref.finalize(self, _close, buffer, detach)
-        self._end.atexit = False
+        self._finalizer = weakref.finalize(self, _close, buffer, detach)
+        self._finalizer.atexit = False
         _streams.add(self)
 
     @property
     def dropped(self) -> int:
-        """How many snapshots were lost to a full buffer since the stream was made.
+        """The total number of snapshots that were dropped because the buffer was full.
 
-        An event whose mappings could not be read counts among them.
+        This includes events whose mappings could not be copied.
         """
         return self._buffer.dropped
 
@@ -286,11 +287,11 @@ class Stream:
         return self._buffer.closed
 
     def close(self) -> None:
-        """Detach from the events. Closing twice is closing once. May be called in any thread."""
-        self._end()
+        """Stop receiving events. This is thread-safe and can be called more than once."""
+        self._finalizer()
 
     async def aclose(self) -> None:
-        """Do what `close` does, for `contextlib.aclosing`."""
+        """Close the stream. This supports `contextlib.aclosing`."""
         self.close()
 
     async def __aenter__(self) -> Self:
@@ -310,30 +311,30 @@ class Stream:
         self._reading = True
         try:
             self._reads += 1
-            if self._reads > _READS_BEFORE_PAUSE:
+            if self._reads > _MAX_READS_WITHOUT_YIELD:
                 self._reads = 0
                 await pause()
             while True:
-                closed = self.closed  # asked first: what came before the close is still read
+                closed = self.closed  # read first, so that events just before a close aren't lost
                 snapshot = self._buffer.take()
                 if snapshot is not None:
                     return snapshot
                 if closed:
                     raise StopAsyncIteration
                 self._reads = 0
-                arrival, wake = signal()
-                if self._buffer.expect(wake):
+                wait, wake = signal()
+                if self._buffer.add_waiter(wake):
                     try:
-                        await arrival()
+                        await wait()
                     finally:
-                        self._buffer.forget(wake)
+                        self._buffer.remove_waiter(wake)
         finally:
             self._reading = False
 
     def __repr__(self) -> str:
-        listens = ", ".join(self.events) or "every event"
+        subscribed = ", ".join(self.events) or "every event"
         state = "closed" if self.closed else f"{len(self._buffer.items)} of {self.capacity} waiting"
-        return f"<stream {self.name!r} of {listens}: {state}, {self.dropped} dropped>"
+        return f"<stream {self.name!r} of {subscribed}: {state}, {self.dropped} dropped>"
 
 
 def events(
@@ -342,27 +343,27 @@ def events(
     name: str | None = None,
     telemetry: Telemetry | None = None,
 ) -> Stream:
-    """Return a stream of snapshots of the named events, or of every event if none is named.
+    """Subscribe to the named events, or to all events, and return a stream of their snapshots.
 
-    It receives events at once, so nothing is lost between this call and the first read. "Every
-    event" includes those without handlers, but not the stream's own overflow event.
+    The subscription starts immediately, so no events are missed before the first read. A stream
+    never receives its own overflow events.
 
-    When the buffer is full the oldest snapshot is dropped: `Stream.dropped` counts them all,
-    `Snapshot.dropped` says where they are missing, and `heliograph.stream.overflow` is executed
-    when dropping begins and when the reader has caught up.
+    If the buffer is full, the oldest snapshot is dropped. `Stream.dropped` has the total, and
+    `Snapshot.dropped` shows where the gaps are. `heliograph.stream.overflow` is emitted when the
+    overflow starts, and again when the reader has caught up.
 
     Args:
-        *names: Exact names of events; one named twice counts once.
-        capacity: How many snapshots may wait to be read.
-        name: What the stream is called in its overflow event and, after `heliograph.stream:`, as a
-            handler; `events-1`, `events-2` and so on by default.
-        telemetry: The dispatcher; the default one if None.
+        *names: Exact event names. Duplicates are ignored.
+        capacity: Maximum number of buffered snapshots.
+        name: Identifies the stream in overflow events and in its handler ID,
+            `heliograph.stream:<name>`. Defaults to `events-1`, `events-2` and so on.
+        telemetry: The dispatcher to subscribe to, or None for the default one.
 
     Raises:
-        EventNameError: A name is malformed.
-        HandlerExistsError: A stream of this name is open.
-        TypeError: A name is no string, or the capacity no integer.
-        ValueError: The capacity is less than 1.
+        EventNameError: An event name is malformed.
+        HandlerExistsError: A stream with this name is already open.
+        TypeError: An event name is not a string, or `capacity` is not an integer.
+        ValueError: `capacity` is less than 1.
     """
     return Stream(names, capacity, name, default() if telemetry is None else telemetry)
 
@@ -383,15 +384,15 @@ def _copy(mapping: Mapping[str, Any]) -> dict[str, Any]:
 _CONTAINERS: Final[frozenset[type[Any]]] = frozenset({dict, list, set})
 
 
-def _forget_parent() -> None:
-    """Close the streams that a forked child inherited: their readers live in the parent."""
+def _close_inherited_streams() -> None:
+    """Close the streams that a forked child has inherited, since only the parent reads them."""
     for stream in list(_streams):
         buffer = stream._buffer
         buffer.lock = RLock()  # another thread of the parent may have held this lock
         buffer.wake = None
-        buffer.settle()  # the parent reports what is unreported
+        buffer.end_overflow()  # leave unreported drops to the parent
         stream.close()
 
 
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(after_in_child=_forget_parent)
+    os.register_at_fork(after_in_child=_close_inherited_streams)

@@ -15,7 +15,7 @@ def test_all_functions_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
     called: list[int] = []
     monkeypatch.setattr(at_exit, "at_last", [lambda: called.append(1), lambda: called.append(2)])
 
-    at_exit._call()
+    at_exit._run_callbacks()
 
     assert called == [1, 2]
 

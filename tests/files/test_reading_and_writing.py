@@ -50,7 +50,7 @@ def test_a_file_has_a_largest_size(tmp_path: Path) -> None:
     path = tmp_path / "large"
     path.write_bytes(b"x" * MAX_BYTES)
     assert len(read_bytes(path)) == MAX_BYTES
-    with pytest.raises(ValueError, match="larger than the 1 MiB that are read"):
+    with pytest.raises(ValueError, match="larger than the 1 MiB limit"):
         read_bytes(path, 1024**2)
     with pytest.raises(OSError, match="null byte"):
         read_bytes("a\0b")

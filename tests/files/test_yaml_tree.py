@@ -130,7 +130,7 @@ def test_of_a_key_that_stands_twice_the_first_is_kept() -> None:
     assert tree is not None
     assert plain(tree) == {"a": {"b": 1}}
     assert [str(fault) for fault in faults] == [
-        "a.yaml:1:11: second key 'b' (first in line 1) in a; remove or rename one of them"
+        "a.yaml:1:11: duplicate key 'b' (first in line 1) in a; remove or rename one of them"
     ]
 
 
@@ -146,16 +146,17 @@ def deep(levels: int) -> str:
         ("---\n", "a.yaml:1:1: the file is empty; write 'key: value' lines"),
         (
             "- a\n",
-            "a.yaml:1:1: the file holds a list, not a mapping; write 'key: value' lines",
+            "a.yaml:1:1: the file contains a list, not a mapping; write 'key: value' lines",
         ),
         (
             "\nabc\n",
-            "a.yaml:2:1: the file holds a single value, not a mapping; write 'key: value' lines",
+            "a.yaml:2:1: the file contains a single value, not a mapping; write 'key: value' lines",
         ),
         ("a: 1\n---\nb: 2\n", "a.yaml:2:1: a second document; keep one document in a file"),
         (
             "a: 1\nb:\n  - x: 1\n    c: {d: 1, d: 2}\n",
-            "a.yaml:4:15: second key 'd' (first in line 4) in b[0].c; remove or rename one of them",
+            "a.yaml:4:15: duplicate key 'd' (first in line 4) in b[0].c; "
+            "remove or rename one of them",
         ),
         (
             "a: &x {b: 1}\nc: {<<: *x}\n",
@@ -168,7 +169,7 @@ def deep(levels: int) -> str:
         (
             "? {a: {b: 1, b: 2}}\n: 1\n",
             (
-                "a.yaml:1:14: second key 'b' (first in line 1) in ?.a; remove or rename one "
+                "a.yaml:1:14: duplicate key 'b' (first in line 1) in ?.a; remove or rename one "
                 "of them\na.yaml:1:3: a mapping as a key; write a name before the colon"
             ),
         ),
@@ -176,15 +177,15 @@ def deep(levels: int) -> str:
         (
             "a: *b\n",
             (
-                "a.yaml:1:4: alias *b has no anchor, or lies within it; write &b before the "
-                "value it stands for"
+                "a.yaml:1:4: alias *b is undefined or recursive; "
+                "define the anchor &b before using it"
             ),
         ),
         (
             "a: &b [*b]\n",
             (
-                "a.yaml:1:8: alias *b has no anchor, or lies within it; write &b before the value "
-                "it stands for"
+                "a.yaml:1:8: alias *b is undefined or recursive; "
+                "define the anchor &b before using it"
             ),
         ),
         ("a: !secret b\n", "a.yaml:1:4: tag '!secret'; remove it; tags are not used here"),
@@ -199,7 +200,7 @@ def deep(levels: int) -> str:
             "a: !!set {b}\n",
             ("a.yaml:1:4: tag 'tag:yaml.org,2002:set'; remove it; tags are not used here"),
         ),
-        ("a: !!int b\n", "a.yaml:1:4: 'b' is not what its tag says; remove the tag"),
+        ("a: !!int b\n", "a.yaml:1:4: 'b' does not match its tag; remove the tag"),
         (deep(64), "a.yaml:1:67: nested deeper than 64 levels; flatten it"),
         (
             "a: &x " + "[" * 40 + "]" * 40 + "\nb: " + "[" * 30 + "*x" + "]" * 30,
@@ -212,7 +213,7 @@ def deep(levels: int) -> str:
         (b"a: 1\nb: \xff\n", "a.yaml:2:4: byte 0xff is not UTF-8; save it as UTF-8"),
         (b"\xef\xbb\xbfab: \xff\n", "a.yaml:1:5: byte 0xff is not UTF-8; save it as UTF-8"),
         (b"\xff\xfea\0:\0 ", "a.yaml:1:3: byte 0x20 is not UTF-16-LE; save it as UTF-8"),
-        ("a:\n\tb: 1\n", "a.yaml:2:1: not YAML: a tab where spaces belong; indent with spaces"),
+        ("a:\n\tb: 1\n", "a.yaml:2:1: not YAML: tab used as whitespace; indent with spaces"),
     ],
 )
 def test_what_is_no_yaml_of_ours_has_its_one_line(
@@ -238,18 +239,18 @@ def test_a_slip_in_the_syntax_is_located(text: str, place: str, parser: str) -> 
     assert fault.endswith("; check quotes, colons and indentation here")
 
 
-NO_KEY = "a line without a key; write 'key: value', with a space behind the colon"
+NO_KEY = "a line without a key; write 'key: value', with a space after the colon"
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("a: [1, 2\nb: 3\n", "1:4: not YAML: a bracket that nothing closes; close it"),
-        ("a: 'b\nc: 1\n", "1:4: not YAML: a quote that nothing closes; close it"),
-        ("a: b: c\n", "1:5: not YAML: a colon within a text; put the whole text in quotes"),
+        ("a: [1, 2\nb: 3\n", "1:4: not YAML: unclosed bracket; close it"),
+        ("a: 'b\nc: 1\n", "1:4: not YAML: unclosed quote; close it"),
+        ("a: b: c\n", "1:5: not YAML: colon in an unquoted string; quote the whole string"),
         (
             "a: 1\n b: 2\n",
-            "2:2: not YAML: indented deeper than the line above; indent both lines alike",
+            "2:2: not YAML: indented deeper than the line above; indent both lines equally",
         ),
         ("a: 1\n\x85b", f"3:1: not YAML: {NO_KEY}"),
         ("a:\n  b\n\n  c: 1\n", f"2:3: not YAML: {NO_KEY}"),
@@ -271,7 +272,7 @@ def test_a_bomb_of_aliases_is_not_expanded() -> None:
     [fault] = faults_of("\n".join(lines))
 
     assert fault == (
-        "a.yaml:6:10: more than 200,000 values, with every alias written out; split the file, or "
+        "a.yaml:6:10: more than 200,000 values, after expanding aliases; split the file, or "
         "remove aliases"
     )
     assert time.process_time() - began < 2
@@ -305,7 +306,7 @@ def test_a_file_of_50_megabytes_is_refused_unread(tmp_path: Path) -> None:
 
     assert read(path, faults) is None
     assert [str(fault) for fault in faults] == [
-        f"{path}:1:1: larger than the 4 MiB that are read; split it into several files"
+        f"{path}:1:1: larger than the 4 MiB limit; split it into several files"
     ]
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lets PyInstaller pack the installed catalogs with a program; it finds this by an entry point."""
+"""The entry point through which PyInstaller finds heliograph's hook."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ __all__ = ["hook_folders"]
 
 
 def hook_folders() -> list[str]:
-    """Return where the hooks are."""
+    """Return the directories that contain PyInstaller hooks."""
     return [str(Path(__file__).parent)]

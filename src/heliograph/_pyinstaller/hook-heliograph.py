@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What PyInstaller packs where a program imports heliograph: catalogs are no imports."""
+"""PyInstaller hook that bundles the installed catalogs, which import analysis can't find."""
 
 from importlib.metadata import entry_points
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Let a task of asyncio or trio wait for another thread. This module imports neither library."""
+"""Wake an asyncio or Trio task from another thread, without importing either library."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ if TYPE_CHECKING:
 
 
 def running() -> tuple[str, Any]:
-    """Return the name and the module of the library whose task this is."""
-    # A program that has not imported a library can't be running in it. Ask trio first: it can run
-    # as a guest of asyncio, and then asyncio's loop is running, too.
+    """Return the name and module of the async library that runs the current task."""
+    # A library that has not been imported can't be running. Check Trio first, because in guest
+    # mode it runs on top of an asyncio loop.
     trio: Any = sys.modules.get("trio")
-    if hasattr(trio, "lowlevel"):  # not while another thread imports it
+    if hasattr(trio, "lowlevel"):  # missing while another thread is still importing it
         try:
             trio.lowlevel.current_task()
         except RuntimeError:
@@ -30,20 +30,20 @@ def running() -> tuple[str, Any]:
 
 
 async def pause() -> None:
-    """Let other tasks run, and be cancelled if this one is."""
+    """Yield to the event loop, which lets other tasks run and delivers a pending cancellation."""
     name, library = running()
     await (library.lowlevel.checkpoint() if name == "trio" else library.sleep(0))
 
 
 def signal() -> tuple[Callable[[], Awaitable[object]], Callable[[], None]]:
-    """Return two functions: one waits in this task, the other ends the wait from any thread."""
+    """Return a one-shot `(wait, wake)` pair. `wake` can be called from any thread."""
     name, library = running()
     if name == "trio":
         event = library.Event()
         token = library.lowlevel.current_trio_token()
 
         def wake_trio() -> None:
-            with suppress(library.RunFinishedError):  # the loop has ended
+            with suppress(library.RunFinishedError):
                 token.run_sync_soon(event.set)
 
         return event.wait, wake_trio
@@ -51,12 +51,12 @@ def signal() -> tuple[Callable[[], Awaitable[object]], Callable[[], None]]:
     loop = library.get_running_loop()
     future = loop.create_future()
 
-    def arrive() -> None:
+    def resolve() -> None:
         if not future.done():
             future.set_result(None)
 
     def wake_asyncio() -> None:
-        with suppress(RuntimeError):  # the loop is closed, and the waiting task with it
-            loop.call_soon_threadsafe(arrive)
+        with suppress(RuntimeError):  # the loop is closed, so nothing is waiting anymore
+            loop.call_soon_threadsafe(resolve)
 
     return lambda: future, wake_asyncio

@@ -1,25 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What runs at the end of a process, after all that a program has registered with `atexit`.
+"""Shutdown hooks that run after the `atexit` handlers of the application and its libraries.
 
-`atexit` calls first what was registered last. A library that closes its connections there emits
-events. An export that ended before, because it was turned on later, would miss them. So heliograph
-registers this while it is imported, before a library that uses it can register anything.
+`atexit` calls handlers in reverse order of registration. An exporter is usually configured late,
+so it would shut down first and miss the events that libraries emit from their own handlers. This
+hook is registered when heliograph is imported, before any library that uses it can register one.
 """
 
 from __future__ import annotations
 
 import atexit
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False  # avoids importing `typing`, which is slow
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Final
 
 at_last: Final[list[Callable[[], object]]] = []
-"""The functions to call."""
+"""The callbacks to run at exit."""
 
 
 @atexit.register
-def _call() -> None:
-    for each in at_last:
-        each()
+def _run_callbacks() -> None:
+    for callback in at_last:
+        callback()

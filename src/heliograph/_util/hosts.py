@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What can be a host, where one that listens is reached, and why its certificate is refused."""
+"""Host name validation, loopback detection, and explanations of TLS certificate errors."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ if TYPE_CHECKING:
     import ssl
 
 _LABEL: Final = r"\w(?:[\w-]*\w)?"
-# A last part of digits alone is that of an IP address with a mistake, such as 192.168.1.
-_NAME: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+\.?$){_LABEL}\.?")
-# OpenSSL's codes (x509_vfy.h) of what it checks only with VERIFY_X509_STRICT, which Python sets by
-# default since 3.13.
-_STRICT: Final = range(80, 95)
+# An all-digit last label indicates a mistyped IP address, such as 192.168.1.
+_HOST_NAME: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+\.?$){_LABEL}\.?")
+# OpenSSL verification errors (x509_vfy.h) that only occur with VERIFY_X509_STRICT, which Python
+# enables by default since 3.13.
+_STRICT_VERIFY_CODES: Final = range(80, 95)
 
 
 def is_host(text: str) -> bool:
-    """Return whether the text has the form of a host. An IPv6 address may stand in brackets."""
+    """Return whether `text` is a valid host name or IP address. IPv6 may be in brackets."""
     bracketed = text.startswith("[") and text.endswith("]")
     try:
-        found = ip_address(text[1:-1] if bracketed else text)
+        address = ip_address(text[1:-1] if bracketed else text)
     except ValueError:
-        return _NAME.fullmatch(text) is not None
-    return found.version == 6 or not bracketed
+        return _HOST_NAME.fullmatch(text) is not None
+    return address.version == 6 or not bracketed
 
 
 def is_loopback(text: str) -> bool:
-    """Return whether a host is this machine, which no other one can reach by that name."""
+    """Return whether a host is `localhost` or a loopback address."""
     try:
         return ip_address(text.strip("[]")).is_loopback
     except ValueError:
@@ -37,42 +37,49 @@ def is_loopback(text: str) -> bool:
 
 
 def why_refused(error: BaseException | None) -> str:
-    """Say that a certificate is refused for its form, which Python 3.12 accepts; else nothing."""
-    import ssl  # here, because it is slow
+    """Explain a certificate error that is caused by strict X.509 checks, or else return ""."""
+    import ssl  # slow to import
 
-    if not isinstance(error, ssl.SSLCertVerificationError) or error.verify_code not in _STRICT:
+    if (
+        not isinstance(error, ssl.SSLCertVerificationError)
+        or error.verify_code not in _STRICT_VERIFY_CODES
+    ):
         return ""
-    return "Python 3.13 and later refuse this certificate (ssl.VERIFY_X509_STRICT), 3.12 accepts it"
+    return "Python 3.13 and later reject this certificate (ssl.VERIFY_X509_STRICT), 3.12 accepts it"
 
 
-# OpenSSL's codes of what is wrong with the peer's certificate.
-_THEIRS: Final = {
+# Explanations by OpenSSL verification error, for when we reject the peer's certificate.
+_PEER_CERTIFICATE_ERRORS: Final = {
     9: "its certificate is not valid yet; is a clock wrong?",
     10: "its certificate has expired",
-    **dict.fromkeys((2, 18, 19, 20, 21), "its certificate is of an unknown authority"),
+    **dict.fromkeys((2, 18, 19, 20, 21), "its certificate is signed by an unknown CA"),
     **dict.fromkeys((62, 63, 64), "its certificate is for another host"),
 }
-# What the peer answers if it refuses the certificate of this side.
-_OURS: Final = {
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the certificate of this side has expired",
-    "TLSV1_ALERT_UNKNOWN_CA": "the certificate of this side is of an authority unknown there",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "it refuses the certificate of this side",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it refuses the certificate of this side",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate of this side",
+# Explanations by TLS alert, for when the peer rejects our certificate.
+_LOCAL_CERTIFICATE_ERRORS: Final = {
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the local certificate has expired",
+    "TLSV1_ALERT_UNKNOWN_CA": "it does not trust the CA of the local certificate",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it rejected the local certificate",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it rejected the local certificate",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a client certificate",
 }
 
 
 def why_no_tls(error: ssl.SSLError) -> str:
-    """Return why a TLS connection failed: whose certificate was refused, and the reason."""
-    code = getattr(error, "verify_code", None)  # only of a certificate that this side refuses
-    reason = getattr(error, "reason", None)  # only of what OpenSSL says
-    known = _OURS.get(reason or "") if code is None else _THEIRS.get(code)
+    """Explain a failed TLS handshake: whose certificate was rejected, and why."""
+    code = getattr(error, "verify_code", None)  # only set if we rejected the peer's certificate
+    reason = getattr(error, "reason", None)  # only set for errors that come from OpenSSL
+    known = (
+        _LOCAL_CERTIFICATE_ERRORS.get(reason or "")
+        if code is None
+        else _PEER_CERTIFICATE_ERRORS.get(code)
+    )
     return known or why_refused(error) or str(error)
 
 
-_ANY: Final = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing listens here
+_WILDCARD_TO_LOOPBACK: Final = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - not bound here
 
 
 def reachable(host: str) -> str:
-    """Return the host to connect to, for the host that a server listens at."""
-    return _ANY.get(host, host)
+    """Return a connectable address for a listen address, mapping wildcards to loopback."""
+    return _WILDCARD_TO_LOOPBACK.get(host, host)

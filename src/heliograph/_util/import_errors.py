@@ -1,20 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The error of an import whose packages are not installed: it names the extra to install."""
+"""Import errors for optional dependencies that name the extra to install."""
 
 from __future__ import annotations
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False  # avoids importing `typing`, which is slow
 if TYPE_CHECKING:
     from types import TracebackType
 
 
 class Extra:
-    """Adds the missing extra to the errors of the imports in its block.
+    """A context manager that adds an installation hint to import errors in its block.
 
         with Extra("otel", "heliograph.otel"):
             from heliograph.otel.bridge import Bridge
 
-    The error stays a `ModuleNotFoundError` with the missing module's `name`.
+    The error is still a `ModuleNotFoundError`, and keeps the missing module's `name`.
     """
 
     __slots__ = ("_extra", "_part")
@@ -32,7 +32,7 @@ class Extra:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        # A missing module of heliograph itself is a bug. No extra would fix it.
+        # If one of heliograph's own modules is missing, installing an extra won't help.
         if isinstance(error, ModuleNotFoundError) and not f"{error.name}.".startswith(
             "heliograph."
         ):
@@ -41,7 +41,7 @@ class Extra:
                 f'pip install "heliograph[{self._extra}]"',
                 name=error.name,
             ) from None
-        # pip leaves the SDK as it is when it later installs an instrumentation with an older API.
+        # Installing an instrumentation can downgrade the OpenTelemetry API but not the SDK.
         if type(error) is ImportError and f"{error.name}.".startswith("opentelemetry."):
             raise ImportError(
                 f"{error}: the versions of OpenTelemetry's packages do not fit together; install "

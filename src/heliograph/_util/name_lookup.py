@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the addresses of hosts, each name in a thread of its own.
+"""Asynchronous DNS resolution, with a dedicated thread for each lookup.
 
-asyncio has a few threads for all names and all work with files. A name server that does not answer
-occupies one for half a minute, so that some such names would hold up everything else.
+asyncio runs `getaddrinfo` in the small thread pool that also handles file I/O. An unresponsive DNS
+server blocks a thread for half a minute, so a few such lookups would stall everything else.
 """
 
 from __future__ import annotations
@@ -17,58 +17,60 @@ from typing import Final, TypeAlias, cast
 from heliograph._util.async_waiting import signal
 
 Found: TypeAlias = "list[tuple[int, int, int, str, tuple[str, int]]]"
-"""What `socket.getaddrinfo` returns; an IPv6 address has two more numbers at its end."""
-_Asked: TypeAlias = "tuple[str, int | None, int, int]"
+"""The result of `socket.getaddrinfo`. IPv6 socket addresses have two additional integers."""
+_Query: TypeAlias = "tuple[str, int | None, int, int]"
 
-# The child of a fork has the questions of its parent, but not the threads that answer them.
-_under_way: Final[dict[tuple[int, _Asked], Future[Found]]] = {}
+# The key includes the PID, because a forked child inherits this dict but not the threads.
+_in_flight: Final[dict[tuple[int, _Query], Future[Found]]] = {}
 
 
 async def addresses(
     host: str, port: int | None, kind: int = socket.SOCK_STREAM, family: int = socket.AF_UNSPEC
 ) -> Found:
-    """Return what `socket.getaddrinfo` does, in a task of asyncio or trio.
+    """Resolve a host like `socket.getaddrinfo`, from an asyncio or Trio task.
 
     Raises:
-        OSError: The host has no address, or no name server answers.
+        OSError: The host can't be resolved.
     """
-    asked = (host, port, family, kind)
+    query = (host, port, family, kind)
     try:
         ip_address(host)
     except ValueError:
-        answer = _answer(asked)
+        future = _start_lookup(query)
     else:
-        return _ask(asked)  # which needs no name server
+        return _getaddrinfo(query)  # doesn't block for an IP address
     wait, wake = signal()
-    answer.add_done_callback(lambda _: wake())
+    future.add_done_callback(lambda _: wake())
     await wait()
-    return answer.result()
+    return future.result()
 
 
-def _answer(asked: _Asked) -> Future[Found]:
-    """Give the answer to come. All that ask for one name wait for one thread."""
-    key = (os.getpid(), asked)
+def _start_lookup(query: _Query) -> Future[Found]:
+    """Return the future result of a lookup. Concurrent identical queries share one thread."""
+    key = (os.getpid(), query)
     new: Future[Found] = Future()
-    answer = _under_way.setdefault(key, new)
-    if answer is new:
-        # A daemon, so that the end of a program does not wait for a name server.
-        thread = Thread(target=_look_up, args=(key, new), name=f"look up {asked[0]}", daemon=True)
+    future = _in_flight.setdefault(key, new)
+    if future is new:
+        # Use a daemon thread so that an unresponsive DNS server can't delay process exit.
+        thread = Thread(
+            target=_run_lookup, args=(key, new), name=f"look up {query[0]}", daemon=True
+        )
         try:
             thread.start()
         except RuntimeError as error:
-            del _under_way[key]
-            new.set_exception(OSError(f"{asked[0]} can't be looked up: {error}"))
-    return answer
+            del _in_flight[key]
+            new.set_exception(OSError(f"{query[0]} could not be resolved: {error}"))
+    return future
 
 
-def _look_up(key: tuple[int, _Asked], answer: Future[Found]) -> None:
+def _run_lookup(key: tuple[int, _Query], future: Future[Found]) -> None:
     try:
-        answer.set_result(_ask(key[1]))
-    except Exception as error:  # noqa: BLE001 - a name that can't be encoded is a UnicodeError
-        answer.set_exception(error)
+        future.set_result(_getaddrinfo(key[1]))
+    except Exception as error:  # noqa: BLE001 - includes UnicodeError for invalid names
+        future.set_exception(error)
     finally:
-        del _under_way[key]
+        del _in_flight[key]
 
 
-def _ask(asked: _Asked) -> Found:
-    return cast("Found", socket.getaddrinfo(*asked))
+def _getaddrinfo(query: _Query) -> Found:
+    return cast("Found", socket.getaddrinfo(*query))

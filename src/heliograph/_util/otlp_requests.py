@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests of OTLP, made of items that were encoded one by one."""
+"""Assemble OTLP protobuf requests from items that were encoded individually."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Frame:
-    """The messages of a request around its items, in protobuf's terms.
+    """The nested protobuf messages that enclose the items of a request.
 
-    For points of a gauge, `levels` are `resource_metrics` (1) with the resource,
-    `scope_metrics` (2) with the scope, `metrics` (2) with name and unit, `gauge` (5) with nothing;
-    and `item` is 1, the field `data_points`.
+    For the data points of a gauge, the levels are `resource_metrics` (field 1) with the resource,
+    `scope_metrics` (2) with the scope, `metrics` (2) with the name and unit, and `gauge` (5) with
+    no other fields. `item` is then 1, the number of `data_points`.
 
     Attributes:
-        levels: From the outermost to the innermost: the field's number, and the message's other
-            fields, encoded.
-        item: The field of the innermost message that holds the items.
+        levels: The field number and the other, already encoded fields of each message, from the
+            outermost to the innermost.
+        item: The number of the innermost message's repeated field that holds the items.
     """
 
     levels: tuple[tuple[int, bytes], ...]
@@ -31,11 +31,12 @@ class Frame:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Series:
-    """What many items have in common; `series` of a journal or a queue makes it.
+    """The encoded data that the items of one time series share.
 
     Attributes:
-        number: Another one for each series; requests have their items in this order.
-        head: Fields that all of its items begin with, such as a point's attributes.
+        number: A unique ID, by which the items in a request are sorted.
+        frame: The messages that enclose the items.
+        head: The encoded fields that every item starts with, such as a data point's attributes.
     """
 
     number: int
@@ -45,50 +46,50 @@ class Series:
 
 @lru_cache(1024)
 def varint(number: int) -> bytes:
-    """Return a number as protobuf writes it."""
-    found = bytearray()
+    """Encode a non-negative integer as a protobuf varint."""
+    encoded = bytearray()
     while number > 127:
-        found.append(number & 127 | 128)
+        encoded.append(number & 127 | 128)
         number >>= 7
-    found.append(number)
-    return bytes(found)
+    encoded.append(number)
+    return bytes(encoded)
 
 
 def message(number: int, *parts: bytes) -> bytes:
-    """Return a field that holds a message, a text or bytes, which may come in parts."""
+    """Encode a length-delimited field whose content is the concatenation of `parts`."""
     content = b"".join(parts)
-    return _start(number, len(content)) + content
+    return _field_header(number, len(content)) + content
 
 
 def requests(items: Iterable[tuple[Series, bytes]], most: int) -> Iterator[tuple[bytes, int]]:
-    """Make requests of at most so many items, uncompressed, and say how many each has.
+    """Yield uncompressed requests of up to `most` items, each with its number of items.
 
-    The items of a series stay side by side: that compresses.
+    Items are grouped by series, which improves compression.
     """
     ordered = sorted(items, key=lambda each: each[0].number)
     for first in range(0, len(ordered), most):
-        chosen = ordered[first : first + most]
+        batch = ordered[first : first + most]
         parts: dict[Frame, list[bytes]] = {}
-        for series, item in chosen:
+        for series, item in batch:
             frame, head = series.frame, series.head
-            into = parts.get(frame)
-            if into is None:
-                into = parts[frame] = []
-            into += (_start(frame.item, len(head) + len(item)), head, item)
-        yield _request(parts), len(chosen)
+            frame_parts = parts.get(frame)
+            if frame_parts is None:
+                frame_parts = parts[frame] = []
+            frame_parts += (_field_header(frame.item, len(head) + len(item)), head, item)
+        yield _encode_request(parts), len(batch)
 
 
 @lru_cache(1024)
-def _start(number: int, size: int) -> bytes:
-    """Return what precedes a message of that size in a field."""
+def _field_header(number: int, size: int) -> bytes:
+    """Encode the tag and length prefix of a length-delimited field."""
     return varint(number << 3 | 2) + varint(size)
 
 
-def _request(parts: dict[Frame, list[bytes]]) -> bytes:
-    whole = []
+def _encode_request(parts: dict[Frame, list[bytes]]) -> bytes:
+    messages = []
     for frame, items in parts.items():
         content = b"".join(items)
         for number, head in reversed(frame.levels):
             content = message(number, head, content)
-        whole.append(content)
-    return b"".join(whole)
+        messages.append(content)
+    return b"".join(messages)

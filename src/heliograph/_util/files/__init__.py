@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One way to read and check the files that users bring.
+"""Reading, validating and writing configuration and data files.
 
-- `reading_and_writing`: bytes within a limit, in the encoding that the file marks; TOML and JSON.
-- `appending`: a file that several processes append to and rename, and its lock.
-- `yaml_tree`: YAML as a tree in which every node knows its line.
-- `problems`: what is wrong with a file, where, and the fix; many problems at once.
-- `shapes`, `scalar_shapes`: descriptions of what a file may hold. They check it, and write its JSON
-  Schema and its reference page.
+*   `reading_and_writing`: size-limited reads, atomic writes, encoding detection, TOML and JSON.
+*   `appending`: opening and locking a file that several processes append to.
+*   `yaml_tree`: a YAML parser front end that preserves line numbers.
+*   `problems`: validation errors with their locations and suggested fixes.
+*   `shapes`, `scalar_shapes`: declarative schemas that validate a file and generate its JSON Schema
+    and reference page.
+*   `folders`, `filesystems`: finding source files, and detecting the file system type.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Open a file to which several processes append, and lock it: on Windows and elsewhere."""
+"""Portable opening and locking of a file that several processes append to."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ if sys.platform == "win32":
     import _winapi
     import msvcrt
 
-    # A process that reads or writes the file would lack the locked byte; no line gets this far.
+    # Windows locks are mandatory, so lock a byte far beyond any data that is read or written.
     _LOCKED_BYTE = 2**31 - 2
 
     def open_to_append(path: str, *, create: bool) -> int:
-        # `os.open` would forbid all processes to rename the file while it is open.
+        # `os.open` would prevent the file from being renamed while it is open.
         read_and_append, share_all, existing, always, normal = 0x5, 0x7, 3, 4, 0x80
         handle = _winapi.CreateFile(
             path, read_and_append, share_all, 0, always if create else existing, normal, 0
@@ -33,7 +33,7 @@ else:
     import fcntl
 
     def open_to_append(path: str, *, create: bool) -> int:
-        """Return the file's descriptor. Others may rename the file meanwhile."""
+        """Open a file for appending and return its descriptor. It can be renamed while open."""
         flags = os.O_APPEND | os.O_CLOEXEC | os.O_NONBLOCK | (os.O_CREAT if create else 0)
         try:
             return os.open(path, os.O_RDWR | flags, 0o666)
@@ -41,7 +41,7 @@ else:
             return os.open(path, os.O_WRONLY | flags, 0o666)
 
     def lock(file: int) -> bool:
-        """Lock a file until it is closed; return False if another process has locked it."""
+        """Lock a file until it is closed, or return False if it is already locked."""
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files in a folder and below it, without those that others have written."""
+"""Recursive search for a project's own files, skipping dependencies and build output."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ _SKIPPED: Final = frozenset({"__pycache__", "node_modules", "site-packages", "bu
 
 
 def files_below(folder: Path, ending: str) -> Iterator[Path]:
-    """Yield the files whose names end so, in the order of their paths.
+    """Yield the files under a directory whose names have the given suffix, sorted by path.
 
-    Hidden folders, virtual environments and folders of installed or built packages are left out.
+    Hidden directories, virtual environments, and installed or built packages are skipped.
     """
     for entry in sorted(folder.iterdir()):
         if entry.is_dir():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Read and write files within limits; detect UTF-8 and UTF-16; parse TOML and JSON."""
+"""Size-limited reads, atomic writes, encoding detection, and TOML and JSON parsing."""
 
 from __future__ import annotations
 
@@ -13,46 +13,46 @@ from pathlib import Path
 from typing import Any, Final
 
 MAX_BYTES: Final = 4 * 1024 * 1024
-"""Largest file that is read, unless its format has another limit.
-
-The largest known catalog has a hundredth of it.
-"""
+"""Default maximum file size. This is about 100 times the size of the largest known catalog."""
 
 MAX_DEPTH: Final = 64
-"""Deepest nesting. Our choice: the formats need 6 levels."""
+"""Maximum nesting depth. The supported formats need six levels."""
 
-# Byte-order marks that editors and shells of Windows write. PowerShell's `>` writes UTF-16.
-_MARKS: Final = ((b"\xef\xbb\xbf", "utf-8"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be"))
+# Windows editors and shells write byte order marks. PowerShell's `>` even writes UTF-16.
+_BYTE_ORDER_MARKS: Final = (
+    (b"\xef\xbb\xbf", "utf-8"),
+    (b"\xff\xfe", "utf-16-le"),
+    (b"\xfe\xff", "utf-16-be"),
+)
 
-
-# The folder takes no other file, as where a single file is mounted into a container. That file can
-# only be written in place.
-_FIXED_FOLDER: Final = {errno.EACCES, errno.EBUSY, errno.EPERM, errno.EROFS}
+# These errors mean that the file can't be replaced, for example because it is bind-mounted into a
+# container. It may still be possible to overwrite it in place.
+_CANNOT_REPLACE_ERRNOS: Final = {errno.EACCES, errno.EBUSY, errno.EPERM, errno.EROFS}
 
 
 def read_bytes(path: str | os.PathLike[str], most: int = MAX_BYTES) -> bytes:
-    """Return the content of a file. A larger one than `most` bytes is a ValueError."""
+    """Read a file, or raise `ValueError` if it is larger than `most` bytes."""
     try:
-        file = Path(path).open("rb")  # noqa: SIM115 - closed below; only opening may fail so
+        file = Path(path).open("rb")  # noqa: SIM115 - closed by the `with` below
     except ValueError as error:
         raise OSError(errno.EINVAL, str(error)) from None
     with file:
-        # Read one byte more than allowed. A size from `stat` may change, and a device has none.
+        # Don't rely on `stat`, because the size can change and devices don't report one.
         raw = file.read(most + 1)
     if len(raw) > most:
-        raise ValueError(f"larger than the {most // 1024**2} MiB that are read")
+        raise ValueError(f"larger than the {most // 1024**2} MiB limit")
     return raw
 
 
 def write_bytes(path: str | os.PathLike[str], content: bytes) -> None:
-    """Replace a file by one with this content; readers find the old content or the new one.
+    """Replace a file atomically, so that readers see either the old or the new content.
 
-    If the disk is full, the older file stays whole. The content is flushed to the disk before the
-    file is renamed. Otherwise the file could be empty after a power failure. A symbolic link is
-    followed, not replaced: it may lead out of a container.
+    The old file stays intact if the disk is full. The new one is synced before the rename, so that
+    a power failure can't leave it empty. Symbolic links are followed rather than replaced, because
+    they may point out of a container. Files that can't be replaced are overwritten in place.
 
     Raises:
-        OSError: The file cannot be written. The error names it.
+        OSError: The file can't be written. The error includes its path.
     """
     target = Path(os.path.realpath(path))
     try:
@@ -60,42 +60,42 @@ def write_bytes(path: str | os.PathLike[str], content: bytes) -> None:
             if Path(path).exists() and not target.is_file():  # such as a pipe, or /dev/stdout
                 Path(path).write_bytes(content)
             else:
-                _replace(target, content)
+                _replace_atomically(target, content)
         except OSError as error:
-            if error.errno not in _FIXED_FOLDER or not target.is_file():
+            if error.errno not in _CANNOT_REPLACE_ERRNOS or not target.is_file():
                 raise
             target.write_bytes(content)
     except OSError as error:
         raise OSError(error.errno, error.strerror, str(path)) from None
 
 
-def _replace(target: Path, content: bytes) -> None:
-    new = target.with_name(f"{target.name}.new")
+def _replace_atomically(target: Path, content: bytes) -> None:
+    temporary = target.with_name(f"{target.name}.new")
     try:
-        with new.open("wb") as file:
+        with temporary.open("wb") as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
         with suppress(FileNotFoundError):
-            shutil.copymode(target, new)
-        new.replace(target)
+            shutil.copymode(target, temporary)
+        temporary.replace(target)
     finally:
-        new.unlink(missing_ok=True)
-    with suppress(OSError):  # some file systems, and Windows, cannot flush a folder
-        folder = os.open(target.parent, os.O_RDONLY)
+        temporary.unlink(missing_ok=True)
+    with suppress(OSError):  # Windows and some file systems can't sync a directory
+        directory = os.open(target.parent, os.O_RDONLY)
         try:
-            os.fsync(folder)
+            os.fsync(directory)
         finally:
-            os.close(folder)
+            os.close(directory)
 
 
 def decoded(raw: bytes) -> str:
-    """Return the text of a file: UTF-8, or what its byte-order mark says; the mark is taken off.
+    """Decode a file's content according to its byte order mark (BOM), or else as UTF-8.
 
-    UTF-16 without a mark is known by the NUL in its first character. The `object` of a
-    UnicodeDecodeError is the content without the mark.
+    UTF-16 without a BOM is detected by the NUL byte in its first character. The BOM is removed from
+    the result, and from the `object` of a `UnicodeDecodeError`.
     """
-    for mark, encoding in _MARKS:
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if raw.startswith(mark):
             return raw[len(mark) :].decode(encoding)
     if len(raw) % 2 == 0 and raw[:2].count(0) == 1:
@@ -104,43 +104,40 @@ def decoded(raw: bytes) -> str:
 
 
 def parse_toml(raw: bytes) -> dict[str, Any]:
-    """Return what a TOML file holds; a ValueError says why it holds none."""
+    """Parse TOML, or raise `ValueError` if it is invalid or nested too deeply."""
     import tomllib
 
     try:
-        found = tomllib.loads(decoded(raw))
+        data = tomllib.loads(decoded(raw))
     except RecursionError:
         raise _too_deep() from None
-    _check_depth(found)
-    return found
+    _check_depth(data)
+    return data
 
 
 def parse_json(raw: bytes | str) -> Any:
-    """Return what a JSON file holds; a ValueError says why it holds none.
-
-    No key of an object may stand there twice.
-    """
+    """Parse JSON, or raise `ValueError` if it is invalid, too deep, or has duplicate keys."""
     text = raw if isinstance(raw, str) else decoded(raw)
     try:
-        found = json.loads(text, object_pairs_hook=_object)
+        data = json.loads(text, object_pairs_hook=_reject_duplicate_keys)
     except RecursionError:
         raise _too_deep() from None
-    _check_depth(found)
-    return found
+    _check_depth(data)
+    return data
 
 
-def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        ((twice, _),) = Counter(key for key, _ in pairs).most_common(1)
-        raise ValueError(f"key {twice[:60]!r} is repeated in an object")
-    return found
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    data = dict(pairs)
+    if len(data) < len(pairs):
+        ((duplicate, _),) = Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"key {duplicate[:60]!r} is repeated in an object")
+    return data
 
 
-def _check_depth(found: Any) -> None:
-    if not isinstance(found, dict | list):
+def _check_depth(data: Any) -> None:
+    if not isinstance(data, dict | list):
         return
-    level = [found]
+    level = [data]
     for _ in range(MAX_DEPTH):
         level = [
             inner

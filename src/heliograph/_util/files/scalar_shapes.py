@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What every shape is, and the shapes of single values; `shapes` has those of lists and mappings.
+"""Schema validation: the `Shape` base class, and the shapes of scalar values.
 
-A check returns a `Cell`. Its value is a scalar, a tuple of cells for a list, or an `Entry` for a
-mapping. Faulty values are reported and left out, so that the rest of the file can be checked.
+Validating a node returns a `Cell`, whose value is a scalar, a tuple of cells for a list, or an
+`Entry` for a mapping. Invalid values are reported and omitted, so that one pass finds all errors.
 """
 
 from __future__ import annotations
@@ -25,29 +25,29 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A checked value and its place."""
+    """A validated value and its location."""
 
     value: Any
     where: Where
     text: str = ""
-    """A scalar as it is written, such as `01` for 1."""
+    """The source text of a scalar, such as `01` for the value 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A checked mapping: the cells of its valid keys, in the order of the file."""
+    """A validated mapping, which holds the cells of its valid keys in file order."""
 
     where: Where
     cells: Mapping[str, Cell] = field(default_factory=dict)
     broken: frozenset[str] = frozenset()
-    """Known keys that are given, but misspelt or with faulty values."""
+    """Known keys that are present, but misspelled or with an invalid value."""
 
     def __contains__(self, key: str) -> bool:
-        """Return whether a key is given, even with a faulty value."""
+        """Return whether a key is present, even if its value is invalid."""
         return key in self.cells or key in self.broken
 
     def where_of(self, key: str) -> Where:
-        """Return where the value of a key stands, or the mapping itself if it has no such key."""
+        """Return the location of a key's value, or of the mapping if the key is missing."""
         cell = self.cells.get(key)
         return cell.where if cell is not None else self.where
 
@@ -56,17 +56,17 @@ class Entry:
         return cell.value if cell is not None else default
 
     def entry(self, key: str) -> Entry:
-        """Return the mapping under a key; an empty one if there is none."""
+        """Return the mapping under a key, or an empty one if the key is missing."""
         cell = self.cells.get(key)
         return cell.value if cell is not None else Entry(self.where)
 
     def items(self, key: str) -> tuple[Cell, ...]:
-        """Return the list under a key; an empty one if there is none."""
+        """Return the list under a key, or an empty one if the key is missing."""
         items: tuple[Cell, ...] = self.get(key, ())
         return items
 
     def plain(self) -> dict[str, Any]:
-        """Return the values without their places: mappings as dictionaries, lists as tuples."""
+        """Return the values without locations, with mappings as dicts and lists as tuples."""
         return {key: _plain(cell.value) for key, cell in self.cells.items()}
 
 
@@ -78,11 +78,11 @@ def _plain(value: Any) -> Any:
 
 NOWHERE: Final = Where("", 0, 0, "")
 BROKEN: Final = Cell(None, NOWHERE)
-"""What a check returns for a faulty value, after it has reported the problem."""
+"""The result of validating an invalid value. The problem has already been reported."""
 
 
 def kind_of(value: object) -> str:
-    """Return a value for a message, with its kind: `the number 3`."""
+    """Describe a scalar and its type for an error message, such as `the number 3`."""
     if value is None:
         return "nothing"
     if isinstance(value, bool):
@@ -92,49 +92,49 @@ def kind_of(value: object) -> str:
     return f"the text {shorten(str(value))!r}"
 
 
-def _found(node: Node) -> str:
+def _describe_node(node: Node) -> str:
     if isinstance(node, Scalar):
         return kind_of(node.value)
     return "a list" if isinstance(node, Items) else "a mapping"
 
 
 class Shape(ABC):
-    """One kind of value."""
+    """The schema of a value."""
 
     __slots__ = ()
 
     @abstractmethod
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
-        """The node's value, or BROKEN after reporting what is wrong."""
+        """Validate a node and return its value, or report the problem and return `BROKEN`."""
 
     @abstractmethod
     def schema(self) -> dict[str, Any]:
-        """The shape as JSON Schema; it accepts at least what `check` does."""
+        """Return a JSON Schema that accepts at least everything that `check` accepts."""
 
     @abstractmethod
     def words(self) -> str:
-        """The shape in a few words, for the reference."""
+        """Describe the shape briefly for the reference page."""
 
 
 def wrong(node: Node, where: Where, problems: FileProblems, expected: str, fix: str) -> Cell:
-    """Report a node of another kind."""
-    problems.add(f"expected {expected}, found {_found(node)}", where, fix)
+    """Report that a node has the wrong type, and return `BROKEN`."""
+    problems.add(f"expected {expected}, found {_describe_node(node)}", where, fix)
     return BROKEN
 
 
 @dataclass(frozen=True, slots=True)
 class Text(Shape):
-    """One line of text, not empty; perhaps of a given form."""
+    """A non-empty string, optionally restricted by a pattern."""
 
     name: str = "text"
-    """What a message calls it."""
+    """How error messages refer to the value."""
     pattern: str | None = None
-    """A regular expression for the whole text, in the syntax that Python and JSON Schema share."""
+    """A regular expression for the whole string, valid in both Python and JSON Schema."""
     example: str = ""
     lines: bool = False
-    """Whether it may have several lines."""
+    """Whether the string may span several lines."""
     numbers: bool = False
-    """Whether a whole number counts as its digits: people write `unit: 1`."""
+    """Whether to accept an integer as a string, as in `unit: 1`."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if self.numbers and isinstance(node, Scalar) and type(node.value) is int:
@@ -145,13 +145,13 @@ class Text(Shape):
             if isinstance(node, Scalar) and fits:
                 fix = f'quote it: "{shorten(node.text)}"'
             elif isinstance(node, Scalar) and self.pattern is None:
-                fix = "write some text, in quotes if it begins with #"
+                fix = "enter a string, in quotes if it begins with #"
             return wrong(node, where, problems, self.name, fix)
         text = node.value.strip()
         if not text:
             return wrong(node, where, problems, self.name, self._fix())
         if "\n" in text and not self.lines:
-            problems.add(f"{self.name} runs over several lines", where, "make it one line")
+            problems.add(f"{self.name} spans several lines", where, "make it one line")
             return BROKEN
         if self.pattern is not None and not re.fullmatch(self.pattern, text):
             problems.add(f"{shorten(text)!r} is not {self.name}", where, self._fix())
@@ -159,7 +159,7 @@ class Text(Shape):
         return Cell(text, where)
 
     def schema(self) -> dict[str, Any]:
-        # Blanks around it are allowed because `check` strips them; block scalars end in a newline.
+        # `check` strips surrounding whitespace, such as the final newline of a block scalar.
         pattern = r"\S" if self.pattern is None else rf"^\s*(?:{self.pattern})\s*$"
         kind: Any = ["string", "integer"] if self.numbers else "string"
         return {"type": kind, "pattern": pattern}
@@ -168,12 +168,12 @@ class Text(Shape):
         return self.name
 
     def _fix(self) -> str:
-        return f"write it like {self.example}" if self.example else "write some text"
+        return f"write it like {self.example}" if self.example else "enter a string"
 
 
 @dataclass(frozen=True, slots=True)
 class Choice(Shape):
-    """One of a few words."""
+    """One of a fixed set of strings."""
 
     name: str
     options: tuple[str, ...]
@@ -197,7 +197,7 @@ class Choice(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Flag(Shape):
-    """True or false."""
+    """A boolean."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if isinstance(node, Scalar) and isinstance(node.value, bool):
@@ -213,7 +213,7 @@ class Flag(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Number(Shape):
-    """A finite number, perhaps within bounds."""
+    """A number with optional exclusive bounds."""
 
     above: float | None = None
     below: float | None = None
@@ -248,7 +248,7 @@ class Number(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Whole(Shape):
-    """A whole number within bounds."""
+    """An integer with inclusive bounds."""
 
     least: int
     most: int
@@ -268,7 +268,7 @@ class Whole(Shape):
 
 @dataclass(frozen=True, slots=True)
 class ScalarValue(Shape):
-    """Text, a number, true or false, as it stands."""
+    """Any string, number or boolean."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if isinstance(node, Scalar) and node.value is not None:
@@ -284,9 +284,9 @@ class ScalarValue(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Anything(Shape):
-    """Any YAML, returned as dictionaries, lists and scalars."""
+    """Any YAML value, returned as dicts, lists and scalars."""
 
-    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:  # noqa: ARG002 - any will do
+    def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:  # noqa: ARG002 - never fails
         return Cell(plain(node), where, node.text if isinstance(node, Scalar) else "")
 
     def schema(self) -> dict[str, Any]:

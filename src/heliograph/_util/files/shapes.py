@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Descriptions of what a file may hold.
+"""Schema validation: the shapes of lists and mappings, and validation of whole files.
 
-A `Shape` describes one kind of value, and has three uses: it checks a node and returns its value,
-it writes the JSON Schema, and it writes the words of the reference page. `catalog.grammar`
-describes catalogs with shapes, `catalog.config` files of handlers.
+A `Shape` is the single definition from which a value is validated, its JSON Schema is generated,
+and its reference page is written.
 """
 
 from __future__ import annotations
@@ -37,12 +36,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ListOf(Shape):
-    """A list, whose length may be limited."""
+    """A list with an optional minimum or exact length."""
 
     item: Shape
     least: int = 0
     size: int | None = None
-    """How many items it must have, if that is fixed."""
+    """The exact number of items, if it is fixed."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if not isinstance(node, Items):
@@ -60,8 +59,8 @@ class ListOf(Shape):
             return BROKEN
         cells = []
         for index, item in enumerate(node.nodes):
-            place = Where(where.file, item.line, item.column, f"{where.path}[{index}]")
-            cell = self.item.check(item, place, problems)
+            location = Where(where.file, item.line, item.column, f"{where.path}[{index}]")
+            cell = self.item.check(item, location, problems)
             if cell is not BROKEN:
                 cells.append(cell)
         return Cell(tuple(cells), where)
@@ -78,7 +77,7 @@ class ListOf(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Either(Shape):
-    """One of two shapes: the second if the node is of `kind`, otherwise the first."""
+    """A union that uses `second` for nodes of type `kind`, and `first` for all others."""
 
     first: Shape
     second: Shape
@@ -97,14 +96,14 @@ class Either(Shape):
 
 @dataclass(frozen=True, slots=True)
 class MapOf(Shape):
-    """A mapping from names that the file chooses to values of one shape."""
+    """A mapping from user-defined names to values of one shape."""
 
     name: Text
     value: Shape
     may_be_empty: bool = False
-    """Whether nothing at all stands for no names."""
+    """Whether to accept null as an empty mapping."""
     besides: Key | None = None
-    """A key that is no name, unless its value is a mapping."""
+    """A reserved key. It is treated as an ordinary name if its value is a mapping."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if self.may_be_empty and isinstance(node, Scalar) and node.value is None:
@@ -121,25 +120,25 @@ class MapOf(Shape):
         misnamed = set()
         for key, member in node.members.items():
             key_node = Scalar(key, key, member.line, member.column)
-            place = _below(where, member)
+            location = _value_location(where, member)
             if self.besides and key == self.besides.name and not isinstance(member.node, Table):
-                cells[key] = self.besides.shape.check(member.node, place, problems)
+                cells[key] = self.besides.shape.check(member.node, location, problems)
                 continue
-            if cells and self._is_of_entry_above(key, member.node):
+            if cells and self._belongs_to_previous_entry(key, member.node):
                 above = next(reversed(cells))
                 fix = f"indent it, if it belongs to {shorten(above)!r}"
-                problems.add(f"the key {key!r} among names", _at_key(where, member), fix)
+                problems.add(f"the key {key!r} among names", _key_location(where, member), fix)
                 cells[above] = Cell(None, cells[above].where)
                 continue
-            if self.name.check(key_node, place, problems) is BROKEN:
+            if self.name.check(key_node, location, problems) is BROKEN:
                 misnamed.add(key)
                 continue
-            # Keep the name of a faulty value, or every use of the name would be reported, too.
-            cell = self.value.check(member.node, place, problems)
-            cells[key] = Cell(cell.value, place, cell.text)
+            # Keep the name even if its value is invalid, so that references to it aren't errors.
+            cell = self.value.check(member.node, location, problems)
+            cells[key] = Cell(cell.value, location, cell.text)
         return Cell(Entry(where, cells, frozenset(misnamed)), where)
 
-    def _is_of_entry_above(self, key: str, node: Node) -> bool:
+    def _belongs_to_previous_entry(self, key: str, node: Node) -> bool:
         keys = self.value.keys if isinstance(self.value, Record) else ()
         return not isinstance(node, Table) and any(known.name == key for known in keys)
 
@@ -161,22 +160,22 @@ class MapOf(Shape):
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """A key that a record may have."""
+    """A key of a `Record`."""
 
     name: str
     shape: Shape
     brief: str
     required: bool = False
     unless: str = ""
-    """A required key may be left out where this one is given."""
+    """Another key whose presence makes this required key optional."""
     default: str = ""
-    """What applies if the key is left out, in words."""
+    """A description of the default, for the documentation."""
     value: Any = None
-    """What applies then, as a value: an entry without the key has it all the same."""
+    """The default value, which is filled in if the key is omitted."""
 
     @property
     def otherwise(self) -> str:
-        """What the reference says of a key that is left out."""
+        """The default as it appears in the documentation."""
         if self.default or self.value is None:
             return self.default
         if isinstance(self.value, bool):
@@ -186,14 +185,14 @@ class Key:
 
 @dataclass(frozen=True, slots=True)
 class Record(Shape):
-    """A mapping with known keys."""
+    """A mapping with a fixed set of keys."""
 
     name: str
-    """What the reference calls it."""
+    """The record's name on the reference page."""
     brief: str
     keys: tuple[Key, ...]
     remarks: str | None = None
-    """A regular expression of further keys, which are for people alone."""
+    """A regular expression for additional keys, which serve as comments and are ignored."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if not isinstance(node, Table):
@@ -201,19 +200,21 @@ class Record(Shape):
             return wrong(node, where, problems, "a mapping", f"its keys are {keys} ...")
         cells = {}
         broken: set[str] = set()
-        section: Key | None = None  # the last key that holds names
+        section: Key | None = None  # the most recent key whose value is a `MapOf`
         for name, member in node.members.items():
             key = next((key for key in self.keys if key.name == name), None)
             if key is None:
                 if self.remarks is not None and re.fullmatch(self.remarks, name):
                     continue
-                lost = section if _may_belong_to(section, member) else None
-                # Of an empty section, it is reported already that its entries lack indentation.
-                if lost is None or lost.name not in broken:
-                    broken |= self._refuse(member, node, where, lost, problems)
+                likely_section = section if _may_belong_to(section, member) else None
+                # If that section is empty, its missing indentation has already been reported.
+                if likely_section is None or likely_section.name not in broken:
+                    broken |= self._report_unknown_key(
+                        member, node, where, likely_section, problems
+                    )
                 continue
-            place = _below(where, member)
-            cell = key.shape.check(member.node, place, problems)
+            location = _value_location(where, member)
+            cell = key.shape.check(member.node, location, problems)
             if isinstance(key.shape, MapOf):
                 section = key
             if cell is BROKEN:
@@ -230,23 +231,30 @@ class Record(Shape):
 
     @property
     def defaults(self) -> dict[str, Any]:
-        """The values of keys that are left out, as far as they have one."""
+        """The default values of all keys that have one."""
         return {key.name: key.value for key in self.keys if key.value is not None}
 
-    def _refuse(
-        self, member: Member, node: Table, where: Where, lost: Key | None, problems: FileProblems
+    def _report_unknown_key(
+        self,
+        member: Member,
+        node: Table,
+        where: Where,
+        likely_section: Key | None,
+        problems: FileProblems,
     ) -> set[str]:
-        """Report an unknown key, and return the known one that it was meant for, if that is clear.
+        """Report an unknown key, and return the known key that was probably intended, if any.
 
-        Otherwise the known one would be reported as missing, or what it declares as unknown.
+        The caller uses that to suppress follow-on errors, such as the intended key being missing.
         """
         known = [key.name for key in self.keys if key.name not in node.members]
-        near = nearest(member.key, known)[:1] or ([lost.name] if lost is not None else [])
+        near = nearest(member.key, known)[:1] or (
+            [likely_section.name] if likely_section is not None else []
+        )
         otherwise = f"{self.name} has {', '.join(known)}" if known else "remove it"
-        if lost is not None:
-            otherwise = f"indent it, if it belongs to {lost.name!r}"
+        if likely_section is not None:
+            otherwise = f"indent it, if it belongs to {likely_section.name!r}"
         fix = did_you_mean(member.key, known, otherwise)
-        problems.add(f"unknown key {shorten(member.key)!r}", _at_key(where, member), fix)
+        problems.add(f"unknown key {shorten(member.key)!r}", _key_location(where, member), fix)
         return set(near)
 
     def schema(self) -> dict[str, Any]:
@@ -274,7 +282,7 @@ class Record(Shape):
         return f"*{self.name}*"
 
     def records(self) -> Iterator[Record]:
-        """This record and those within it, each once."""
+        """Yield this record and all nested records, without duplicates."""
         seen: dict[str, Record] = {self.name: self}
         pending: list[Any] = [key.shape for key in self.keys]
         while pending:
@@ -292,7 +300,7 @@ class Record(Shape):
         yield from seen.values()
 
     def tables(self) -> Iterator[str]:
-        """The reference page's tables in Markdown: one for this record, one for each within it."""
+        """Yield the reference page's Markdown lines, with one table per record."""
         for record in self.records():
             yield from ("", f"## {record.name.capitalize()}", "", f"{record.brief}.", "")
             yield "| key | value | default | meaning |"
@@ -309,9 +317,9 @@ class Record(Shape):
 def check_file(
     path: str | os.PathLike[str], record: Record, problems: FileProblems, extra: str = "catalog"
 ) -> Entry | None:
-    """Return the valid part of a YAML file; None if nothing can be read.
+    """Validate a YAML file and return its valid part, or None if it can't be parsed.
 
-    `extra` as for `yaml_tree.read`.
+    See `yaml_tree.read` for `extra`.
     """
     tree = read(path, problems, extra)
     if tree is None:
@@ -323,7 +331,7 @@ def check_file(
 def check_values(
     values: Any, record: Record, problems: FileProblems, where: Where = NOWHERE
 ) -> Entry:
-    """Return the valid part of a TOML table; `where` has the file, and the table's name."""
+    """Validate a parsed TOML table located at `where`, and return its valid part."""
     with suppress(StopReadingError):
         cell = record.check(unplaced(values), where, problems)
         if cell is not BROKEN:
@@ -333,7 +341,7 @@ def check_values(
 
 
 def _may_belong_to(section: Key | None, member: Member) -> bool:
-    """Return whether an unknown key may be an entry of the section above, badly indented."""
+    """Return whether an unknown key looks like an under-indented entry of the section above."""
     shape = section.shape if section is not None else None
     if not isinstance(shape, MapOf) or not isinstance(shape.value, Record):
         return False
@@ -342,10 +350,10 @@ def _may_belong_to(section: Key | None, member: Member) -> bool:
     )
 
 
-def _below(where: Where, member: Member) -> Where:
+def _value_location(where: Where, member: Member) -> Where:
     path = f"{where.path}.{shorten(member.key)}" if where.path else shorten(member.key)
     return Where(where.file, member.line, member.column, path)
 
 
-def _at_key(where: Where, member: Member) -> Where:
+def _key_location(where: Where, member: Member) -> Where:
     return Where(where.file, member.line, member.column, where.path)

@@ -1,14 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""YAML read into a tree in which every node knows its line and column.
+"""Parse YAML into a tree whose nodes carry their line and column.
 
-This module takes the parser's events, not a loader's objects: a loader drops the places, lets the
-last of two equal keys win, and expands aliases without a limit. Scalars are resolved by the core
-schema of YAML 1.2 (https://yaml.org/spec/1.2.2/#103-core-schema): `yes`, `no`, `on`, `off` and
-`1:30` are text, as they look.
+The tree is built from PyYAML's parser events, because its loaders discard positions, silently
+accept duplicate keys, and expand aliases without limit. Scalars are resolved by the YAML 1.2 core
+schema (https://yaml.org/spec/1.2.2/#103-core-schema), so `yes`, `off` and `1:30` are strings.
 
-The file's size, its depth and the number of its nodes, aliases written out, are limited. Reading
-stops at the first problem with a limit or with the syntax. Repeated keys, merge keys and keys that
-are not text are reported one by one.
+File size, nesting depth and node count after alias expansion are limited. Exceeding a limit or a
+syntax error stops parsing, while duplicate keys, merge keys and invalid keys are all reported.
 """
 
 from __future__ import annotations
@@ -29,12 +27,12 @@ if TYPE_CHECKING:
 
 
 MAX_NODES: Final = 200_000
-"""Most nodes, aliases written out. Our choice: a usual catalog of 4 MiB stays below it."""
+"""Maximum number of nodes after alias expansion. A typical catalog of 4 MiB has fewer."""
 
 
 @dataclass(slots=True, eq=False)
 class Scalar:
-    """A leaf: its resolved value, and the text it was written as."""
+    """A leaf node with its resolved value and its source text."""
 
     value: str | int | float | bool | None
     text: str
@@ -57,7 +55,7 @@ class Items:
 
 @dataclass(slots=True, eq=False)
 class Member:
-    """One key of a mapping, its place and its value."""
+    """A key of a mapping, with its position and value."""
 
     key: str
     line: int
@@ -67,7 +65,7 @@ class Member:
 
 @dataclass(slots=True, eq=False)
 class Table:
-    """A mapping, its keys in the order of the file. Of a repeated key, the first value."""
+    """A mapping in file order. For a duplicate key, the first value is kept."""
 
     line: int
     column: int
@@ -80,7 +78,7 @@ Node: TypeAlias = Scalar | Items | Table
 
 
 def plain(node: Node) -> Any:
-    """Return the tree as dictionaries, lists and scalars, without places."""
+    """Convert a tree to dicts, lists and scalars, discarding the positions."""
     if isinstance(node, Scalar):
         return node.value
     if isinstance(node, Items):
@@ -89,7 +87,7 @@ def plain(node: Node) -> Any:
 
 
 def unplaced(value: Any) -> Node:
-    """Values from another parser as a tree; every node is in line 0."""
+    """Convert data from another parser to a tree in which all positions are 0."""
     if isinstance(value, dict):
         members = {key: Member(key, 0, 0, unplaced(each)) for key, each in value.items()}
         return Table(0, 0, members)
@@ -101,12 +99,13 @@ def unplaced(value: Any) -> Node:
 def read(
     path: str | os.PathLike[str], problems: FileProblems, extra: str = "catalog"
 ) -> Table | None:
-    """Return the mapping that a file holds; what is wrong with it as YAML is added to `problems`.
+    """Read a YAML file that contains a mapping, and add any errors to `problems`.
 
-    None if there is no tree. Otherwise check the tree even if there are problems, to report them
-    all.
+    `extra` names the extra to suggest if PyYAML is not installed.
 
-    `extra` is the extra that PyYAML comes with, for the ImportError where it is missing.
+    Returns:
+        The tree, or None if the file can't be parsed. A tree may be returned along with problems,
+        so that the caller can validate it and report all errors together.
     """
     name = os.fspath(path)
     start = Where(name, 1, 1, "")
@@ -125,22 +124,19 @@ def read(
 
 
 def parse(raw: bytes, file: str, problems: FileProblems, extra: str = "catalog") -> Table | None:
-    """Return the mapping that a text holds; what is wrong with it as YAML is added to `problems`.
-
-    `file` is what problems call it; `extra` as for `read`.
-    """
-    yaml = _yaml(extra)
+    """Parse YAML like `read`, but from bytes. `file` is the name to use in problems."""
+    yaml = _import_yaml(extra)
     try:
-        return _tree(yaml, _text(raw, file, problems), file, problems)
+        return _build_tree(yaml, _decode(raw, file, problems), file, problems)
     except StopReadingError:
         return None
 
 
-def _tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Table:
-    builder = _Builder(file, problems)
+def _build_tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Table:
+    builder = _TreeBuilder(file, problems)
     try:
         for event in yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
-            builder.take(event)
+            builder.feed(event)
     except yaml.YAMLError as failure:
         line, column, message, fix = explained(failure, text)
         problems.stop(f"not YAML: {message}", Where(file, line + 1, column + 1, ""), fix)
@@ -149,12 +145,12 @@ def _tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Table:
         problems.stop("the file is empty", Where(file, 1, 1, ""), "write 'key: value' lines")
     if not isinstance(root, Table):
         where = Where(file, root.line, root.column, "")
-        message = f"the file holds {_SHAPE[type(root)]}, not a mapping"
+        message = f"the file contains {_NODE_DESCRIPTIONS[type(root)]}, not a mapping"
         problems.stop(message, where, "write 'key: value' lines")
     return root
 
 
-def _text(raw: bytes, file: str, problems: FileProblems) -> str:
+def _decode(raw: bytes, file: str, problems: FileProblems) -> str:
     try:
         text = decoded(raw)
     except UnicodeDecodeError as failure:
@@ -169,13 +165,17 @@ def _text(raw: bytes, file: str, problems: FileProblems) -> str:
     return text
 
 
-# All characters that YAML does not allow, as in PyYAML. They are looked for before parsing, because
-# PyYAML's two parsers (libyaml and Python) report them differently.
+# The characters that YAML forbids. They are checked before parsing, because PyYAML's C and Python
+# parsers report them differently.
 _UNPRINTABLE: Final = re.compile(
     "[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufefe\uff00-\ufffd\U00010000-\U0010ffff]"
 )
 
-_SHAPE: Final[dict[type, str]] = {Scalar: "a single value", Items: "a list", Table: "a mapping"}
+_NODE_DESCRIPTIONS: Final[dict[type, str]] = {
+    Scalar: "a single value",
+    Items: "a list",
+    Table: "a mapping",
+}
 
 _CORE_TAGS: Final = {
     f"tag:yaml.org,2002:{name}": name for name in ("str", "int", "float", "bool", "null")
@@ -186,8 +186,7 @@ _NULLS: Final = frozenset({"", "~", "null", "Null", "NULL"})
 _BOOLS: Final = {
     word: word[0] in "tT" for word in ("true", "True", "TRUE", "false", "False", "FALSE")
 }
-# Integers may have 40 digits: converting thousands of digits takes quadratic time. Longer ones
-# become floats, the longest infinity.
+# Converting an integer takes quadratic time, so decimals of more than 40 digits become floats.
 _INT: Final = re.compile(r"[-+]?[0-9]{1,40}")
 _OCTAL: Final = re.compile(r"0o[0-7]{1,40}")
 _HEX: Final = re.compile(r"0x[0-9a-fA-F]{1,40}")
@@ -197,7 +196,7 @@ _NAN: Final = frozenset({".nan", ".NaN", ".NAN"})
 
 
 def _resolve(text: str) -> str | int | float | bool | None:
-    """Return what a plain scalar means by YAML 1.2's core schema."""
+    """Resolve an unquoted scalar according to the YAML 1.2 core schema."""
     if text in _NULLS:
         return None
     if text in _BOOLS:
@@ -215,8 +214,8 @@ def _resolve(text: str) -> str | int | float | bool | None:
     return text
 
 
-class _Builder:
-    """Makes the tree from the parser's events, without recursion."""
+class _TreeBuilder:
+    """Builds the tree from parser events, without recursion."""
 
     def __init__(self, file: str, problems: FileProblems) -> None:
         self.file = file
@@ -225,9 +224,9 @@ class _Builder:
         self._documents = 0
         self._nodes = 0
         self._anchors: dict[str, Node] = {}
-        self._stack: list[_Open] = []
+        self._stack: list[_OpenCollection] = []
 
-    def take(self, event: Any) -> None:
+    def feed(self, event: Any) -> None:
         match type(event).__name__:
             case "ScalarEvent":
                 line, column = _mark(event)
@@ -245,8 +244,8 @@ class _Builder:
             case "DocumentStartEvent":
                 self._documents += 1
                 if self._documents > 1:
-                    self._refuse(event, "a second document", "keep one document in a file")
-            case _:  # the stream's start and end, a document's end
+                    self._fail(event, "a second document", "keep one document in a file")
+            case _:  # stream start, stream end and document end
                 pass
 
     def _scalar_value(self, event: Any) -> str | int | float | bool | None:
@@ -258,40 +257,40 @@ class _Builder:
         value = _resolve(event.value)
         kind = _CORE_TAGS.get(tag)
         if kind is None:
-            self._refuse(event, f"tag {shorten(tag)!r}", "remove it; tags are not used here")
+            self._fail(event, f"tag {shorten(tag)!r}", "remove it; tags are not used here")
         if {"int": int, "float": float, "bool": bool, "null": type(None)}[kind] is not type(value):
-            message = f"{shorten(event.value)!r} is not what its tag says"
-            self._refuse(event, message, "remove the tag")
+            message = f"{shorten(event.value)!r} does not match its tag"
+            self._fail(event, message, "remove the tag")
         return value
 
     def _alias(self, event: Any) -> None:
         target = self._anchors.get(event.anchor)
-        if target is None:  # the parser refuses unknown anchors only when composing
+        if target is None:  # PyYAML only checks anchors in its composer, which is bypassed here
             name = f"*{shorten(event.anchor)}"
-            fix = f"write &{shorten(event.anchor)} before the value it stands for"
-            self._refuse(event, f"alias {name} has no anchor, or lies within it", fix)
+            fix = f"define the anchor &{shorten(event.anchor)} before using it"
+            self._fail(event, f"alias {name} is undefined or recursive", fix)
         if len(self._stack) + target.height > MAX_DEPTH:
             self._too_deep(event)
         self._count(event, target.size)
-        self._place(target, *_mark(event))
+        self._add_to_parent(target, *_mark(event))
 
     def _open(self, event: Any, node: Items | Table) -> None:
         if event.tag is not None and event.tag not in _COLLECTION_TAGS:
             message = f"tag {shorten(event.tag)!r}"
-            self._refuse(event, message, "remove it; tags are not used here")
+            self._fail(event, message, "remove it; tags are not used here")
         if len(self._stack) >= MAX_DEPTH:
             self._too_deep(event)
         self._count(event, 1)
-        self._stack.append(_Open(node, event.anchor))
+        self._stack.append(_OpenCollection(node, event.anchor))
 
     def _finish(self, node: Node, anchor: str | None) -> None:
         if isinstance(node, Scalar):
             self._count(node, 1)
         if anchor is not None:
             self._anchors[anchor] = node
-        self._place(node, node.line, node.column)
+        self._add_to_parent(node, node.line, node.column)
 
-    def _place(self, node: Node, line: int, column: int) -> None:
+    def _add_to_parent(self, node: Node, line: int, column: int) -> None:
         if not self._stack:
             self.root = node
             return
@@ -310,10 +309,14 @@ class _Builder:
                 parent.node.members[key] = Member(key, line, column, node)
 
     def _key(self, table: Table, node: Node, line: int, column: int) -> tuple[str, int, int] | None:
-        """Return the key that a mapping's next value goes by; None if it is faulty."""
+        """Return a mapping key and its position, or report it and return None if it is invalid."""
         where = Where(self.file, line, column, self._path())
         if not isinstance(node, Scalar) or node.value is None:
-            what = "an empty key" if isinstance(node, Scalar) else f"{_SHAPE[type(node)]} as a key"
+            what = (
+                "an empty key"
+                if isinstance(node, Scalar)
+                else f"{_NODE_DESCRIPTIONS[type(node)]} as a key"
+            )
             self.problems.add(what, where, "write a name before the colon")
             return None
         if node.text == "<<":
@@ -321,7 +324,7 @@ class _Builder:
             self.problems.add("merge key '<<'", where, fix)
             return None
         if (first := table.members.get(node.text)) is not None:
-            message = f"second key {shorten(node.text)!r} (first in line {first.line})"
+            message = f"duplicate key {shorten(node.text)!r} (first in line {first.line})"
             self.problems.add(message, where, "remove or rename one of them")
             return None
         return node.text, line, column
@@ -338,30 +341,30 @@ class _Builder:
     def _count(self, at: Any, nodes: int) -> None:
         self._nodes += nodes
         if self._nodes > MAX_NODES:
-            message = f"more than {MAX_NODES:,} values, with every alias written out"
-            self._refuse(at, message, "split the file, or remove aliases")
+            message = f"more than {MAX_NODES:,} values, after expanding aliases"
+            self._fail(at, message, "split the file, or remove aliases")
 
     def _too_deep(self, at: Any) -> NoReturn:
-        self._refuse(at, f"nested deeper than {MAX_DEPTH} levels", "flatten it")
+        self._fail(at, f"nested deeper than {MAX_DEPTH} levels", "flatten it")
 
-    def _refuse(self, at: Any, message: str, fix: str) -> NoReturn:
+    def _fail(self, at: Any, message: str, fix: str) -> NoReturn:
         line, column = (at.line, at.column) if isinstance(at, Scalar) else _mark(at)
         self.problems.stop(message, Where(self.file, line, column, ""), fix)
 
 
 @dataclass(slots=True, eq=False)
-class _Open:
-    """A collection whose end has not been parsed yet."""
+class _OpenCollection:
+    """A sequence or mapping that is still being parsed."""
 
     node: Items | Table
     anchor: str | None
     key: tuple[str, int, int] | None = None
-    """Of a mapping, the key whose value comes next, with its place. None if the key is faulty."""
+    """The key and position for a mapping's next value, or None if the key was invalid."""
     has_key: bool = False
 
 
-def _yaml(extra: str) -> Any:
-    """PyYAML, imported on first use, so that programs without YAML files don't need it."""
+def _import_yaml(extra: str) -> Any:
+    """Import PyYAML lazily, so that it is only required for reading YAML files."""
     try:
         import yaml
     except ImportError:
@@ -375,23 +378,23 @@ def _mark(event: Any) -> tuple[int, int]:
 
 
 def _position(file: str, before: str) -> Where:
-    """Return where the text after `before` begins."""
+    """Return the position that follows the text `before`."""
     line_start = before.rfind("\n") + 1
     return Where(file, before.count("\n") + 1, len(before) - line_start + 1, "")
 
 
-_LINE_END: Final = re.compile("\r\n|[\r\n\x85\u2028\u2029]")  # where PyYAML ends lines
-_PAIR: Final = re.compile(r":(\s|$)")
-_NO_ENTRY: Final = re.compile("expected (key|<block end>|'-' indicator)")
-_QUOTE: Final = "put the whole text in quotes"
-_PAIR_WANTED: Final = "write 'key: value', with a space behind the colon"
+_LINE_END: Final = re.compile("\r\n|[\r\n\x85\u2028\u2029]")  # PyYAML's line breaks
+_KEY_SEPARATOR: Final = re.compile(r":(\s|$)")
+_EXPECTED_ENTRY: Final = re.compile("expected (key|<block end>|'-' indicator)")
+_QUOTE_FIX: Final = "quote the whole string"
+_KEY_VALUE_FIX: Final = "write 'key: value', with a space after the colon"
 
 
 def explained(failure: Any, text: str) -> tuple[int, int, str, str]:
-    """Return the line and column of a mistake, from 0; what it is; the fix.
+    """Turn a PyYAML error into a zero-based line and column, a message, and a suggested fix.
 
-    The parser names the place where it could not go on. The mistake is often earlier: in the line
-    above, or where a quote was opened.
+    The parser reports where it got stuck, but the actual mistake is often earlier, such as on the
+    previous line or at an opening quote.
     """
     mark = failure.problem_mark or failure.context_mark
     problem: str = failure.problem
@@ -401,38 +404,38 @@ def explained(failure: Any, text: str) -> tuple[int, int, str, str]:
     lines = [*_LINE_END.split(text), ""]
     line = lines[row]
     if line[column : column + 1] == "\t":
-        return row, column, "a tab where spaces belong", "indent with spaces"
+        return row, column, "tab used as whitespace", "indent with spaces"
     if "quoted" in context and "end of stream" in problem:
-        return opened.line, opened.column, "a quote that nothing closes", "close it"
+        return opened.line, opened.column, "unclosed quote", "close it"
     if "flow" in context and opened.line < row:
-        if lines[opened.line].rstrip().endswith((",", "[", "{")):  # meant to have several lines
+        if lines[opened.line].rstrip().endswith((",", "[", "{")):  # intentionally multiline
             fix = f"write it, or close the bracket of line {opened.line + 1}"
             return row, column, "a comma is missing before this", fix
-        return opened.line, opened.column, "a bracket that nothing closes", "close it"
+        return opened.line, opened.column, "unclosed bracket", "close it"
     if "cannot start any token" in problem:
-        return row, column, f"{line[column]!r} begins no text", _QUOTE
-    if line[column : column + 1] == ":" and _PAIR.search(line[:column]):
-        return row, column, "a colon within a text", _QUOTE
+        return row, column, f"{line[column]!r} cannot start a value", _QUOTE_FIX
+    if line[column : column + 1] == ":" and _KEY_SEPARATOR.search(line[:column]):
+        return row, column, "colon in an unquoted string", _QUOTE_FIX
     if "simple key" in context:
-        return opened.line, opened.column, "a line without a key", _PAIR_WANTED
+        return opened.line, opened.column, "a line without a key", _KEY_VALUE_FIX
     if "mapping values" in problem:
-        return _split_text(lines, row)
-    if _NO_ENTRY.search(problem):
+        return _explain_continuation(lines, row)
+    if _EXPECTED_ENTRY.search(problem):
         if line[:column].strip():
-            return row, column, "text behind the end of a value", _QUOTE
+            return row, column, "text after the end of a value", _QUOTE_FIX
         fix = "indent it like the entries that it belongs to"
         return row, column, "no line above is indented like this one", fix
     what = f"{context}, {problem}" if context else problem
     return row, column, what, "check quotes, colons and indentation here"
 
 
-def _split_text(lines: list[str], row: int) -> tuple[int, int, str, str]:
-    """Explain a key in a line that the parser takes for more of the text above."""
+def _explain_continuation(lines: list[str], row: int) -> tuple[int, int, str, str]:
+    """Explain a key that the parser mistook for a continuation of the previous line's scalar."""
     above = max((number for number in range(row) if lines[number].strip()), default=row)
-    if _PAIR.search(lines[above]):
-        fix = "indent both lines alike"
+    if _KEY_SEPARATOR.search(lines[above]):
+        fix = "indent both lines equally"
         return row, _indentation(lines[row]), "indented deeper than the line above", fix
-    return above, _indentation(lines[above]), "a line without a key", _PAIR_WANTED
+    return above, _indentation(lines[above]), "a line without a key", _KEY_VALUE_FIX
 
 
 def _indentation(line: str) -> int:

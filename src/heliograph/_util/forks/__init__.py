@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a fork of the process must not take along: held locks, and open connections."""
+"""Fork safety: keep a child process from inheriting held locks and open connections."""

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The locks that a fork waits for, in one order.
+"""Fork-safe locks, and the lock order that prevents deadlocks.
 
-The child of a fork inherits each lock as it is. One that another thread holds would never be
-released there, and what it guards would be half changed. So the thread that forks takes them first.
+If another thread holds a lock during `fork`, the child inherits it locked forever, along with
+half-updated data. The forking thread therefore acquires all registered locks first.
 
-A thread that holds one of them may wait for another. `ORDER` is the order in which threads do so,
-and a fork does the same: in another order, each could wait for the other for ever.
+A thread may only nest these locks in the order given by `ORDER`, which `fork` follows as well.
 """
 
 from __future__ import annotations
@@ -14,85 +13,89 @@ import os
 from _thread import RLock
 from time import monotonic
 
-TYPE_CHECKING = False  # what typing.TYPE_CHECKING is, without the import
+TYPE_CHECKING = False  # avoids importing `typing`, which is slow
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any, Final, Literal, TypeAlias
 
-    Place: TypeAlias = Literal[
+    LockLevel: TypeAlias = Literal[
         "setup", "imports", "instruments", "metrics", "folders", "bridges", "handlers"
     ]
 
-ORDER: Final[tuple[Place, ...]] = (
-    "setup",  # turning a bridge on needs all others
-    "imports",  # a child would wait for ever for a module that another thread was importing
-    "instruments",  # of OpenTelemetry's meters; reading them reads metrics
-    "metrics",  # a new series may need the folder of the service's workers
+ORDER: Final[tuple[LockLevel, ...]] = (
+    "setup",  # starting a bridge takes all of the other locks
+    "imports",  # a child would deadlock on a module that another thread was importing
+    "instruments",  # collecting OpenTelemetry instruments reads the metrics
+    "metrics",  # creating a series may access the multiprocess metrics directory
     "folders",
     "bridges",
-    "handlers",  # whatever has handlers attaches them while it holds its own lock
+    "handlers",  # every component attaches handlers while holding its own lock
 )
-PATIENCE: Final = 3.0
-"""Seconds that a fork waits for all of them. A lock that is not free by then, such as
-that of a thread on a disk that hangs, is replaced in the child. A program must always get on."""
+# A fork must not hang if a lock's owner is stuck, for example on disk I/O. Locks that are still
+# held after this total timeout are reinitialized in the child instead.
+_ACQUIRE_TIMEOUT_S: Final = 3.0
 
-_locks: Final[dict[Place, Callable[[], Iterable[Any]]]] = {}
-_restarts: Final[list[Callable[[], object]]] = []
-# Held around each fork, so that the other lists are of one fork alone.
-_forking: Final = RLock()
-_taken: Final[list[Any]] = []
-_missed: Final[list[Any]] = []
+_locks: Final[dict[LockLevel, Callable[[], Iterable[Any]]]] = {}
+_child_callbacks: Final[list[Callable[[], object]]] = []
+# Serializes forks, which share the two lists below.
+_fork_lock: Final = RLock()
+_acquired: Final[list[Any]] = []
+_timed_out: Final[list[Any]] = []
 
 
 def hold(
-    place: Place,
+    level: LockLevel,
     locks: Callable[[], Iterable[Any]],
     restart: Callable[[], object] | None = None,
 ) -> None:
-    """Let forks wait for re-entrant locks.
+    """Register reentrant locks to be held during `fork`.
 
-    Each lock is taken before the next one is asked for. `restart` is called in the child, before
-    anything there gets one of the locks.
+    Args:
+        level: The position of the locks in `ORDER`.
+        locks: Returns the locks. Each is acquired before the next is requested from the iterable.
+        restart: Called in the child, before the locks are released there.
     """
-    _locks[place] = locks
+    _locks[level] = locks
     if restart is not None:
-        _restarts.append(restart)
+        _child_callbacks.append(restart)
 
 
 def renew() -> None:
-    """Free all locks in the child of a fork that Python has not noticed."""
-    for place in ORDER:
-        for lock in _locks[place]() if place in _locks else ():
+    """Reinitialize all locks in a child that was forked without running Python's fork hooks."""
+    for level in ORDER:
+        for lock in _locks[level]() if level in _locks else ():
             lock._at_fork_reinit()
-    for restart in _restarts:
+    for restart in _child_callbacks:
         restart()
 
 
-def _before() -> None:
-    _forking.acquire()
-    until = monotonic() + PATIENCE
-    for place in ORDER:
-        for lock in _locks[place]() if place in _locks else ():
-            free = lock.acquire(timeout=max(0.0, until - monotonic()))
-            (_taken if free else _missed).append(lock)
+def _acquire_all() -> None:
+    _fork_lock.acquire()
+    deadline = monotonic() + _ACQUIRE_TIMEOUT_S
+    for level in ORDER:
+        for lock in _locks[level]() if level in _locks else ():
+            acquired = lock.acquire(timeout=max(0.0, deadline - monotonic()))
+            (_acquired if acquired else _timed_out).append(lock)
 
 
-def _after() -> None:
-    while _taken:
-        _taken.pop().release()
-    _missed.clear()
-    _forking.release()
+def _release_all() -> None:
+    while _acquired:
+        _acquired.pop().release()
+    _timed_out.clear()
+    _fork_lock.release()
 
 
-def _after_in_child() -> None:  # pragma: no cover - a child reports no coverage
-    for lock in _missed:
+def _after_in_child() -> None:  # pragma: no cover - coverage is not collected in the child
+    for lock in _timed_out:
         lock._at_fork_reinit()
     try:
-        for restart in _restarts:
+        for restart in _child_callbacks:
             restart()
     finally:
-        _after()
+        _release_all()
 
 
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(before=_before, after_in_parent=_after, after_in_child=_after_in_child)
+    os.register_at_fork(
+        before=_acquire_all, after_in_parent=_release_all, after_in_child=_after_in_child
+    )

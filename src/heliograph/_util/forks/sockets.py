@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The children of a fork keep none of heliograph's sockets.
+"""Close heliograph's sockets in forked children.
 
-A child that kept them, such as a worker of `ProcessPoolExecutor`, would hold connections open after
-its parent has closed them or was killed. A device that takes one connection would stay busy, the
-other nodes of a cluster would go on to see a dead node as up, and nothing could listen at the
-address again.
+A child such as a `ProcessPoolExecutor` worker would otherwise keep connections open after the
+parent has closed them or died. A device that only accepts one connection would stay busy, peers
+would consider a dead node alive, and a listening port could not be bound again.
 """
 
 from __future__ import annotations
@@ -19,27 +18,32 @@ if TYPE_CHECKING:
 _holders: Final[WeakKeyDictionary[Any, Callable[[Any], Iterable[int]]]] = WeakKeyDictionary()
 
 
-def of_transport(transport: Any) -> list[int]:  # pragma: no cover - as `_let_go`, in a child
-    """Return the file number of a transport of asyncio."""
+def of_transport(transport: Any) -> list[int]:  # pragma: no cover - only runs in the child
+    """Return the file descriptor of an asyncio transport, if it has one."""
     socket = transport.get_extra_info("socket")
     return [] if socket is None else [socket.fileno()]
 
 
 def keep_from_children(
-    holder: Any, file_numbers: Callable[[Any], Iterable[int]] = of_transport
+    holder: Any, get_descriptors: Callable[[Any], Iterable[int]] = of_transport
 ) -> None:
-    """Let the children of a fork keep none of the files of `holder`, as long as it lives."""
-    _holders[holder] = file_numbers
+    """Close the file descriptors of `holder` in every child that is forked while it is alive."""
+    _holders[holder] = get_descriptors
 
 
-def _let_go() -> None:  # pragma: no cover - a child reports no coverage
-    numbers = {number for holder, found in _holders.items() for number in found(holder)}
+def _close_in_child() -> None:  # pragma: no cover - coverage is not collected in the child
+    descriptors = {
+        descriptor
+        for holder, get_descriptors in _holders.items()
+        for descriptor in get_descriptors(holder)
+    }
     null = os.open(os.devnull, os.O_RDWR)
-    for number in numbers - {-1}:
-        # Not closed: Python's socket still has the number, and would close another file by it.
-        os.dup2(null, number, inheritable=False)
+    for descriptor in descriptors - {-1}:
+        # Replace the descriptor instead of closing it. The socket object still has its number, and
+        # would later close an unrelated file that reused it.
+        os.dup2(null, descriptor, inheritable=False)
     os.close(null)
 
 
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(after_in_child=_let_go)
+    os.register_at_fork(after_in_child=_close_in_child)
