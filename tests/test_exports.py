@@ -49,7 +49,7 @@ def test_every_module_says_what_it_is_for(name: str) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", MODULES)
-def test_what_a_module_exports_is_there_and_named_once(name: str) -> None:
+def test_exported_names_exist_and_are_unique(name: str) -> None:
     exported = getattr(importlib.import_module(name), "__all__", ())
 
     assert sorted(set(exported)) == sorted(exported)

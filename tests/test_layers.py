@@ -51,7 +51,7 @@ def graph() -> grimp.ImportGraph:
 
 
 @pytest.mark.thorough
-def test_each_part_imports_only_what_its_extra_brings(graph: grimp.ImportGraph) -> None:
+def test_packages_import_only_the_dependencies_of_their_extra(graph: grimp.ImportGraph) -> None:
     strays = []
     for module in sorted(graph.modules):
         if graph.is_module_squashed(module):

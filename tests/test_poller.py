@@ -300,7 +300,7 @@ class TestWhatIsExecuted:
         assert named(seen, "a.b") == [({"set": 1}, {})]
         assert thread_names == ["heliograph-poller:a.b"]
 
-    def test_each_run_executes_its_duration_and_outcome(
+    def test_run_emits_its_duration_and_outcome(
         self, poller: Poller, clock: ManualClock, seen: Seen
     ) -> None:
         async def slow() -> None:
@@ -322,7 +322,7 @@ class TestWhatIsExecuted:
             ({"duration": 3 * SECOND // 2}, {"name": "a.late", "outcome": "overrun"}),
         ]
 
-    def test_nothing_is_built_for_events_that_nobody_listens_to(self, poller: Poller) -> None:
+    def test_events_without_handlers_are_not_built(self, poller: Poller) -> None:
         poller.add("a.fails", measuring(ValueError("x")))
         assert poller.poll() == {"a.fails": "error"}
 
@@ -339,7 +339,7 @@ class TestWhatIsExecuted:
 
 
 class TestTiming:
-    def test_each_measurement_is_taken_at_once_and_then_once_a_period(
+    def test_measurement_runs_immediately_and_then_once_per_period(
         self, poller: Poller, clock: ManualClock
     ) -> None:
         taken: list[tuple[str, float]] = []
@@ -442,7 +442,7 @@ class TestTiming:
 
 class TestFailing:
     @pytest.mark.parametrize("wrap", [measuring, lambda error: lambda: fail(error)])
-    def test_one_that_raises_is_reported_with_its_exception_and_kept(
+    def test_failing_measurement_is_reported_and_kept(
         self, poller: Poller, seen: Seen, wrap: Callable[[Any], Any]
     ) -> None:
         error = ValueError("no such queue")
@@ -461,7 +461,7 @@ class TestFailing:
         assert named(seen, POLLER_MEASUREMENT.name)[0][1] == {"name": "a.b", "outcome": "error"}
         assert [info.name for info in poller.measurements()] == ["a.b"]
 
-    def test_one_that_raises_is_removed_if_so_asked(
+    def test_failing_measurement_is_removed_by_policy(
         self, poller: Poller, clock: ManualClock, seen: Seen, caplog: pytest.LogCaptureFixture
     ) -> None:
         async def main() -> None:
@@ -476,7 +476,7 @@ class TestFailing:
             "measurement 'a.b' failed; it was removed"
         ]
 
-    def test_one_that_goes_on_failing_is_logged_when_that_begins(
+    def test_consecutive_failures_are_logged_once(
         self, poller: Poller, caplog: pytest.LogCaptureFixture
     ) -> None:
         fails = [True, True, False, True]
@@ -496,7 +496,7 @@ class TestFailing:
         ("error", "kind"),
         [(SystemExit(3), "exit"), (KeyboardInterrupt(), "exit"), (RuntimeError("x"), "error")],
     )
-    def test_whatever_a_plain_function_raises_ends_only_its_run(
+    def test_base_exception_in_a_sync_function_only_fails_that_run(
         self, poller: Poller, seen: Seen, error: BaseException, kind: str
     ) -> None:
         poller.add("a.b", lambda: fail(error))
@@ -556,7 +556,7 @@ class TestFailing:
         assert str(failures(seen)[0][1]["reason"]) == "can't start new thread"
         assert len(named(seen, "a.b")) == 1
 
-    def test_what_a_handler_lets_through_ends_the_run(
+    def test_exception_that_escapes_a_handler_stops_the_poller(
         self, telemetry: Telemetry, poller: Poller, clock: ManualClock
     ) -> None:
         class Stop(BaseException):
@@ -727,7 +727,7 @@ class TestRunningInAsyncio:
         asyncio.run(main())
         assert len(named(seen, "a.b")) == 2
 
-    def test_it_runs_once_at_a_time(self, poller: Poller, clock: ManualClock) -> None:
+    def test_poller_cannot_run_twice_concurrently(self, poller: Poller, clock: ManualClock) -> None:
         async def main() -> None:
             async with poller:
                 for again in (poller.run, poller.__aenter__):
@@ -815,7 +815,7 @@ class TestRunningInAThread:
         assert [*states, poller.running] == [True, False]
         assert {"heliograph-poller", "heliograph-poller:a.plain"} <= set(threads)
 
-    def test_it_serves_a_trio_program(self, poller: Poller, telemetry: Telemetry) -> None:
+    def test_threaded_poller_works_under_trio(self, poller: Poller, telemetry: Telemetry) -> None:
         async def main() -> Snapshot:
             async with events("a.b", telemetry=telemetry) as stream:
                 with poller:
@@ -824,7 +824,7 @@ class TestRunningInAThread:
 
         assert trio.run(main).measurements == {"n": 1}
 
-    def test_it_can_be_started_again_and_stopped_when_it_does_not_run(self, poller: Poller) -> None:
+    def test_poller_can_be_restarted_and_stopped_when_idle(self, poller: Poller) -> None:
         poller.stop()
         for _ in range(2):
             ran = threading.Event()
@@ -1030,7 +1030,7 @@ def test_measurements_are_listed_with_what_was_said_of_them(poller: Poller) -> N
     )
 
 
-def test_its_thread_begins_without_the_context_of_its_starter() -> None:
+def test_poller_thread_does_not_inherit_the_context() -> None:
     """Without the GIL, threads inherit it: all measurements would belong to one request."""
     request = contextvars.ContextVar("request", default="none")
     seen: list[str] = []

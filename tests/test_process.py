@@ -180,7 +180,7 @@ def test_the_lag_of_a_loop_that_does_not_answer_is_an_error(
     loop.close()
 
 
-def test_what_is_no_loop_is_refused() -> None:
+def test_loop_lag_rejects_a_non_loop() -> None:
     with pytest.raises(TypeError, match="neither an asyncio event loop nor a Trio token"):
         LoopLag("loop")
 
@@ -231,7 +231,7 @@ class TestAdding:
         ]
         assert set(poller.poll().values()) == {"ok"}
 
-    def test_what_the_platform_lacks_is_left_out_and_that_is_said(
+    def test_unsupported_measurements_are_skipped_and_logged(
         self,
         telemetry: Telemetry,
         caplog: pytest.LogCaptureFixture,

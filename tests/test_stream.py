@@ -88,7 +88,7 @@ class TestReading:
 
         assert run(main) == Snapshot("a.b", {"n": 1}, {"who": "x"}, threading.get_ident(), 0)
 
-    def test_nothing_is_lost_between_making_a_stream_and_the_first_read(
+    def test_events_before_the_first_read_are_buffered(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         stream = events("a.b", telemetry=telemetry)
@@ -335,7 +335,7 @@ class TestOverflow:
             ({"count": 1, "capacity": 4}, about),
         ]
 
-    def test_what_was_not_told_before_is_told_when_the_stream_closes(
+    def test_unreported_drops_are_reported_on_close(
         self, telemetry: Telemetry, overflows: list[tuple[Payload, Payload]]
     ) -> None:
         stream = events("a.b", capacity=1, telemetry=telemetry)
@@ -456,7 +456,7 @@ class TestOverflow:
 
 
 class TestCopies:
-    def test_what_the_emitter_changes_later_is_not_seen(
+    def test_snapshot_ignores_later_changes_by_the_emitter(
         self, run: Run, telemetry: Telemetry
     ) -> None:
         async def main() -> Snapshot:

@@ -11,7 +11,7 @@ import pytest
 from heliograph._util import at_exit
 
 
-def test_all_functions_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exit_hook_calls_all_callbacks(monkeypatch: pytest.MonkeyPatch) -> None:
     called: list[int] = []
     monkeypatch.setattr(at_exit, "at_last", [lambda: called.append(1), lambda: called.append(2)])
 
@@ -20,7 +20,7 @@ def test_all_functions_are_called(monkeypatch: pytest.MonkeyPatch) -> None:
     assert called == [1, 2]
 
 
-def test_they_run_after_what_was_registered_before_them() -> None:
+def test_callbacks_run_after_other_atexit_handlers() -> None:
     program = """
 import atexit
 import heliograph._util.at_exit

@@ -145,7 +145,7 @@ class TestNames:
         assert issubclass(EventNameError, ValueError)
 
     @pytest.mark.parametrize("name", [None, 1, b"a.b", ["a", 1], ("a", None)])
-    def test_what_is_no_string_is_refused(self, telemetry: Telemetry, name: Any) -> None:
+    def test_non_string_name_is_rejected(self, telemetry: Telemetry, name: Any) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.attach("h", name, ignore)
 
@@ -175,7 +175,7 @@ class TestHandlerIds:
         assert telemetry.list_handlers() == []
 
     @pytest.mark.parametrize("handler_id", [[], {}, ("a", [])], ids=repr)
-    def test_what_is_not_hashable_is_refused(self, telemetry: Telemetry, handler_id: Any) -> None:
+    def test_unhashable_id_is_rejected(self, telemetry: Telemetry, handler_id: Any) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.attach(handler_id, "a.b", ignore)
 
@@ -232,7 +232,7 @@ class TestHandlerIds:
         )
         assert isinstance(caught.value, LookupError)
 
-    def test_nothing_is_attached_under_what_is_not_hashable(self, telemetry: Telemetry) -> None:
+    def test_unhashable_id_is_never_found(self, telemetry: Telemetry) -> None:
         with pytest.raises(HandlerNotFoundError):
             telemetry.detach([])  # type: ignore[arg-type]  # that is the point
 
@@ -261,7 +261,7 @@ class TestOn:
         assert info.handler is note
         assert info.handler_id == f"{__name__}.{note.__qualname__}"
 
-    def test_it_takes_what_attach_takes(self, telemetry: Telemetry) -> None:
+    def test_decorator_accepts_the_options_of_attach(self, telemetry: Telemetry) -> None:
         telemetry.on("a.b", id="mine", on_failure="keep")(ignore)
 
         (info,) = telemetry.list_handlers()
@@ -294,7 +294,7 @@ class TestHandlers:
         assert [info.handler for info in telemetry.list_handlers()] == [handler]
 
     @pytest.mark.parametrize("handler", [None, "print", 1, object()])
-    def test_what_cannot_be_called_is_refused(self, telemetry: Telemetry, handler: Any) -> None:
+    def test_non_callable_handler_is_rejected(self, telemetry: Telemetry, handler: Any) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.attach("h", "a.b", handler)
 
@@ -316,7 +316,7 @@ class TestHandlers:
         ],
         ids=range(10),
     )
-    def test_what_takes_other_arguments_is_refused(
+    def test_handler_with_wrong_signature_is_rejected(
         self, telemetry: Telemetry, handler: Any
     ) -> None:
         with pytest.raises(TypeError) as caught:
@@ -344,7 +344,7 @@ class TestHandlers:
         ],
         ids=range(8),
     )
-    def test_what_takes_the_four_arguments_is_attached(
+    def test_handler_with_four_arguments_is_accepted(
         self, telemetry: Telemetry, handler: Any
     ) -> None:
         telemetry.attach("h", "a.b", handler)
@@ -365,7 +365,9 @@ class TestHandlers:
             functools.partial(functools.partial(Awaitable(), 1), 2),
         ],
     )
-    def test_what_nobody_would_run_is_refused(self, telemetry: Telemetry, handler: Any) -> None:
+    def test_coroutine_or_generator_handler_is_rejected(
+        self, telemetry: Telemetry, handler: Any
+    ) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.attach("h", "a.b", handler)
 
@@ -407,7 +409,7 @@ class TestAttachMany:
             "use attach for a single event"
         )
 
-    def test_what_is_no_collection_is_refused(self, telemetry: Telemetry) -> None:
+    def test_non_iterable_events_are_rejected(self, telemetry: Telemetry) -> None:
         events: Any = None
         with pytest.raises(TypeError) as caught:
             telemetry.attach_many("h", events, ignore)
@@ -426,7 +428,7 @@ class TestAttachMany:
         assert [info.event for info in telemetry.list_handlers()] == ["a.b", "c.d"]
         assert telemetry.list_handlers()[0].events == ("a.b", "c.d")
 
-    def test_one_handler_for_all_gets_one_configuration(
+    def test_handler_gets_the_same_config_for_all_events(
         self, telemetry: Telemetry, calls: list[Any], record: Callable[..., None]
     ) -> None:
         config = {"limit": 1}
@@ -480,7 +482,7 @@ class TestListHandlers:
 
         assert len(telemetry.list_handlers()) == 1
 
-    def test_it_counts_failures(self, telemetry: Telemetry) -> None:
+    def test_handler_info_counts_failures(self, telemetry: Telemetry) -> None:
         def fail(*_: object) -> None:
             raise RuntimeError
 

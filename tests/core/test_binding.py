@@ -59,7 +59,7 @@ def test_none_ends_a_binding() -> None:
     assert heliograph.bound() == {"user": 7}
 
 
-def test_what_is_bound_cannot_be_changed() -> None:
+def test_bound_fields_are_immutable() -> None:
     heliograph.bind(tenant="acme")
 
     with pytest.raises(TypeError):
@@ -233,7 +233,7 @@ def test_names_that_a_program_makes_up_are_limited() -> None:
     assert "field 5" in heliograph.bound()
 
 
-def test_what_cannot_be_bound_is_refused() -> None:
+def test_bind_rejects_invalid_arguments() -> None:
     with pytest.raises(TypeError, match="field names must be strings, got 7"):
         heliograph.bind({7: "seven"})  # type: ignore[dict-item]
     with pytest.raises(TypeError, match="use bind"):
@@ -252,7 +252,7 @@ def test_only_what_says_so_goes_to_the_next_service() -> None:
     assert bound_as_baggage() == {}
 
 
-def test_what_the_sender_has_bound_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_received_fields_precede_local_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     sender: dict[str, Any] = {}
     monkeypatch.setattr("heliograph._core.context.received", [lambda: sender])
     heliograph.bind(user=7)
@@ -265,7 +265,7 @@ def test_what_the_sender_has_bound_comes_first(monkeypatch: pytest.MonkeyPatch) 
 class TestRequests:
     """What a request's span gets, and what the code gets that goes on after it."""
 
-    def test_what_is_bound_in_tasks_is_noted_and_stays_there(self) -> None:
+    def test_request_collects_fields_bound_in_tasks(self) -> None:
         request = HandledRequest()
         heliograph.bind(tenant="unknown", step="ask")
         contextvars.copy_context().run(heliograph.bind, tenant="acme", step=None)
@@ -273,7 +273,7 @@ class TestRequests:
         assert request.bound() == {"tenant": "acme"}
         assert heliograph.bound() == {"tenant": "unknown", "step": "ask"}
 
-    def test_what_is_bound_for_parts_says_nothing_of_the_whole(self) -> None:
+    def test_request_omits_fields_with_conflicting_values(self) -> None:
         class Odd:
             def __eq__(self, _: object) -> bool:
                 raise ValueError
@@ -288,7 +288,7 @@ class TestRequests:
                 pass
         assert request.bound() == {"order": "A-17"}
 
-    def test_it_ends_what_was_bound_for_it(self) -> None:
+    def test_ending_a_request_unbinds_its_fields(self) -> None:
         with heliograph.bind(service="shop"):
             request = HandledRequest()
             heliograph.bind(tenant="acme")
@@ -304,7 +304,7 @@ class TestRequests:
         assert task.run(heliograph.bound) == {"service": "shop", "tenant": "acme", "late": True}
         assert request.bound() == {"tenant": "acme"}
 
-    def test_it_has_a_limit(self) -> None:
+    def test_request_limits_the_number_of_fields(self) -> None:
         request = HandledRequest()
         for number in range(MAX_BOUND_FIELDS + 1):
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})

@@ -138,7 +138,7 @@ def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]])
 
 
 @pytest.mark.medium
-def test_who_is_attached_throughout_gets_every_event_once_while_others_come_and_go(
+def test_stable_handler_gets_every_event_once_while_others_attach_and_detach(
     telemetry: Telemetry,
 ) -> None:
     called: list[tuple[Any, Any]] = []
@@ -196,7 +196,7 @@ def test_a_detached_handler_is_not_called_by_what_begins_afterwards(telemetry: T
     assert not telemetry.event("a.b").handlers
 
 
-def test_one_of_those_that_attach_one_id_wins(telemetry: Telemetry) -> None:
+def test_concurrent_attach_of_one_id_has_one_winner(telemetry: Telemetry) -> None:
     for number in range(50):
         outcomes: list[str] = []
 
@@ -213,7 +213,7 @@ def test_one_of_those_that_attach_one_id_wins(telemetry: Telemetry) -> None:
     assert len(telemetry.event("a.b").handlers) == 50
 
 
-def test_one_of_those_that_detach_one_id_wins(telemetry: Telemetry) -> None:
+def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> None:
     for number in range(50):
         telemetry.attach(number, "a.b", lambda *_: None)
         outcomes: list[str] = []
@@ -264,7 +264,7 @@ def test_a_kept_handler_that_fails_in_several_threads_is_logged_once(
     assert {info.failures for info in telemetry.list_handlers("a.b")} == {THREADS}
 
 
-def test_one_name_is_one_handle_in_every_thread(telemetry: Telemetry) -> None:
+def test_threads_get_the_same_handle_for_a_name(telemetry: Telemetry) -> None:
     for number in range(50):
         made: list[object] = []
         prefix = f"a.n{number}"

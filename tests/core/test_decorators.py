@@ -66,7 +66,7 @@ FUNCTIONS = [plain, coroutine, generator, async_generator]
 
 @pytest.mark.parametrize("function", FUNCTIONS, ids=lambda function: function.__name__)
 class TestEveryKind:
-    def test_it_keeps_its_name_its_docstring_and_its_signature(
+    def test_decorator_preserves_name_docstring_and_signature(
         self, decorator: Decorator, function: Any
     ) -> None:
         decorated = decorator(function)
@@ -78,7 +78,9 @@ class TestEveryKind:
         assert decorated.__doc__ == function.__doc__
         assert decorated.__wrapped__ is function
 
-    def test_it_stays_what_it_is(self, decorator: Decorator, function: Any) -> None:
+    def test_decorator_preserves_the_kind_of_function(
+        self, decorator: Decorator, function: Any
+    ) -> None:
         decorated = decorator(function)
 
         for kind in (
@@ -99,7 +101,7 @@ class TestEveryKind:
 
 
 class TestFunctions:
-    def test_each_call_is_a_span(self, decorator: Decorator, seen: Seen) -> None:
+    def test_function_call_is_a_span(self, decorator: Decorator, seen: Seen) -> None:
         decorated = decorator(plain)
 
         assert decorated(1, 2, 4, 5, c=6, d=7) == (1, 2, (4, 5), 6, {"d": 7})
@@ -166,7 +168,7 @@ class TestFunctions:
 
 
 class TestCoroutines:
-    def test_each_await_is_a_span(self, decorator: Decorator, seen: Seen) -> None:
+    def test_awaited_coroutine_is_a_span(self, decorator: Decorator, seen: Seen) -> None:
         assert asyncio.run(decorator(coroutine)(1, b="y")) == (1, "y")
         assert ends(seen) == ["start", "stop"]
 
@@ -215,7 +217,7 @@ class TestGenerators:
         assert ended.value.value == "sent"
         assert ends(seen) == ["start", "stop"]
 
-    def test_what_is_thrown_in_reaches_the_body(self, decorator: Decorator, seen: Seen) -> None:
+    def test_generator_receives_thrown_exception(self, decorator: Decorator, seen: Seen) -> None:
         @decorator
         def resilient() -> Generator[str]:
             try:
@@ -272,7 +274,7 @@ class TestAsyncGenerators:
         assert asyncio.run(main()) == [(1, ["start"]), (2, ["start"])]
         assert ends(seen) == ["start", "stop"]
 
-    def test_what_is_sent_and_thrown_in_reaches_the_body(
+    def test_async_generator_receives_sent_values_and_exceptions(
         self, decorator: Decorator, seen: Seen
     ) -> None:
         @decorator
@@ -298,7 +300,9 @@ class TestAsyncGenerators:
         asyncio.run(main())
         assert ends(seen) == ["start", "stop"]
 
-    def test_what_is_thrown_in_may_end_the_body(self, decorator: Decorator, seen: Seen) -> None:
+    def test_thrown_exception_can_finish_the_generator(
+        self, decorator: Decorator, seen: Seen
+    ) -> None:
         @decorator
         async def resilient() -> AsyncGenerator[int]:
             try:
@@ -315,9 +319,7 @@ class TestAsyncGenerators:
         asyncio.run(main())
         assert ends(seen) == ["start", "stop"]
 
-    def test_what_is_thrown_in_and_not_caught_goes_on(
-        self, decorator: Decorator, seen: Seen
-    ) -> None:
+    def test_uncaught_thrown_exception_propagates(self, decorator: Decorator, seen: Seen) -> None:
         thrown = LookupError()
 
         async def main() -> None:
@@ -410,7 +412,9 @@ class TestAsyncGenerators:
 
 class TestBadInput:
     @pytest.mark.parametrize("function", [None, 1, "function"])
-    def test_what_is_no_function_is_refused(self, telemetry: Telemetry, function: Any) -> None:
+    def test_decorating_a_non_callable_is_rejected(
+        self, telemetry: Telemetry, function: Any
+    ) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.traced("a.b")(function)
 

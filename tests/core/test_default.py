@@ -26,7 +26,7 @@ def test_the_front_door_gives_the_cores_names(name: str) -> None:
     assert getattr(heliograph, name) is getattr(core, name)
 
 
-def test_there_is_one_default_dispatcher() -> None:
+def test_default_dispatcher_is_a_singleton() -> None:
     assert heliograph.default() is heliograph.default()
     assert isinstance(heliograph.default(), heliograph.Telemetry)
 

@@ -65,7 +65,7 @@ def test_empty_cannot_be_changed() -> None:
         EMPTY.update(a=1)  # type: ignore[attr-defined]  # that is the point
 
 
-def test_what_a_handler_returns_is_ignored(telemetry: Telemetry, execute: Execute) -> None:
+def test_handler_return_value_is_ignored(telemetry: Telemetry, execute: Execute) -> None:
     telemetry.attach("h", "a.b", lambda *_: "something")
 
     assert execute({}) is None  # type: ignore[func-returns-value]  # that is the point
@@ -148,7 +148,7 @@ def test_dispatchers_are_independent(
     [KeyboardInterrupt, SystemExit, GeneratorExit, BaseException],
     ids=lambda e: e.__name__,
 )
-def test_what_is_no_failure_propagates_and_detaches_nothing(
+def test_base_exception_propagates_without_detaching(
     telemetry: Telemetry,
     execute: Execute,
     failures: list[Any],

@@ -54,7 +54,7 @@ def test_a_span_never_notices(telemetry: Telemetry, failures: list[Any], end: st
 
 
 class TestReport:
-    def test_it_says_who_failed_on_what_and_why(
+    def test_failure_event_identifies_handler_event_and_error(
         self,
         telemetry: Telemetry,
         execute: Callable[..., None],
@@ -121,7 +121,7 @@ class TestReport:
         assert not telemetry.event("a.b").handlers
         assert not telemetry.event("c.d").handlers
 
-    def test_it_is_reported_before_it_is_logged(
+    def test_failure_event_is_emitted_before_logging(
         self, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
         logged: list[int] = []
@@ -133,7 +133,7 @@ class TestReport:
         assert logged == [0]
         assert len(caplog.records) == 1
 
-    def test_each_failing_handler_is_reported(
+    def test_every_failing_handler_is_reported(
         self, telemetry: Telemetry, execute: Callable[..., None], failures: list[Any]
     ) -> None:
         for number in range(3):
@@ -172,7 +172,7 @@ class TestReport:
 
 
 class TestLog:
-    def test_one_error_line_with_the_exception(
+    def test_failure_is_logged_once_with_the_exception(
         self,
         telemetry: Telemetry,
         execute: Callable[..., None],
@@ -209,7 +209,7 @@ class TestLog:
 
 
 class TestFailingFailureHandlers:
-    def test_it_is_detached_and_logged_but_not_reported(
+    def test_failing_failure_handler_is_detached_and_only_logged(
         self,
         telemetry: Telemetry,
         failures: list[Any],
@@ -228,7 +228,7 @@ class TestFailingFailureHandlers:
         assert [info.handler_id for info in telemetry.list_handlers()] == ["failures"]
 
     @pytest.mark.parametrize("policy", ["keep", "quarantine"])
-    def test_it_ends_there_under_every_policy(
+    def test_failure_reporting_does_not_recurse_under_any_policy(
         self, telemetry: Telemetry, failures: list[Any], policy: Any
     ) -> None:
         telemetry.attach("f", FAILURE, fail, on_failure=policy)
@@ -333,7 +333,7 @@ class TestEndOfTheStack:
 
     @pytest.mark.medium
     @pytest.mark.parametrize("depth", range(40))
-    def test_it_fails_once_and_is_detached(
+    def test_handler_that_exhausts_the_stack_fails_once_and_is_detached(
         self, telemetry: Telemetry, failures: list[Any], depth: int
     ) -> None:
         # From different depths the stack ends at different places of the dispatcher.

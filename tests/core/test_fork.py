@@ -109,7 +109,7 @@ def test_a_child_inherits_what_was_attached(telemetry: Telemetry) -> None:
     assert len(telemetry.list_handlers()) == 1
 
 
-def test_what_a_child_does_stays_with_it(telemetry: Telemetry) -> None:
+def test_changes_in_a_child_do_not_affect_the_parent(telemetry: Telemetry) -> None:
     assert in_child(lambda: telemetry.attach("h", "a.b", lambda *_: None)) == 0
 
     assert telemetry.list_handlers() == []

@@ -18,7 +18,7 @@ def ignore(*_: object) -> None:
 
 
 class TestEvent:
-    def test_it_knows_whether_somebody_listens(self, telemetry: Telemetry) -> None:
+    def test_handle_reflects_attached_handlers(self, telemetry: Telemetry) -> None:
         handle = telemetry.event("a.b")
         listening = [len(handle.handlers)]
         telemetry.attach("h", "a.b", ignore)
@@ -32,14 +32,12 @@ class TestEvent:
 
         assert listening == [0, 1, 2, 1, 0]
 
-    def test_one_made_later_knows_as_well(self, telemetry: Telemetry) -> None:
+    def test_new_handle_reflects_existing_handlers(self, telemetry: Telemetry) -> None:
         telemetry.attach("h", "a.b", ignore)
 
         assert len(telemetry.event("a.b").handlers) == 1
 
-    def test_its_handlers_are_a_tuple_that_is_replaced_and_never_changed(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_handlers_tuple_is_copy_on_write(self, telemetry: Telemetry) -> None:
         handle = telemetry.event("a.b")
         telemetry.attach("h", "a.b", ignore)
         before = handle.handlers
@@ -51,7 +49,7 @@ class TestEvent:
         assert len(before) == length
         assert handle.handlers is not before
 
-    def test_it_executes_its_event(
+    def test_handle_executes_its_event(
         self, telemetry: Telemetry, calls: list[Any], record: Callable[..., None]
     ) -> None:
         telemetry.attach("h", "a.b", record, 7)
@@ -60,7 +58,7 @@ class TestEvent:
 
         assert calls == [("a.b", {"count": 1}, {"who": "x"}, 7)]
 
-    def test_one_name_is_one_object(self, telemetry: Telemetry) -> None:
+    def test_same_name_returns_the_same_handle(self, telemetry: Telemetry) -> None:
         assert telemetry.event("a.b") is telemetry.event("a.b")
         assert telemetry.event("a.b") is not telemetry.event("a.c")
         assert telemetry.event("a.b") is not Telemetry().event("a.b")
@@ -69,11 +67,11 @@ class TestEvent:
         assert Event("a.b") is heliograph.default().event("a.b")
         assert Event("a.b").telemetry is heliograph.default()
 
-    def test_it_says_what_it_is(self, telemetry: Telemetry) -> None:
+    def test_event_repr(self, telemetry: Telemetry) -> None:
         assert repr(telemetry.event("a.b")) == "Event('a.b')"
         assert telemetry.event("a.b").name == "a.b"
 
-    def test_it_takes_type_parameters_at_run_time(self) -> None:
+    def test_event_is_subscriptable_at_run_time(self) -> None:
         handle = Event[dict[str, int], dict[str, str]]("a.b")
 
         assert handle is Event("a.b")
@@ -85,7 +83,7 @@ class TestEvent:
         assert way(handle) is handle
         assert way([handle])[0] is handle
 
-    def test_nothing_can_be_put_into_it(self, telemetry: Telemetry) -> None:
+    def test_handle_rejects_new_attributes(self, telemetry: Telemetry) -> None:
         with pytest.raises(AttributeError):
             telemetry.event("a.b").other = 1  # type: ignore[attr-defined]  # that is the point
 
@@ -95,7 +93,7 @@ class TestManyEvents:
 
     THREE: ClassVar = [({"count": number}, {"line": str(number)}) for number in range(3)]
 
-    def test_each_handler_gets_them_in_order(self, telemetry: Telemetry) -> None:
+    def test_handlers_receive_a_batch_in_order(self, telemetry: Telemetry) -> None:
         calls: list[Any] = []
         for name in ("first", "second"):
             telemetry.attach(name, "a.b", lambda *call: calls.append(call), name)
@@ -155,7 +153,7 @@ class TestManyEvents:
 
 
 class TestSpan:
-    def test_it_holds_its_three_events(self, telemetry: Telemetry) -> None:
+    def test_span_handle_holds_its_three_events(self, telemetry: Telemetry) -> None:
         handle = telemetry.spanning("a.b")
 
         assert handle.prefix == "a.b"
@@ -163,17 +161,17 @@ class TestSpan:
         assert handle.stop is telemetry.event("a.b.stop")
         assert handle.exception is telemetry.event("a.b.exception")
 
-    def test_one_prefix_is_one_object(self, telemetry: Telemetry) -> None:
+    def test_same_prefix_returns_the_same_handle(self, telemetry: Telemetry) -> None:
         assert telemetry.spanning("a.b") is telemetry.spanning("a.b")
         assert telemetry.spanning("a.b") is not Telemetry().spanning("a.b")
 
     def test_the_class_gives_handles_of_the_default_dispatcher(self) -> None:
         assert Span("a.b") is heliograph.default().spanning("a.b")
 
-    def test_it_says_what_it_is(self, telemetry: Telemetry) -> None:
+    def test_span_repr(self, telemetry: Telemetry) -> None:
         assert repr(telemetry.spanning("a.b")) == "Span('a.b')"
 
-    def test_it_takes_type_parameters_at_run_time(self) -> None:
+    def test_span_is_subscriptable_at_run_time(self) -> None:
         assert Span[dict[str, int], dict[str, str]]("a.b") is Span("a.b")
 
     @pytest.mark.parametrize("way", [copy.copy, copy.deepcopy])
@@ -204,7 +202,7 @@ class TestManyNames:
         assert telemetry.spanning("job.n3") is not late
         assert telemetry.event("job.n4") is not telemetry.event("job.n4")
 
-    def test_all_work_alike(
+    def test_uncached_handles_behave_like_cached_ones(
         self, telemetry: Telemetry, calls: list[Any], record: Callable[..., None]
     ) -> None:
         handle, names = telemetry.event("job.n3.start"), ["job.n3.start", "job.n3.stop"]

@@ -150,7 +150,7 @@ def quiet(advance: object) -> Iterator[None]:
 @pytest.mark.slow
 @pytest.mark.parametrize("interruption", INTERRUPTIONS)
 @pytest.mark.parametrize("write", WRITES)
-def test_both_writes_have_their_effect(write: str, interruption: str) -> None:
+def test_interrupted_and_nested_write_both_take_effect(write: str, interruption: str) -> None:
     after = Scene()
     for each in (WRITES[write], INTERRUPTIONS[interruption]):
         with contextlib.suppress(HandlerNotFoundError):

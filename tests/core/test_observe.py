@@ -25,7 +25,7 @@ def see(seen: Seen) -> Callable[[str, Mapping[str, Any], Mapping[str, Any]], Non
 
 
 class TestSeeing:
-    def test_it_sees_what_handlers_see_and_gets_the_same_mappings(
+    def test_observer_gets_the_same_events_and_mappings_as_handlers(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         measurements, metadata = {"count": 1}, {"who": "x"}
@@ -37,7 +37,7 @@ class TestSeeing:
         assert seen[0][1] is measurements
         assert seen[0][2] is metadata
 
-    def test_it_sees_names_nobody_attached_to_and_names_that_are_none(
+    def test_observer_sees_unhandled_and_malformed_names(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry.observe(see):
@@ -47,7 +47,7 @@ class TestSeeing:
         assert [event for event, _, _ in seen] == ["a.b", "Not A Name"]
 
     @pytest.mark.parametrize("made", ["before", "after"])
-    def test_it_sees_guarded_handles(
+    def test_observer_enables_guarded_events(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None], made: str
     ) -> None:
         handle = telemetry.event("a.b") if made == "before" else None
@@ -59,7 +59,7 @@ class TestSeeing:
         assert [event for event, _, _ in seen] == ["a.b"]
         assert not handle.handlers
 
-    def test_it_sees_spans(
+    def test_observer_sees_spans(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry.observe(see), telemetry.span("a.b"), telemetry.spanning("c.d")():
@@ -67,7 +67,7 @@ class TestSeeing:
 
         assert [event for event, _, _ in seen] == ["a.b.start", "c.d.start", "c.d.stop", "a.b.stop"]
 
-    def test_it_sees_failures(
+    def test_observer_sees_handler_failures(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         def fail(*_: object) -> None:
@@ -79,7 +79,7 @@ class TestSeeing:
 
         assert sorted(event for event, _, _ in seen) == ["a.b", "telemetry.handler.failure"]
 
-    def test_it_sees_events_of_its_own_dispatcher_only(
+    def test_observer_sees_only_its_own_dispatcher(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry.observe(see):
@@ -87,9 +87,7 @@ class TestSeeing:
 
         assert seen == []
 
-    def test_it_comes_after_the_handlers_also_after_those_attached_later(
-        self, telemetry: Telemetry
-    ) -> None:
+    def test_observer_runs_after_all_handlers(self, telemetry: Telemetry) -> None:
         order: list[str] = []
         with telemetry.observe(lambda *_: order.append("observer")):
             telemetry.attach("h", "a.b", lambda *_: order.append("handler"))
@@ -109,7 +107,7 @@ class TestSeeing:
 
         assert len(seen) == 2
 
-    def test_there_may_be_several_and_one_twice(
+    def test_observers_can_be_multiple_and_repeated(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         with telemetry.observe(see), telemetry.observe(see) as second, telemetry.observe(see):
@@ -120,7 +118,7 @@ class TestSeeing:
 
 
 class TestEnding:
-    def test_it_sees_nothing_once_closed(
+    def test_closed_observer_receives_nothing(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         handle = telemetry.event("a.b")
@@ -144,11 +142,11 @@ class TestEnding:
 
         assert observation.closed
 
-    def test_it_is_in_nobodys_list(self, telemetry: Telemetry) -> None:
+    def test_observer_is_not_in_list_handlers(self, telemetry: Telemetry) -> None:
         with telemetry.observe(lambda *_: None):
             assert telemetry.list_handlers() == []
 
-    def test_it_costs_nothing_when_absent(self, telemetry: Telemetry) -> None:
+    def test_absent_observer_adds_no_cost(self, telemetry: Telemetry) -> None:
         handle = telemetry.event("a.b")
         before = handle.handlers
 
@@ -158,7 +156,7 @@ class TestEnding:
 
 
 class TestFailing:
-    def test_it_is_detached_reported_and_logged_like_a_handler(
+    def test_failing_observer_is_detached_reported_and_logged(
         self, telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
     ) -> None:
         def fail(*_: object) -> None:
@@ -187,7 +185,7 @@ class TestFailing:
         assert "a.b" in [event for event, _, _ in seen]
 
     @pytest.mark.parametrize("how", ["by name", "by handle"])
-    def test_it_may_ask_for_its_failures_to_reach_the_emitter(
+    def test_raise_policy_propagates_to_the_emitter(
         self, telemetry: Telemetry, failures: list[Any], how: str
     ) -> None:
         class Nonconforming(Exception):
@@ -210,7 +208,7 @@ class TestFailing:
 
 class TestBadInput:
     @pytest.mark.parametrize("callback", [None, "print", 1])
-    def test_what_cannot_be_called_is_refused(self, telemetry: Telemetry, callback: Any) -> None:
+    def test_non_callable_observer_is_rejected(self, telemetry: Telemetry, callback: Any) -> None:
         with pytest.raises(TypeError) as caught:
             telemetry.observe(callback)
 
@@ -232,7 +230,7 @@ class TestBadInput:
 class TestFirstEvents:
     """Who wants the first event of each name costs the others nothing."""
 
-    def test_it_sees_the_first_event_of_each_name(
+    def test_observer_sees_the_first_event_of_each_name(
         self, telemetry: Telemetry, seen: Seen, see: Callable[..., None]
     ) -> None:
         telemetry.attach("h", "a.b", lambda *_: None)
@@ -302,7 +300,7 @@ class TestFirstEvents:
         call("a.b", {}, {}, config)
         assert (seen, telemetry._router.table) == ([], {})
 
-    def test_one_that_fails_ends(self, telemetry: Telemetry) -> None:
+    def test_failing_first_only_observer_is_closed(self, telemetry: Telemetry) -> None:
         def fail(*_: object) -> None:
             raise ValueError
 
@@ -353,7 +351,7 @@ class TestQuietObservers:
 
         assert [event for event, *_ in seen] == ["c.d"]
 
-    def test_they_lie_around_the_handlers_of_a_span(self, telemetry: Telemetry) -> None:
+    def test_passive_observers_surround_the_handlers_of_a_span(self, telemetry: Telemetry) -> None:
         called: list[str] = []
         for stage in ("start", "stop"):
             telemetry.attach(stage, f"a.b.{stage}", lambda *_: called.append("handler"))
@@ -375,7 +373,7 @@ class TestQuietObservers:
             passing.execute({})
         assert len(seen) == 1
 
-    def test_one_that_fails_stays(
+    def test_failing_passive_observer_stays_attached(
         self, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
         def fail(*_: object) -> None:

@@ -181,7 +181,7 @@ class TestBounds:
         assert plain(list(range(5)), Limits(items=2)) == [0, 1, "… 3 more"]
         assert plain({n: n for n in range(5)}, Limits(items=2)) == {"0": 0, "1": 1, "…": "3 more"}
 
-    def test_what_lies_too_deep_is_its_class(self) -> None:
+    def test_container_beyond_max_depth_becomes_its_class_name(self) -> None:
         assert plain({"a": [{"b": ()}]}, Limits(depth=2)) == {"a": ["<dict>"]}
 
     def test_a_container_in_itself_is_a_cycle_and_one_that_is_there_twice_is_not(self) -> None:
@@ -464,7 +464,7 @@ class TestNumbersAndTexts:
         assert number_of(value) == expected
         assert type(number_of(value)) is type(expected)
 
-    def test_what_has_a_usual_text(self):
+    def test_text_of_returns_the_conventional_notation(self):
         assert text_of(PurePosixPath("/a b")) == "/a b"
         assert text_of(Ordinary()) is None
 

@@ -42,7 +42,7 @@ class TestKeep:
     def attach(self, telemetry: Telemetry, flaky: Flaky, advance: Advance) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], flaky, on_failure="keep")
 
-    def test_it_is_called_on_and_on(self, telemetry: Telemetry, flaky: Flaky) -> None:
+    def test_kept_handler_is_still_called(self, telemetry: Telemetry, flaky: Flaky) -> None:
         for _ in range(3):
             telemetry.execute("a.b", {})
             telemetry.event("c.d").execute({})
@@ -50,7 +50,9 @@ class TestKeep:
         assert flaky.called == 6
         assert state(telemetry) == "attached"
 
-    def test_each_failure_is_reported(self, telemetry: Telemetry, failures: list[Any]) -> None:
+    def test_kept_handler_reports_every_failure(
+        self, telemetry: Telemetry, failures: list[Any]
+    ) -> None:
         for count in range(3):
             telemetry.execute("a.b", {"count": count})
 
@@ -61,7 +63,7 @@ class TestKeep:
         ]
         assert {data["on_failure"] for _, data in failures} == {"keep"}
 
-    def test_it_is_logged_at_most_once_a_minute(
+    def test_kept_handler_is_logged_at_most_once_a_minute(
         self, telemetry: Telemetry, advance: Advance, caplog: pytest.LogCaptureFixture
     ) -> None:
         logged: list[int] = []
@@ -73,7 +75,7 @@ class TestKeep:
         assert logged == [1, 1, 1, 1, 2, 2, 2, 3]
         assert caplog.records[0].getMessage() == "handler 'h' failed on a.b; it stays attached"
 
-    def test_each_handler_has_its_own_minute(
+    def test_log_throttling_is_per_handler(
         self, telemetry: Telemetry, flaky: Flaky, caplog: pytest.LogCaptureFixture
     ) -> None:
         telemetry.attach("i", "a.b", flaky, on_failure="keep")
@@ -95,7 +97,9 @@ class TestQuarantine:
     def attach(self, telemetry: Telemetry, flaky: Flaky, advance: Advance) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], flaky, on_failure="quarantine")
 
-    def test_it_rests_on_all_its_events(self, telemetry: Telemetry, flaky: Flaky) -> None:
+    def test_quarantine_applies_to_all_events_of_a_handler(
+        self, telemetry: Telemetry, flaky: Flaky
+    ) -> None:
         telemetry.execute("a.b", {})
         assert state(telemetry) == "quarantined"
 
@@ -104,7 +108,7 @@ class TestQuarantine:
         telemetry.event("c.d").execute({})
         assert flaky.called == 1
 
-    def test_it_tries_again_after_a_second_and_is_well_if_that_goes_well(
+    def test_successful_retry_after_a_second_ends_the_quarantine(
         self, telemetry: Telemetry, flaky: Flaky, advance: Advance
     ) -> None:
         telemetry.execute("a.b", {})
@@ -136,7 +140,7 @@ class TestQuarantine:
             telemetry.execute("a.b", {})
             assert flaky.called == called + 1
 
-    def test_it_begins_anew_after_a_success(
+    def test_backoff_resets_after_a_success(
         self, telemetry: Telemetry, flaky: Flaky, advance: Advance
     ) -> None:
         telemetry.execute("a.b", {})
@@ -154,7 +158,7 @@ class TestQuarantine:
         telemetry.execute("a.b", {})
         assert flaky.called == called + 1
 
-    def test_each_failure_is_reported_and_logged(
+    def test_quarantined_handler_reports_and_logs_every_failure(
         self,
         telemetry: Telemetry,
         failures: list[Any],
@@ -212,7 +216,7 @@ class TestQuarantine:
         with pytest.raises(HandlerNotFoundError, match="with the id 'nobody'"):
             telemetry.release("nobody")
 
-    def test_it_can_be_detached_meanwhile(self, telemetry: Telemetry, flaky: Flaky) -> None:
+    def test_quarantined_handler_can_be_detached(self, telemetry: Telemetry, flaky: Flaky) -> None:
         telemetry.execute("a.b", {})
 
         telemetry.detach("h")
@@ -221,7 +225,7 @@ class TestQuarantine:
         assert flaky.called == 1
         assert not telemetry.event("a.b").handlers
 
-    def test_one_that_detaches_itself_while_it_tries_stays_detached(
+    def test_handler_that_detaches_itself_during_a_retry_stays_detached(
         self, telemetry: Telemetry, advance: Advance
     ) -> None:
         seen: list[str] = []
@@ -241,7 +245,7 @@ class TestQuarantine:
         assert len(seen) == 2
         assert telemetry.list_handlers("e") == []
 
-    def test_one_that_is_cancelled_while_it_tries_may_try_with_the_next_event(
+    def test_canceled_retry_is_repeated_with_the_next_event(
         self, telemetry: Telemetry, flaky: Flaky, advance: Advance
     ) -> None:
         telemetry.execute("a.b", {})

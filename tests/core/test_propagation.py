@@ -49,7 +49,7 @@ def test_a_dispatcher_begins_with_the_one_that_does_nothing(telemetry: Telemetry
     assert type(telemetry.propagator) is Propagator
 
 
-def test_each_dispatcher_has_its_own(telemetry: Telemetry) -> None:
+def test_propagator_is_per_dispatcher(telemetry: Telemetry) -> None:
     telemetry.propagator = mine = Carrying()
 
     assert telemetry.propagator is mine
@@ -68,7 +68,7 @@ def test_the_default_dispatchers_can_be_set_and_put_back() -> None:
     assert heliograph.propagator() is before
 
 
-def test_what_one_side_injects_the_other_extracts() -> None:
+def test_injected_context_can_be_extracted() -> None:
     carrier: dict[str, str] = {}
     sender, receiver = Carrying(), Carrying()
     sender.current = "hello"

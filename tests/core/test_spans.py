@@ -63,7 +63,7 @@ def span(request: pytest.FixtureRequest, telemetry: Telemetry) -> OpenSpan:
 
 
 class TestStartAndStop:
-    def test_they_carry_times_in_nanoseconds_and_the_metadata(
+    def test_span_events_carry_nanosecond_times_and_metadata(
         self, span: OpenSpan, seen: Seen, advance: Advance
     ) -> None:
         with span({"who": "x"}):
@@ -124,7 +124,7 @@ class TestStartAndStop:
 
         assert seen.measurements[1] == {"duration": SECOND, "monotonic_time": 1_001 * SECOND}
 
-    def test_what_is_put_into_measurements_later_changes_nothing(
+    def test_later_changes_to_measurements_do_not_affect_the_event(
         self, span: OpenSpan, seen: Seen
     ) -> None:
         with span() as active:
@@ -138,7 +138,7 @@ class TestStartAndStop:
 
     @pytest.mark.parametrize("failure", [None, LookupError])
     @pytest.mark.parametrize("events", [[], ["a.b.start"], ["a.b.stop", "a.b.exception"]])
-    def test_what_was_filled_can_be_read_after_the_end_with_and_without_handlers(
+    def test_filled_values_are_readable_after_exit(
         self,
         telemetry: Telemetry,
         span: OpenSpan,
@@ -175,15 +175,15 @@ class TestStartAndStop:
         assert active.measurements == {"bytes": 7}
         assert active.metadata.keys() == {"who", "more", CONTEXT}
 
-    def test_it_returns_nothing_true_so_that_exceptions_go_on(self, span: OpenSpan) -> None:
+    def test_span_does_not_suppress_exceptions(self, span: OpenSpan) -> None:
         with pytest.raises(LookupError), span():
             raise LookupError
 
-    def test_it_says_what_it_is(self, span: OpenSpan) -> None:
+    def test_active_span_repr(self, span: OpenSpan) -> None:
         assert repr(span()) == "<span 'a.b'>"
 
     @pytest.mark.parametrize("late", ["a.b.stop", "a.b.exception"])
-    def test_who_attaches_in_between_hears_the_end(
+    def test_handler_attached_during_a_span_receives_stop(
         self, telemetry: Telemetry, span: OpenSpan, late: str, calls: list[Any], record: Any
     ) -> None:
         with contextlib.suppress(LookupError), span({"who": "x"}) as active:
@@ -198,7 +198,7 @@ class TestStartAndStop:
         assert metadata["who"] == "x"
         assert CONTEXT in metadata
 
-    def test_who_detaches_in_between_does_not(
+    def test_handler_detached_during_a_span_does_not_receive_stop(
         self, telemetry: Telemetry, span: OpenSpan, seen: Seen
     ) -> None:
         with span():
@@ -222,7 +222,9 @@ class TestStartAndStop:
 
 
 class TestMetadata:
-    def test_it_begins_as_a_copy_of_the_start_metadata(self, span: OpenSpan, seen: Seen) -> None:
+    def test_metadata_starts_as_a_copy_of_the_start_metadata(
+        self, span: OpenSpan, seen: Seen
+    ) -> None:
         given = {"who": "x"}
         with span(given) as active:
             assert active.metadata == {"who": "x", CONTEXT: active.context}
@@ -233,7 +235,7 @@ class TestMetadata:
         assert seen.metadata[0] == {"who": "x", CONTEXT: active.context}
         assert seen.metadata[1] == {"who": "y", "more": 1, CONTEXT: active.context}
 
-    def test_all_is_filled_at_once(self, span: OpenSpan, seen: Seen) -> None:
+    def test_fill_updates_measurements_and_metadata(self, span: OpenSpan, seen: Seen) -> None:
         measured = {"items": 2}
         with span({"who": "x"}) as active:
             active.fill(measured, {"more": 1})
@@ -243,7 +245,7 @@ class TestMetadata:
         assert seen[1][1].items() >= {"items": 2, "octets": 3}.items()
         assert seen.metadata[1] == {"who": "y", "more": 1, CONTEXT: active.context}
 
-    def test_what_nobody_heard_begin_is_filled_too(self, span: OpenSpan) -> None:
+    def test_fill_works_without_start_handlers(self, span: OpenSpan) -> None:
         with span({"who": "x"}) as active:
             active.fill({"items": 2}, {"more": 1})
 
@@ -257,7 +259,9 @@ class TestMetadata:
 
         assert seen.metadata[1].items() >= {"who": "x", "more": 1}.items()
 
-    def test_what_is_put_into_it_later_changes_nothing(self, span: OpenSpan, seen: Seen) -> None:
+    def test_later_changes_to_metadata_do_not_affect_the_event(
+        self, span: OpenSpan, seen: Seen
+    ) -> None:
         with span() as active:
             active.metadata["more"] = 1
         active.metadata["more"] = 2
@@ -300,7 +304,7 @@ class TestMetadata:
 
 
 class TestContext:
-    def test_all_events_of_one_span_carry_the_same(self, span: OpenSpan, seen: Seen) -> None:
+    def test_span_events_share_one_context(self, span: OpenSpan, seen: Seen) -> None:
         with span() as active:
             pass
         with contextlib.suppress(LookupError), span() as other:
@@ -311,7 +315,7 @@ class TestContext:
         )
         assert active.context != other.context
 
-    def test_it_is_unique_in_the_process(self, telemetry: Telemetry) -> None:
+    def test_context_is_unique_within_the_process(self, telemetry: Telemetry) -> None:
         contexts: list[Any] = []
 
         def work() -> None:
@@ -327,7 +331,7 @@ class TestContext:
 
         assert len(set(contexts)) == 4_000
 
-    def test_it_is_unique_across_dispatchers(self, telemetry: Telemetry) -> None:
+    def test_context_is_unique_across_dispatchers(self, telemetry: Telemetry) -> None:
         with telemetry.span("a.b") as one, Telemetry().span("a.b") as other:
             assert one.context != other.context
 
@@ -340,7 +344,7 @@ class TestContext:
 
         assert [data[CONTEXT] for data in seen.metadata] == ["mine"] * 4
 
-    def test_it_can_be_asked_for_before_the_span_begins(self, span: OpenSpan, seen: Seen) -> None:
+    def test_context_is_available_before_entering(self, span: OpenSpan, seen: Seen) -> None:
         active = span()
         context = active.context
         with active:
@@ -427,7 +431,7 @@ class TestSuccess:
 
 class TestException:
     @pytest.mark.parametrize(("reason", "kind"), KINDS, ids=lambda value: repr(value)[:60])
-    def test_it_says_how_the_operation_was_left_and_lets_the_original_go_on(
+    def test_exception_event_has_the_kind_and_the_original_propagates(
         self, span: OpenSpan, seen: Seen, advance: Advance, reason: BaseException, kind: str
     ) -> None:
         caught: BaseException | None = None
@@ -490,7 +494,7 @@ class TestException:
         assert seen.metadata[1]["stacktrace"] != "mine"
 
     @pytest.mark.parametrize("failure", [LookupError, KeyboardInterrupt, asyncio.CancelledError])
-    def test_what_was_measured_before_belongs_to_the_failure(
+    def test_exception_event_includes_earlier_measurements(
         self, span: OpenSpan, seen: Seen, advance: Advance, failure: type[BaseException]
     ) -> None:
         with contextlib.suppress(failure), span() as active:
@@ -505,7 +509,7 @@ class TestException:
             "monotonic_time": 1_001 * SECOND,
         }
 
-    def test_what_was_measured_before_a_generator_is_closed_belongs_to_its_stop(
+    def test_stop_event_of_a_closed_generator_includes_earlier_measurements(
         self, span: OpenSpan, seen: Seen
     ) -> None:
         def numbers() -> Iterator[int]:
@@ -585,7 +589,7 @@ class TestWhereItRuns:
 
 
 class TestSources:
-    def test_they_can_be_replaced_and_put_back(self, telemetry: Telemetry, seen: Seen) -> None:
+    def test_sources_can_be_replaced_and_restored(self, telemetry: Telemetry, seen: Seen) -> None:
         before = spans.set_sources(lambda: 1, lambda: 2, lambda: "mine")
         try:
             with telemetry.span("a.b"):

@@ -91,5 +91,5 @@ def test_a_checker_takes_what_is_right_and_refuses_what_is_wrong(
 
 
 @pytest.mark.parametrize("call", [heliograph.typing.Execute, heliograph.typing.OpenSpan])
-def test_what_is_public_can_be_read_at_run_time(call: type) -> None:
+def test_protocol_type_hints_resolve_at_run_time(call: type) -> None:
     assert get_type_hints(call.__call__)

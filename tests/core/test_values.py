@@ -40,7 +40,7 @@ WAYS = [
 
 @pytest.mark.parametrize("value", VALUES.values(), ids=VALUES)
 class TestEveryValue:
-    def test_it_cannot_be_changed(self, value: Any) -> None:
+    def test_value_is_immutable(self, value: Any) -> None:
         for name in (*value.__slots__, "other"):
             with pytest.raises(AttributeError, match=f"is immutable: cannot set '{name}'"):
                 setattr(value, name, 1)
@@ -53,7 +53,7 @@ class TestEveryValue:
         assert hash(way(value)) == hash(value)
         assert type(way(value)) is type(value)
 
-    def test_it_differs_from_every_other(self, value: Any) -> None:
+    def test_value_is_unequal_to_other_values(self, value: Any) -> None:
         assert [each for each in VALUES.values() if each == value] == [value]
         assert value != tuple(getattr(value, name) for name in value.__slots__)
 
@@ -73,7 +73,7 @@ def test_a_value_is_as_hashable_as_what_it_holds() -> None:
     ("value", "text"),
     [(Ok(1), "Ok(1)"), (Ok(), "Ok(None)"), (Error("reason"), "Error('reason')")],
 )
-def test_its_representation_makes_it_again(value: object, text: str) -> None:
+def test_value_repr_round_trips(value: object, text: str) -> None:
     assert repr(value) == text
     assert eval(text) == value
 
@@ -97,7 +97,7 @@ def test_an_error_may_hold_an_exception_and_is_none() -> None:
     assert not isinstance(Error(failure), BaseException)
 
 
-def test_they_take_type_parameters_at_run_time() -> None:
+def test_results_are_subscriptable_at_run_time() -> None:
     assert Ok[int](1) == Ok(1)
     assert Error[str]("no") == Error("no")
 

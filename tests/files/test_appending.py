@@ -22,12 +22,12 @@ def test_an_open_file_can_be_renamed_and_goes_on(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-def test_it_is_not_created_unless_asked(tmp_path: Path) -> None:
+def test_file_is_only_created_on_request(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
         open_to_append(str(tmp_path / "lines"), create=False)
 
 
-def test_one_has_the_lock_until_it_closes_the_file(tmp_path: Path) -> None:
+def test_lock_is_held_until_the_file_is_closed(tmp_path: Path) -> None:
     one, other = (open_to_append(str(tmp_path / "lines"), create=True) for _ in range(2))
     assert lock(one)
     assert not lock(other)

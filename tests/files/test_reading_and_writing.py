@@ -65,7 +65,7 @@ def test_deep_nesting_is_refused(levels: int) -> None:
         parse_toml(f"a = {whole}".encode())
 
 
-def test_what_is_nested_as_deep_as_allowed_is_read() -> None:
+def test_data_at_max_depth_is_read() -> None:
     inner = parse_json(b'{"a":' * 32 + b"[" * 32 + b"1" + b"]" * 32 + b"}" * 32)
     for _ in range(32):
         inner = inner["a"]

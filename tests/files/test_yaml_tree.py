@@ -216,7 +216,7 @@ def deep(levels: int) -> str:
         ("a:\n\tb: 1\n", "a.yaml:2:1: not YAML: tab used as whitespace; indent with spaces"),
     ],
 )
-def test_what_is_no_yaml_of_ours_has_its_one_line(
+def test_unsupported_yaml_gives_a_one_line_error(
     text: str | bytes, expected: str, parser: str
 ) -> None:
     assert "\n".join(faults_of(text)) == expected
@@ -256,7 +256,7 @@ NO_KEY = "a line without a key; write 'key: value', with a space after the colon
         ("a:\n  b\n\n  c: 1\n", f"2:3: not YAML: {NO_KEY}"),
     ],
 )
-def test_what_a_slip_in_the_syntax_means(text: str, expected: str, parser: str) -> None:
+def test_syntax_errors_are_explained(text: str, expected: str, parser: str) -> None:
     assert faults_of(text) == [f"a.yaml:{expected}"]
 
 
