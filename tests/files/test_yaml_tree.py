@@ -155,8 +155,10 @@ def deep(levels: int) -> str:
         ("a: 1\n---\nb: 2\n", "a.yaml:2:1: a second document; keep one document in a file"),
         (
             "a: 1\nb:\n  - x: 1\n    c: {d: 1, d: 2}\n",
-            "a.yaml:4:15: duplicate key 'd' (first in line 4) in b[0].c; "
-            "remove or rename one of them",
+            (
+                "a.yaml:4:15: duplicate key 'd' (first in line 4) in b[0].c; "
+                "remove or rename one of them"
+            ),
         ),
         (
             "a: &x {b: 1}\nc: {<<: *x}\n",

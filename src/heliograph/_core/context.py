@@ -10,7 +10,6 @@ can therefore call `bind` indefinitely without leaking memory.
 
 from __future__ import annotations
 
-import sys
 from contextvars import ContextVar
 from types import MappingProxyType
 
@@ -282,73 +281,3 @@ def _with_shared_fields(state: _State, scope: Scope) -> _State:
             (baggage.add if is_baggage else baggage.discard)(name)
     fields = {name: value for name, value in fields.items() if value is not None}
     return _State(MappingProxyType(fields), frozenset(baggage), state.block, scope, scope.version)
-
-
-_CONFLICTING: Final = object()
-
-
-class HandledRequest(Scope):
-    """The binding scope of an incoming request or message."""
-
-    __slots__ = ("_bound", "_ended")
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._bound: dict[str, Any] = {}
-        self._ended = False
-
-    def bound(self) -> Mapping[str, Any]:
-        """Return the fields that were bound in any of the request's contexts.
-
-        A field is omitted if parts of the request bound it to different values without one
-        replacing the other, as a loop over order lines would.
-        """
-        bound = self._bound.copy()  # other threads may still be binding
-        return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
-
-    def end(self) -> None:
-        """Stop collecting fields, and undo the request's bindings in the current context."""
-        self._ended = True
-        super().end()
-
-    def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
-        """Collect the new fields, and share them if a task is awaiting the current thread."""
-        if self._ended:
-            return
-        bound = self._bound
-        for name, value in new.items():
-            known = bound.get(name)
-            if known is None or known is current.get(name):
-                bound[name] = value
-            elif value is not None and not _are_equal(known, value):
-                bound[name] = _CONFLICTING
-        if len(bound) > MAX_BOUND_FIELDS:
-            for name in [*bound][:-MAX_BOUND_FIELDS]:  # other threads may evict the same names
-                bound.pop(name, None)
-        if _in_anyio_worker_thread():
-            self.share(new, baggage=baggage)
-
-    def on_enter_block(self, version: int) -> None:
-        """Withdraw the fields just shared, because they were only meant for the `with` block."""
-        if self.shared and _in_anyio_worker_thread():
-            self.unshare(version)
-
-
-def _are_equal(one: object, other: object) -> bool:
-    try:
-        return one is other or bool(one == other)
-    except Exception:  # noqa: BLE001 - a custom `__eq__` can raise anything
-        return False
-
-
-def _in_anyio_worker_thread() -> bool:
-    """Return whether this thread runs a function on behalf of a task, as for `def` in FastAPI.
-
-    AnyIO runs such a function in a copy of the task's context, so the task would not see its
-    bindings unless they are shared.
-    """
-    if "anyio" not in sys.modules:
-        return False
-    from threading import current_thread
-
-    return type(current_thread()).__module__.startswith("anyio.")
