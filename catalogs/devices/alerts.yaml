@@ -1,17 +1,17 @@
-# Alert rules of Prometheus for meters, inverters and batteries of all makers. Limits of a single device stand in the
-# gateway's file, under `alarms`. For a grid of 110 or 120 V, change the limits of the voltage.
+# Prometheus alert rules for meters, inverters and batteries from any manufacturer. Per-device limits belong under
+# `alarms` in the gateway file. For a 110 V or 120 V grid, adjust the voltage thresholds.
 groups:
 - name: devices
   rules:
   - alert: GridVoltageOutOfRange
-    # A phase that is not connected has next to no voltage.
+    # Ignore unconnected phases, whose voltage is close to zero.
     expr: |
       gateway_device_value{gateway_device_mapping=~"(grid_)?voltage(_l[123])?"} > 253
       or (gateway_device_value{gateway_device_mapping=~"(grid_)?voltage(_l[123])?"} < 207) > 150
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: The voltage of the grid is more than 10 % off
+      summary: Grid voltage deviates by more than 10%
       description: '{{ $labels.gateway_device_name }} {{ $labels.gateway_device_mapping }} is {{ $value | humanize }} V'
   - alert: GridFrequencyOutOfRange
     expr: |
@@ -21,7 +21,7 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: The frequency of the grid is more than 0.5 Hz off
+      summary: Grid frequency deviates by more than 0.5 Hz
       description: '{{ $labels.gateway_device_name }} is {{ $value | humanize }} Hz off 50 Hz'
   - alert: BatteryNearlyEmpty
     expr: gateway_device_value{gateway_device_mapping="battery_charge"} < 0.1
@@ -36,9 +36,9 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: A device is hot
-      description: '{{ $labels.gateway_device_name }} has {{ $value | humanize }} °C'
+      description: '{{ $labels.gateway_device_name }} is at {{ $value | humanize }} °C'
   - alert: DeviceAlarm
-    # Two minutes, so that an alarm that is shorter than the interval between two looks is seen, too.
+    # The two-minute window catches alarms that are shorter than the evaluation interval.
     expr: max_over_time(gateway_device_status{gateway_device_state_kind="alarm"}[2m]) > 0
     for: 0s
     labels: {severity: critical}

@@ -44,8 +44,8 @@ def test_the_file_has_what_was_recognised_and_says_what_was_not(call: Call, fold
     ]
     assert [each.address for each in found.devices.values()] == urls[:2]
     text = Path("gateway.yaml").read_text("utf-8")
-    assert f"# {third.url}: unit 1 answers" in text
-    assert f"# tcp://{silent} gives no answer" in text
+    assert f"# {third.url}: unit 1 responds" in text
+    assert f"# tcp://{silent} does not respond" in text
     assert found.page is not None
     assert found.page.listen == "127.0.0.1:8470"
 
@@ -203,12 +203,12 @@ def test_a_device_that_the_file_describes_is_not_unknown(call: Call, folder: Pat
         result = call("gateway", "init", server.url, "--units", "1", "--add")
         assert result.exit_code == 0, result.stderr
         result = call("gateway", "init", server.url, "--units", "1-2", "--add")
-    assert "unit 2 answers" in result.stderr
-    assert "unit 1 answers" not in result.stderr
+    assert "unit 2 responds" in result.stderr
+    assert "unit 1 responds" not in result.stderr
 
 
 def test_a_silent_address_has_no_device_0_behind_a_converter(call: Call, folder: Path) -> None:
     with VirtualServer(VirtualDevice(Boiler)) as server, server.device.inject(Silence()):
         result = call("gateway", "init", server.url, "--units", "0", "--timeout", "0.1")
     assert result.exit_code == ExitCode.FINDINGS, result.stderr
-    assert "no answer" in Path("gateway.yaml").read_text()
+    assert "does not respond" in Path("gateway.yaml").read_text()

@@ -114,7 +114,7 @@ def started(tmp_path: Path, broker: Broker) -> Iterator[Home]:
 def test_devices_of_three_makers_stand_there_with_their_values(
     tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_SETTLED", 0.5)
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     meter = VirtualDevice(
         named_schema("eastron/sdm630"), {"voltage_l1": 230.5, "energy_import": 4200000}
     )
@@ -170,7 +170,7 @@ def test_devices_of_three_makers_stand_there_with_their_values(
 def test_values_are_set_there_and_missed_hours_filled_in(
     tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_SETTLED", 0.5)
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     (tmp_path / "pump.yaml").write_text(
         "holding_registers:\n"
         "  limit: {address: 0, codec: uint16, unit: W, mode: rw}\n"
@@ -307,7 +307,7 @@ def until(home: Home, wanted: dict[str, str]) -> dict[str, Any]:
 def test_each_value_stands_there_once_and_as_its_device_file_says(
     tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_SETTLED", 0.5)
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     (tmp_path / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), VALUES)
 
@@ -352,7 +352,7 @@ def test_each_value_stands_there_once_and_as_its_device_file_says(
 def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
     tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(publisher, "_SETTLED", 0.5)
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     rows = "holding_registers: {{speed: {{address: 0, codec: uint16, mode: rw}}, {}: 1}}"
     (tmp_path / "before.yaml").write_text(rows.format("power"))
     (tmp_path / "after.yaml").write_text(rows.format("load"))

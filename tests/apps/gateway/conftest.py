@@ -23,4 +23,4 @@ def broker(foreign_tool: Any, tmp_path: Path) -> Iterator[Broker]:
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
     """No test needs the time that people's programs are given."""
-    monkeypatch.setattr(publisher, "_SETTLED", 0.1)
+    monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.1)

@@ -84,5 +84,5 @@ def test_what_is_no_alarm_is_refused(change: dict[str, Any]) -> None:
 
 
 def test_an_alarm_that_lacks_something_is_refused() -> None:
-    with pytest.raises(ValueError, match="no alarm"):
+    with pytest.raises(ValueError, match="invalid alarm"):
         Alarm.parse({"device": "boiler-1"})

@@ -80,7 +80,7 @@ def test_a_damaged_file_of_alarms_begins_anew(
 
     with capture("gateway.alarm.*") as events:
         asyncio.run(main())
-    assert "gateway.alarms does not hold the alarms raised before" in caplog.text
+    assert "gateway.alarms; starting without them" in caplog.text
     kept = json.loads((tmp_path / "gateway.alarms").read_text())
     assert [Alarm.parse(each).value for each in kept["alarms"]] == [90]
 
@@ -111,7 +111,7 @@ def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("alarms", "fault"),
     [
-        ({"tmep": {"above": 5}}, "has no 'tmep' to be read here"),
+        ({"tmep": {"above": 5}}, "has no readable mapping 'tmep'"),
         ({"temp": {"below": 90}}, "temp: no value is between 90 and 85"),
         ({"temp": {"below": 81, "hysteresis": 3}}, "with a hysteresis of 3 no value clears both"),
         ({"load": {"for": 5}}, "load has no limit that could raise an alarm"),

@@ -143,8 +143,8 @@ def test_a_membership_that_is_none(fleet: Fleet) -> None:
     assert process.popen.wait(120) == 3
     process.end()
     [line] = process.stderr.splitlines()
-    assert line.startswith(f"heliograph: {fleet.folder / 'membership'} holds no membership: ")
-    assert line.endswith("; remove it, to begin anew")
+    assert line.startswith(f"heliograph: {fleet.folder / 'membership'} is not a membership file: ")
+    assert line.endswith("; remove it to start over")
 
 
 @pytest.mark.slow
@@ -167,7 +167,7 @@ def test_a_membership_that_was_written_in_part(
 
     asyncio.run(main())
 
-    assert f"{file} is damaged; the membership begins anew" in caplog.text
+    assert f"{file} is damaged; resetting the membership" in caplog.text
     assert (tmp_path / "members.json.damaged").read_bytes() == damaged
     assert file.read_bytes()[:1] == whole[:1]
 

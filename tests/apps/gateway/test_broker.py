@@ -23,10 +23,10 @@ from heliograph.apps.doctor.gateway_checks import reach
 from heliograph.apps.doctor.installation import Finding
 from heliograph.apps.gateway import load
 from heliograph.apps.gateway.devices.readings import DeviceReading
-from heliograph.apps.gateway.mqtt import discovery, missed_readings, publisher
-from heliograph.apps.gateway.mqtt.broker_name import broker_name
+from heliograph.apps.gateway.mqtt import discovery, offline_buffer, publisher
+from heliograph.apps.gateway.mqtt.client_id import load_client_id
 from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
-from heliograph.apps.gateway.mqtt.missed_readings import MissedReadings
+from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.store import Keep
@@ -56,22 +56,22 @@ def test_a_gateway_keeps_a_name_that_no_other_has(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files = [tmp_path / "house.name", tmp_path / "barn.name"]
-    house, barn = [broker_name(file, "gateway@pi") for file in files]
+    house, barn = [load_client_id(file, "gateway@pi") for file in files]
     assert house.startswith("gateway@pi-")
     assert house != barn
     # Its host has another name now.
-    assert broker_name(files[0], "gateway@attic") == house
+    assert load_client_id(files[0], "gateway@attic") == house
 
     # The house's files were copied for the barn, on the same machine and on another one.
     files[1].write_bytes(files[0].read_bytes())
-    assert broker_name(files[1], "gateway@pi") not in {house, barn}
-    monkeypatch.setattr("heliograph.apps.gateway.state_files._MACHINE", tmp_path / "other")
-    assert broker_name(files[0], "gateway@pi") != house
+    assert load_client_id(files[1], "gateway@pi") not in {house, barn}
+    monkeypatch.setattr("heliograph.apps.gateway.state_files._MACHINE_ID_FILE", tmp_path / "other")
+    assert load_client_id(files[0], "gateway@pi") != house
 
     files[0].write_text("{")  # a power cut has damaged it
-    assert broker_name(files[0], "gateway@pi") == broker_name(files[0], "gateway@pi")
+    assert load_client_id(files[0], "gateway@pi") == load_client_id(files[0], "gateway@pi")
     nowhere = tmp_path / "none" / "house.name"
-    assert broker_name(nowhere, "gateway@pi") == broker_name(nowhere, "gateway@pi")
+    assert load_client_id(nowhere, "gateway@pi") == load_client_id(nowhere, "gateway@pi")
 
 
 @pytest.mark.medium
@@ -143,7 +143,7 @@ def test_two_gateways_with_a_device_of_one_name_are_told_so(
                 await asyncio.to_thread(heard.until, PLACE.format("pump"))
                 async with running(folders[1], file):
                     failing = await events.until("gateway.part.failing")
-        assert "has a device pump, too" in str(failing.metadata["failure"])
+        assert "also has a device pump" in str(failing.metadata["failure"])
 
     asyncio.run(main())
 
@@ -279,7 +279,7 @@ def test_what_a_reload_applies_and_what_needs_a_restart(
     with caplog.at_level(logging.WARNING, "heliograph.gateway"):
         asyncio.run(main())
     [said] = [each.getMessage() for each in caplog.records if "restart" in each.getMessage()]
-    keys = said.partition("changes of ")[2].split(", ")
+    keys = said.partition("changes to ")[2].split(", ")
     assert (
         {"mqtt.topic", "mqtt.user", "keep.size"}
         <= {*keys}
@@ -339,7 +339,7 @@ def look(folder: Path, server: VirtualServer, **section: Any) -> tuple[str, str]
     ("allowed", "status", "text"),
     [
         ("true", "ok", "lets the gateway in"),
-        ("false", "failed", "refuses the gateway: Not authorized"),
+        ("false", "failed", "rejected the connection: Not authorized"),
     ],
 )
 def test_the_doctor_asks_the_broker(
@@ -359,8 +359,12 @@ def test_the_doctor_asks_the_broker(
 @pytest.mark.parametrize(
     ("answer", "status", "text"),
     [
-        ({"type": "auth_invalid"}, "failed", "refuses the token"),
-        ({"success": True, "result": {"is_admin": False}}, "failed", "not an administrator's"),
+        ({"type": "auth_invalid"}, "failed", "rejected the token"),
+        (
+            {"success": True, "result": {"is_admin": False}},
+            "failed",
+            "does not belong to an administrator",
+        ),
         ({"success": True, "result": {"is_admin": True}}, "ok", "takes the token"),
         (None, "failed", "Connect call failed"),
     ],
@@ -398,7 +402,7 @@ def test_rules_that_hide_devices_from_home_assistant_are_named(
     tmp_path: Path, foreign_tool: Any, server: VirtualServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A broker drops without a word what its rules forbid to send."""
-    monkeypatch.setattr(discovery, "_PATIENCE", 0.5)
+    monkeypatch.setattr(discovery, "_ECHO_TIMEOUT_S", 0.5)
     (tmp_path / "rules").write_text("topic readwrite heliograph/#\n")
     settings = f"allow_anonymous true\nacl_file {tmp_path}/rules"
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path, settings)
@@ -407,7 +411,9 @@ def test_rules_that_hide_devices_from_home_assistant_are_named(
         with capture("gateway.part.*") as events:
             async with running(tmp_path, document(server, "pump", tmp_path, broker=broker.url)):
                 failing = await events.until("gateway.part.failing")
-        assert "does not pass on what is sent to homeassistant/" in str(failing.metadata["failure"])
+        assert "does not forward messages sent to homeassistant/" in str(
+            failing.metadata["failure"]
+        )
 
     try:
         asyncio.run(main())
@@ -423,27 +429,27 @@ def test_each_reading_has_its_own_time_also_when_the_clock_was_set_back() -> Non
     assert known.message()["time"] == "1970-01-01T00:00:02.000Z"
 
 
-def left(missed: MissedReadings) -> list[int]:
+def left(missed: OfflineBuffer) -> list[int]:
     """Take all readings that wait, in order."""
     found = []
     while (part := missed.next())[1]:
         found += [each["values"]["energy"] for _, each in part[1]]
-        missed.keep_rest(part[0], [])
+        missed.keep_unacknowledged(part[0], [])
     return found
 
 
 def test_missed_readings_come_once_and_in_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    missed = MissedReadings(Keep(tmp_path))
+    missed = OfflineBuffer(Keep(tmp_path))
 
     def add(number: int) -> None:
         missed.add("boiler", {"time": "", "values": {"energy": number}})
 
     clock = iter([5_000, 5_000])
-    monkeypatch.setattr(missed_readings.time, "time_ns", lambda: next(clock, 4_000))
-    monkeypatch.setattr(missed_readings, "_LINES", 2)
-    monkeypatch.setattr(missed_readings, "_PAUSE", 0)
+    monkeypatch.setattr(offline_buffer.time, "time_ns", lambda: next(clock, 4_000))
+    monkeypatch.setattr(offline_buffer, "_MAX_FILE_READINGS", 2)
+    monkeypatch.setattr(offline_buffer, "_RETRY_DELAY_S", 0)
     add(1)
     add(2)
     add(3)  # the next file, and the clock was set back
@@ -460,12 +466,12 @@ def test_missed_readings_come_once_and_in_order(
     add(6)
 
     # A killed gateway has saved nothing at its end, and the next one has everything.
-    missed = MissedReadings(Keep(tmp_path))
+    missed = OfflineBuffer(Keep(tmp_path))
 
     # The broker has confirmed the first of three when the connection ends.
     [first, *_] = [missed.next() for _ in range(1)]
     assert first[0] is not None
-    missed.keep_rest(first[0], first[1])
+    missed.keep_unacknowledged(first[0], first[1])
     assert left(missed) == [1, 2, 3, 4, 5, 6]
     assert not [*(tmp_path / "mqtt").iterdir()]
 
@@ -474,8 +480,8 @@ def test_missed_readings_come_once_and_in_order(
 def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch, *, keep: bool
 ) -> None:
-    monkeypatch.setattr(publisher, "_RETURNED", 0)
-    monkeypatch.setattr(publisher, "_AT_ONCE", 0)
+    monkeypatch.setattr(publisher, "_REPLAY_DELAY_S", 0)
+    monkeypatch.setattr(publisher, "_MAX_REPLAY_IN_FLIGHT", 0)
     # The broker closes the connection at the third reading, which is too large for it.
     settings = "allow_anonymous true\nmax_packet_size 1000"
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path, settings)
@@ -508,11 +514,11 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
 
 
 def test_missed_readings_whose_folder_was_removed_are_counted_as_lost(tmp_path: Path) -> None:
-    missed = MissedReadings(Keep(tmp_path))
+    missed = OfflineBuffer(Keep(tmp_path))
     for energy in range(3):
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     path, readings = missed.next()
-    missed.keep_rest(path, readings[1:])  # the broker has confirmed the first
+    missed.keep_unacknowledged(path, readings[1:])  # the broker has confirmed the first
 
     shutil.rmtree(tmp_path / "mqtt")
     with capture("gateway.readings.dropped") as events:
@@ -527,22 +533,22 @@ def test_missed_readings_whose_folder_was_removed_are_counted_as_lost(tmp_path: 
 def test_missed_readings_of_a_deleted_file_are_counted_before_their_turn(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.apps.gateway.mqtt.missed_readings._LINES", 2)
-    missed = MissedReadings(Keep(tmp_path))
+    monkeypatch.setattr("heliograph.apps.gateway.mqtt.offline_buffer._MAX_FILE_READINGS", 2)
+    missed = OfflineBuffer(Keep(tmp_path))
     for energy in range(5):
         if energy == 4:
             min((tmp_path / "mqtt").iterdir()).unlink()
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
     assert (missed.waiting, missed.lost, missed.earlier) == (3, 2, False)
 
-    restarted = MissedReadings(Keep(tmp_path))
+    restarted = OfflineBuffer(Keep(tmp_path))
     assert restarted.earlier
     assert (left(restarted), restarted.earlier) == ([2, 3, 4], False)
 
 
 def test_missed_readings_from_before_a_restart_are_lost_without_a_count(tmp_path: Path) -> None:
     for _ in range(2):
-        missed = MissedReadings(Keep(tmp_path))
+        missed = OfflineBuffer(Keep(tmp_path))
         missed.add("boiler", {"time": "", "values": {"energy": 1}})
     shutil.rmtree(tmp_path / "mqtt")
     missed.save()
@@ -555,10 +561,10 @@ def test_missed_readings_on_a_disk_that_became_read_only_come_once(
     def refuse(_: Path) -> None:
         raise OSError(errno.EROFS, "Read-only file system")
 
-    missed = MissedReadings(Keep(tmp_path))
+    missed = OfflineBuffer(Keep(tmp_path))
     missed.add("boiler", {"time": "", "values": {"energy": 1}})
     path, readings = missed.next()
     with monkeypatch.context() as patched:
         patched.setattr(Path, "unlink", refuse)
-        missed.keep_rest(path, [])
+        missed.keep_unacknowledged(path, [])
     assert (len(readings), missed.next()) == (1, (None, []))

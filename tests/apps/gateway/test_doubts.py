@@ -24,7 +24,7 @@ DOUBT = (
 def test_a_doubt_is_an_event_in_the_state_and_on_the_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(polls, "_COMPARED", 1)
+    monkeypatch.setattr(polls, "_PLAUSIBILITY_INTERVAL_S", 1)
     meter = profile("eastron/sdm120")
     text = meter.path.read_text("utf-8")
     wrong = text.replace("codec: float32, unit: Hz", "codec: float32, scale: 10, unit: Hz")

@@ -87,7 +87,7 @@ def taking(**takers: Callable[[DeviceReading], object]) -> Callable[[Gateway], N
 
     def add(gateway: Gateway) -> None:
         for name, take in takers.items():
-            gateway._polls.takers.add(name, take)
+            gateway._polls.subscribers.add(name, take)
 
     return add
 
@@ -124,7 +124,7 @@ def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
     def fail(*_: Any) -> None:
         raise RuntimeError("a fault of its own")
 
-    monkeypatch.setattr(AlarmWatch, "valued", fail)
+    monkeypatch.setattr(AlarmWatch, "check_limits", fail)
 
     async def main() -> None:
         taker, device = Taker(), VirtualDevice(Pump, START)

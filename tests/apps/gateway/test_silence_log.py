@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.gateway.devices.silence_log import STEADY, EventLine, SilenceFilter
+from heliograph.apps.gateway.devices.silence_log import STABLE_AFTER_S, EventLine, SilenceFilter
 from heliograph.modboss import UnreachableError
 
 OFF = UnreachableError("plc: no connection")
-NONE = "the device says that it has no value"
+NONE = "the device reports that it has no value"
 
 
 class Site:
@@ -23,7 +23,7 @@ class Site:
         for name in devices or {"roof": 0}:
             about = {"gateway": "g1", "device": name}
             assert not self.journal.take("gateway.device.taken", about, self.now)
-        self.wait(2 * STEADY)
+        self.wait(2 * STABLE_AFTER_S)
 
     def wait(self, seconds: float) -> list[EventLine]:
         found = []
@@ -128,7 +128,7 @@ def test_a_device_that_comes_and_goes_all_day_has_few_lines(site: Site) -> None:
 
     assert names(found) == ["device.failing", "device.recovered"]
     site.say("device.failing")
-    assert names(site.wait(STEADY - 1)) == []
+    assert names(site.wait(STABLE_AFTER_S - 1)) == []
     assert names(site.wait(1)) == ["device.failing"]
 
 
@@ -136,7 +136,7 @@ def test_values_that_a_device_lacks_at_night_are_one_line(site: Site) -> None:
     for mapping in ("power", "voltage", "current", "frequency", "energy"):
         site.say("value.missing", mapping=mapping)
 
-    assert site.wait(STEADY - 1) == []
+    assert site.wait(STABLE_AFTER_S - 1) == []
     [missing] = site.wait(8 * 3600)
     assert missing.metadata["mapping"] == "power, voltage, current and 2 more"
     assert missing.metadata["reason"] == NONE

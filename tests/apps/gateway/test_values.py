@@ -171,7 +171,9 @@ def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) ->
     schema = "holding_registers: {label: {address: 0-3, codec: utf8, alarm_above: 5}}"
     with served(tmp_path, schema, {"label": "a"}) as (_, document):
         (tmp_path / "gateway.yaml").write_text(str(document))
-        with pytest.raises(ConfigError, match="label has a limit, but its codec utf8 gives no num"):
+        with pytest.raises(
+            ConfigError, match="label has a limit, but its codec utf8 does not produce num"
+        ):
             load(tmp_path / "gateway.yaml")
 
 
@@ -179,8 +181,13 @@ def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("schema", "good", "raw", "reason"),
     [
-        ("codec: int16, missing: 0x8000", [51], [0x8000], "the device says that it has no value"),
-        ("codec: float32", [0x4120, 0], [0x7FC0, 0], "the device says nan"),
+        (
+            "codec: int16, missing: 0x8000",
+            [51],
+            [0x8000],
+            "the device reports that it has no value",
+        ),
+        ("codec: float32", [0x4120, 0], [0x7FC0, 0], "the device reports nan"),
         ("codec: bcd", [0x0012], [0xFFFF], "vibration"),
     ],
 )
@@ -311,7 +318,7 @@ def test_units_at_one_address_share_a_connection_whatever_their_options(tmp_path
 def test_a_register_that_was_refused_is_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(polls, "REFUSED_AGAIN", 1)
+    monkeypatch.setattr(polls, "REJECTED_RETRY_NS", 1)
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
 
     async def main() -> None:
@@ -329,8 +336,8 @@ def test_a_register_that_was_refused_is_tried_again(
 def test_a_register_that_the_device_was_silent_about_is_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(polls, "REFUSED_AGAIN", 1)
-    monkeypatch.setattr(polls, "SILENT_AGAIN", 1)
+    monkeypatch.setattr(polls, "REJECTED_RETRY_NS", 1)
+    monkeypatch.setattr(polls, "UNANSWERED_RETRY_NS", 1)
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
 
     async def main() -> None:
@@ -409,7 +416,7 @@ def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
 def test_values_end_while_a_device_is_asked_for_too_long(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(polls, "OVERDUE", 1.0)
+    monkeypatch.setattr(polls, "MIN_STALE_AFTER_S", 1.0)
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 7}, timeout=60) as (device, document):
@@ -434,9 +441,9 @@ def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
         with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
             async with running(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
-                gateway.gateway._polls.look()
+                gateway.gateway._polls.tick()
                 monkeypatch.setattr(polls, "time", later)
-                gateway.gateway._polls.look()
+                gateway.gateway._polls.tick()
                 assert (await gateway.state())["devices"]["pump"]["state"] == "ok"
 
     with capture("gateway.device.failing") as events:
@@ -446,16 +453,16 @@ def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
 
 def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
     line = polls.DeviceLine("key", Link(Tcp("127.0.0.1")))
-    line.count(due=120, left_out=60)
-    line.judge(59)
+    line.count(due=120, skipped=60)
+    line.check_load(59)
     assert line.problem is None
-    line.judge(1)
-    assert "50% of the readings were left out" in str(line.problem)
-    line.count(due=120, left_out=3)
-    line.judge(60)
+    line.check_load(1)
+    assert "50% of the readings were skipped" in str(line.problem)
+    line.count(due=120, skipped=3)
+    line.check_load(60)
     assert line.problem is None
-    line.count(due=2, left_out=1)  # of a device that is read twice a minute
-    line.judge(60)
+    line.count(due=2, skipped=1)  # of a device that is read twice a minute
+    line.check_load(60)
     assert line.problem is None
 
 
@@ -463,7 +470,7 @@ def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
 def test_a_line_that_is_too_slow_for_its_readings_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(polls, "_WINDOW", 0.1)
+    monkeypatch.setattr(polls, "_OVERLOAD_WINDOW_S", 0.1)
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 7}) as (device, document):
@@ -472,7 +479,7 @@ def test_a_line_that_is_too_slow_for_its_readings_is_named(
                     failing = await events.until("gateway.part.failing", metadata={"part": "line"})
                 await events.until("gateway.part.recovered", metadata={"part": "line"})
         assert failing.metadata["about"] == document["devices"]["pump"]["address"]
-        assert "of the readings were left out" in str(failing.metadata["failure"])
+        assert "of the readings were skipped" in str(failing.metadata["failure"])
 
     with capture("gateway.part.*") as events:
         asyncio.run(main())

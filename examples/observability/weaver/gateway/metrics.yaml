@@ -4,7 +4,7 @@ metrics:
 - name: gateway.device.value
   instrument: gauge
   unit: '{value}'
-  brief: What devices measure, in the unit that the point names
+  brief: Values read from devices, in the unit given by each data point's attribute
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -25,7 +25,7 @@ metrics:
 - name: gateway.device.status
   instrument: gauge
   unit: '{state}'
-  brief: 1 for the state that a device is in and for each bit that it has set, 0 for the others
+  brief: 1 for a device's current state and for each set bit, 0 for the others
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -48,7 +48,7 @@ metrics:
 - name: gateway.device.count
   instrument: gauge
   unit: '{device}'
-  brief: Devices that this gateway polls
+  brief: Number of devices that this gateway polls
   stability: development
   annotations:
     heliograph:
@@ -60,7 +60,7 @@ metrics:
 - name: gateway.living.count
   instrument: gauge
   unit: '{gateway}'
-  brief: Gateways that share the devices
+  brief: Number of live gateways
   stability: development
   annotations:
     heliograph:
@@ -72,7 +72,7 @@ metrics:
 - name: gateway.device.takeovers
   instrument: counter
   unit: '{device}'
-  brief: Devices taken
+  brief: Number of times that the gateway started polling a device
   stability: development
   attributes:
   - ref: gateway.device.move
@@ -86,7 +86,7 @@ metrics:
 - name: gateway.device.failures
   instrument: counter
   unit: '{failure}'
-  brief: Times that a device ceased to give values
+  brief: Number of device failures
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -103,7 +103,7 @@ metrics:
 - name: gateway.device.failing
   instrument: gauge
   unit: '{group}'
-  brief: 1 while a group of a device gives no values, else 0
+  brief: 1 while a device's poll group is failing, otherwise 0
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -121,7 +121,7 @@ metrics:
 - name: gateway.value.losses
   instrument: counter
   unit: '{loss}'
-  brief: Times that values of a device ceased to be known, one or all at once
+  brief: Number of times that one or all of a device's values became unavailable
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -135,7 +135,7 @@ metrics:
 - name: gateway.client.requests
   instrument: counter
   unit: '{request}'
-  brief: Requests of Modbus clients
+  brief: Number of requests from Modbus clients
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -153,7 +153,7 @@ metrics:
 - name: gateway.client.duration
   instrument: histogram
   unit: s
-  brief: Time until Modbus clients got their answers
+  brief: Response latency for Modbus clients
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -168,7 +168,7 @@ metrics:
 - name: gateway.writes
   instrument: counter
   unit: '{write}'
-  brief: Changes of values
+  brief: Number of writes that changed a value
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -184,7 +184,7 @@ metrics:
 - name: gateway.write.refusals
   instrument: counter
   unit: '{refusal}'
-  brief: Writes that were refused, as far as they were reported
+  brief: Number of reported write rejections, excluding suppressed duplicates
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -198,7 +198,7 @@ metrics:
 - name: gateway.reload.refusals
   instrument: counter
   unit: '{refusal}'
-  brief: Times that a gateway could not read its file again
+  brief: Number of failed reloads
   stability: development
   annotations:
     heliograph:
@@ -209,7 +209,7 @@ metrics:
 - name: gateway.reload.refused
   instrument: gauge
   unit: '{file}'
-  brief: 1 while the gateway goes on with an old file, since the new one is wrong, else 0
+  brief: 1 while the gateway runs with its previous configuration because a reload failed, otherwise 0
   stability: development
   annotations:
     heliograph:
@@ -221,7 +221,7 @@ metrics:
 - name: gateway.client.connections
   instrument: counter
   unit: '{connection}'
-  brief: Connections that Modbus clients have made
+  brief: Number of connections opened by Modbus clients
   stability: development
   attributes:
   - ref: gateway.client.address
@@ -235,7 +235,7 @@ metrics:
 - name: gateway.client.disconnections
   instrument: counter
   unit: '{connection}'
-  brief: Connections that Modbus clients have ended
+  brief: Number of closed Modbus client connections
   stability: development
   attributes:
   - ref: gateway.client.address
@@ -249,7 +249,7 @@ metrics:
 - name: gateway.readings.dropped
   instrument: counter
   unit: '{reading}'
-  brief: Readings that the MQTT broker never got
+  brief: Number of readings dropped before they reached the MQTT broker
   stability: development
   annotations:
     heliograph:
@@ -261,7 +261,7 @@ metrics:
 - name: gateway.part.failures
   instrument: counter
   unit: '{failure}'
-  brief: Times that a part of the gateway ceased to work
+  brief: Number of gateway component failures
   stability: development
   attributes:
   - ref: gateway.part.name
@@ -278,7 +278,7 @@ metrics:
 - name: gateway.part.failing
   instrument: gauge
   unit: '{part}'
-  brief: Parts of the gateway that do not work now
+  brief: Number of currently failing gateway components
   stability: development
   attributes:
   - ref: gateway.part.name
@@ -293,7 +293,7 @@ metrics:
 - name: gateway.peer.differences
   instrument: counter
   unit: '{difference}'
-  brief: Times that gateways found that they share out different devices
+  brief: Number of times that another gateway's file was found to differ
   stability: development
   annotations:
     heliograph:
@@ -304,7 +304,7 @@ metrics:
 - name: gateway.peer.differing
   instrument: gauge
   unit: '{gateway}'
-  brief: Gateways whose files differ from this one's now
+  brief: Number of gateways whose file currently differs from this one's
   stability: development
   annotations:
     heliograph:
@@ -316,7 +316,7 @@ metrics:
 - name: gateway.alarms
   instrument: counter
   unit: '{alarm}'
-  brief: Alarms raised, each counted by the gateway that polls the device
+  brief: Number of raised alarms, each counted by the polling gateway
   stability: development
   attributes:
   - ref: gateway.device.name
@@ -334,7 +334,7 @@ metrics:
 - name: gateway.alarm.active
   instrument: gauge
   unit: '{alarm}'
-  brief: 1 while an alarm is raised, else 0; told by the gateway that polls the device
+  brief: 1 while an alarm is raised, otherwise 0; reported by the polling gateway
   stability: development
   attributes:
   - ref: gateway.device.name

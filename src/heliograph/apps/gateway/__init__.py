@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway: polls Modbus devices, shares them with other gateways, and exports what happens.
+"""A Modbus gateway that polls devices, standalone or in a cluster, and exports their values.
 
     gateway = Gateway(load("gateway.yaml"))
     await gateway.run()
 
-Needs the extra `gateway`. It belongs to asyncio, as Modbus links do.
+Requires the `gateway` extra. Like Modbus links, it only runs on asyncio.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The file in which a gateway keeps its raised alarms over restarts."""
+"""Persists the raised alarms across restarts."""
 
 from __future__ import annotations
 
@@ -17,57 +17,57 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 _VERSION: Final = 1
-_RETRY: Final = 5.0
+_RETRY_DELAY_S: Final = 5.0
 
 _log: Final = logging.getLogger("heliograph.gateway")
 
 
 class AlarmFile:
-    """Keeps the raised alarms, so that the next start can clear those whose cause is gone.
+    """Saves the raised alarms, so that the next run can clear those that no longer apply.
 
-    There is no file as long as no alarm was raised. `failure` is why the newest state is not on
-    disk; None if it is, or is being written.
+    The file is created when the first alarm is raised. `failure` is the error from the last write
+    attempt, or None if it succeeded.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self.failure: OSError | None = None
-        self._wanted: bytes | None = None
+        self._pending: bytes | None = None
         self._changed = asyncio.Event()
-        self._writing = Lock()  # the last write may meet one that was cancelled
+        self._writing = Lock()  # the final write may overlap with that of a canceled task
 
     def load(self) -> list[Alarm]:
-        """Read the alarms that were raised when the gateway ended; none if the file is damaged."""
+        """Return the alarms that were raised at the last shutdown. A corrupt file yields none."""
         try:
-            kept: Any = parse_json(read_bytes(self.path))
-            return [Alarm.parse(each) for each in kept["alarms"]]
+            document: Any = parse_json(read_bytes(self.path))
+            return [Alarm.parse(each) for each in document["alarms"]]
         except FileNotFoundError:
             return []
         except (OSError, ValueError, TypeError, KeyError) as error:
-            text = "%s does not hold the alarms raised before, which begin anew: %s"
+            text = "can't load raised alarms from %s; starting without them: %s"
             _log.warning(text, self.path, error)
             return []
 
-    def keep(self, alarms: Iterable[Alarm]) -> None:
-        """Write these alarms soon."""
+    def save_soon(self, alarms: Iterable[Alarm]) -> None:
+        """Schedule these alarms to be written."""
         document = {"version": _VERSION, "alarms": [each.message() for each in alarms]}
-        self._wanted = json.dumps(document, indent=1).encode()
+        self._pending = json.dumps(document, indent=1).encode()
         self._changed.set()
 
     async def run(self) -> None:
-        """Write what is to be kept, until cancelled; what can't be written is tried again."""
+        """Write scheduled changes until canceled, retrying after errors."""
         while True:
             await self._changed.wait()
             self._changed.clear()
             await asyncio.to_thread(self.write)
             if self.failure is not None:
-                await asyncio.sleep(_RETRY)
+                await asyncio.sleep(_RETRY_DELAY_S)
                 self._changed.set()
 
     def write(self) -> None:
-        """Write what has not been written yet."""
+        """Write the pending change, if there is one."""
         with self._writing:
-            content = self._wanted
+            content = self._pending
             if content is None:
                 return
             try:
@@ -76,5 +76,5 @@ class AlarmFile:
                 self.failure = error
             else:
                 self.failure = None
-                if self._wanted is content:
-                    self._wanted = None
+                if self._pending is content:
+                    self._pending = None

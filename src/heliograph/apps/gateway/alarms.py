@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which alarms are raised, as far as this gateway knows; without I/O."""
+"""Threshold alarms with hold times and hysteresis, synchronized between gateways. No I/O."""
 
 from __future__ import annotations
 
@@ -27,22 +27,22 @@ if TYPE_CHECKING:
 
 Side: TypeAlias = Literal["above", "below"]
 Key: TypeAlias = tuple[str, str, Side]
-"""Device, mapping and side: what tells an alarm from others."""
+"""The device, mapping and side that identify an alarm."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """An alarm, raised or cleared.
+    """An alarm that has been raised or cleared.
 
     Attributes:
-        device: Name of the device.
-        mapping: Name of what was measured.
-        side: On which side of its limit the value is, or was.
-        raised: Whether it is raised; else it is cleared.
-        value: The value that raised or cleared it.
-        limit: The limit.
+        device: The device's name.
+        mapping: The name of the measured value.
+        side: Whether the value is, or was, above or below its limit.
+        raised: True if the alarm is raised, False if it is cleared.
+        value: The value that raised or cleared the alarm.
+        limit: The limit that the value was compared with.
         told_by: The gateway that polls the device.
-        since: When the value went beyond its limit, in seconds since the epoch.
+        since: When the value crossed the limit, in seconds since the epoch.
     """
 
     device: str
@@ -60,44 +60,44 @@ class Alarm:
         return self.device, self.mapping, self.side
 
     def message(self) -> dict[str, Any]:
-        """Return the alarm as plain data."""
+        """Serialize the alarm to a dict."""
         return {name: getattr(self, name) for name in self.__slots__}
 
     @classmethod
     def parse(cls, given: Mapping[str, Any]) -> Self:
-        """Make one of plain data.
+        """Deserialize an alarm from the output of `message`.
 
         Raises:
-            ValueError: It is not what an alarm is made of.
+            ValueError: The data is not a valid alarm.
         """
         try:
             side, raised = given["side"], given["raised"]
             texts = [given[name] for name in ("device", "mapping", "told_by")]
             value, limit = float(given["value"]), float(given["limit"])
-            since = float(given.get("since", time.time()))  # earlier versions do not say it
+            since = float(given.get("since", time.time()))  # earlier versions omit it
         except (KeyError, TypeError) as error:
-            raise ValueError(f"{given!r} is no alarm: {error!r}") from None
+            raise ValueError(f"invalid alarm {given!r}: {error!r}") from None
         if side not in ("above", "below") or type(raised) is not bool:
-            raise ValueError(f"{given!r} is no alarm")
+            raise ValueError(f"invalid alarm {given!r}")
         if not all(isinstance(text, str) for text in texts):
-            raise ValueError(f"{given!r} is no alarm")
+            raise ValueError(f"invalid alarm {given!r}")
         device, mapping, told_by = texts
         return cls(device, mapping, side, raised, value, limit, told_by, since)
 
 
 @dataclass(frozen=True, slots=True)
-class _Waiting:
+class _Pending:
     until: float
     alarm: Alarm
 
 
 class Alarms:
-    """The alarms that are raised, and those that wait for their time to be raised."""
+    """The raised alarms, and the pending ones whose hold time has not elapsed yet."""
 
     def __init__(self) -> None:
         self._raised: dict[Key, Alarm] = {}
-        self._waiting: dict[str, dict[Key, _Waiting]] = {}
-        """By the names of devices, of which a gateway may have thousands."""
+        self._pending: dict[str, dict[Key, _Pending]] = {}
+        """Indexed by device name, because a gateway may have thousands of devices."""
 
     def __iter__(self) -> Iterator[Alarm]:
         return iter([*self._raised.values()])
@@ -121,62 +121,62 @@ class Alarms:
         hysteresis: float = 0.0,
         now: float = 0.0,
     ) -> list[Alarm]:
-        """Compare a value with its limits; return the alarms that are raised or cleared by it.
+        """Compare a value with its limits, and return the alarms that it raises or clears.
 
         Args:
-            device: Name of the device.
-            mapping: Name of what was measured.
-            value: The value; or several, of which the highest and the lowest count.
-            below: The lower limit, if there is one.
-            above: The upper limit, if there is one.
+            device: The device's name.
+            mapping: The name of the measured value.
+            value: The value, or a sequence whose minimum and maximum are checked.
+            below: The lower limit, if any.
+            above: The upper limit, if any.
             told_by: The gateway that polls the device.
-            hold: Seconds for which the value must be beyond its limit; see `due`.
-            hysteresis: How far a value must be back within its limit.
-            now: The time, in seconds of any clock that never goes back.
+            hold: Seconds for which the value must stay beyond the limit; see `due`.
+            hysteresis: How far the value must return inside the limit to clear the alarm.
+            now: The current time, in seconds on a monotonic clock.
         """
-        news = []
-        several = value if isinstance(value, Sequence) else (value,)
+        changes = []
+        samples = value if isinstance(value, Sequence) else (value,)
         sides: tuple[tuple[Side, float | None], ...] = (("below", below), ("above", above))
         for side, limit in sides:
             if limit is None:
                 continue
-            found = min(several) if side == "below" else max(several)
+            found = min(samples) if side == "below" else max(samples)
             excess = limit - found if side == "below" else found - limit
             known = (device, mapping, side) in self._raised
             beyond = excess > (-hysteresis if known else 0.0)
             alarm = Alarm(device, mapping, side, beyond, found, limit, told_by)
             if beyond and not known and hold:
-                waiting = self._waiting.get(device, {}).get(alarm.key)
-                until = now + hold if waiting is None else waiting.until
-                if waiting is not None:
-                    alarm = replace(alarm, since=waiting.alarm.since)
+                pending = self._pending.get(device, {}).get(alarm.key)
+                until = now + hold if pending is None else pending.until
+                if pending is not None:
+                    alarm = replace(alarm, since=pending.alarm.since)
                 if now < until:
-                    self._waiting.setdefault(device, {})[alarm.key] = _Waiting(until, alarm)
+                    self._pending.setdefault(device, {})[alarm.key] = _Pending(until, alarm)
                     continue
             if self.note(alarm):
-                news.append(alarm)
-        return news
+                changes.append(alarm)
+        return changes
 
     def due(self, now: float) -> list[Alarm]:
-        """Raise and return the alarms that have waited for their time.
+        """Raise and return the pending alarms whose hold time has elapsed.
 
-        An unchanged value may not be reported again, so `judge` alone would miss them.
+        `judge` alone would miss them, because an unchanged value may not be reported again.
         """
-        waiting = [each for device in self._waiting.values() for each in device.values()]
-        ripe = [each.alarm for each in waiting if each.until <= now]
-        return [alarm for alarm in ripe if self.note(alarm)]
+        pending = [each for device in self._pending.values() for each in device.values()]
+        elapsed = [each.alarm for each in pending if each.until <= now]
+        return [alarm for alarm in elapsed if self.note(alarm)]
 
     def interrupt(self, device: str, mapping: str | None = None) -> None:
-        """Let what waits begin anew: the values of a device, or one of them, are not known now."""
-        waiting = self._waiting.pop(device, {})
-        if left := {key: each for key, each in waiting.items() if mapping not in (None, key[1])}:
-            self._waiting[device] = left
+        """Cancel the pending alarms of a device, or of one mapping, whose value is now unknown."""
+        pending = self._pending.pop(device, {})
+        if left := {key: each for key, each in pending.items() if mapping not in (None, key[1])}:
+            self._pending[device] = left
 
     def note(self, alarm: Alarm) -> bool:
-        """Keep or remove an alarm; return whether that is news."""
+        """Record an alarm as raised or cleared, and return whether its state changed."""
         before = self._raised.get(alarm.key)
         known = before is not None
-        self._waiting.get(alarm.device, {}).pop(alarm.key, None)
+        self._pending.get(alarm.device, {}).pop(alarm.key, None)
         if alarm.raised:
             since = alarm.since if before is None else before.since
             self._raised[alarm.key] = replace(alarm, since=since)
@@ -185,15 +185,15 @@ class Alarms:
         return known is not alarm.raised
 
     def keep(self, limited: Callable[[str, str, Side], bool]) -> list[Alarm]:
-        """Clear the alarms that have no limit any more, and return them.
+        """Clear and return the alarms whose limits have been removed.
 
         Args:
-            limited: Whether a device's mapping has a limit on a side.
+            limited: Returns whether a device's mapping has a limit on the given side.
         """
         gone = [each for key, each in self._raised.items() if not limited(*key)]
-        self._waiting = {
-            device: {key: each for key, each in waiting.items() if limited(*key)}
-            for device, waiting in self._waiting.items()
+        self._pending = {
+            device: {key: each for key, each in pending.items() if limited(*key)}
+            for device, pending in self._pending.items()
         }
         cleared = [replace(each, raised=False) for each in gone]
         for each in cleared:
@@ -205,13 +205,14 @@ _log: Final = logging.getLogger("heliograph.gateway")
 
 
 class AlarmWatch:
-    """The alarms of all devices, those of other gateways included.
+    """Tracks the alarms of all devices, including those that other gateways poll.
 
     Args:
-        config: Returns what the gateway's file holds now.
-        share: Called with each alarm that is raised or cleared here, to tell the other gateways.
-        kept: The alarms that were raised when this gateway ended.
-        keep: Called with all raised alarms when one was raised or cleared.
+        gateway: This gateway's name.
+        config: Returns the current configuration.
+        share: Sends an alarm that was raised or cleared locally to the other gateways.
+        kept: The alarms that were raised when this gateway last stopped.
+        keep: Persists all raised alarms. It is called whenever one is raised or cleared.
     """
 
     def __init__(
@@ -219,34 +220,34 @@ class AlarmWatch:
         gateway: str,
         config: Callable[[], GatewayConfig],
         share: Callable[[Alarm], object],
-        kept: Iterable[Alarm] = (),
+        restored: Iterable[Alarm] = (),
         keep: Callable[[Iterable[Alarm]], object] = lambda _: None,
     ) -> None:
         self.alarms: Alarms = Alarms()
-        for alarm in kept:
+        for alarm in restored:
             self.alarms.note(alarm)
-        self._keep = keep
+        self._persist = keep
         self._faults = FaultIsolator()
         self._gateway = gateway
         self._config = config
         self._share = share
-        self._judged: dict[str, dict[Key, bool]] = defaultdict(dict)
-        """Device -> what this gateway has compared itself since it polls it -> whether raised."""
-        self._unjudged: dict[str, set[str]] = defaultdict(set)
+        self._evaluated: dict[str, dict[Key, bool]] = defaultdict(dict)
+        """Whether each locally evaluated alarm is raised, by device. Reset on handover."""
+        self._warned_incomparable: dict[str, set[str]] = defaultdict(set)
 
-    # -- Of the devices that are polled here ------------------------------------------------------
+    # -- Locally polled devices -------------------------------------------------------------------
 
-    def valued(self, device: DeviceConfig, mapping: str, value: Any) -> None:
+    def check_limits(self, device: DeviceConfig, mapping: str, value: Any) -> None:
         """Compare a value with its limits."""
         limits = device.limits[mapping]
         found = numbers(device.schema.mappings[mapping], value)
         if not found:
-            if mapping not in self._unjudged[device.name]:
-                self._unjudged[device.name].add(mapping)
+            if mapping not in self._warned_incomparable[device.name]:
+                self._warned_incomparable[device.name].add(mapping)
                 text = "%s: %s is %r, which cannot be compared with its limit"
                 _log.warning(text, device.name, mapping, value)
             return
-        news = self.alarms.judge(
+        changes = self.alarms.judge(
             device.name,
             mapping,
             found,
@@ -257,97 +258,97 @@ class AlarmWatch:
             hysteresis=limits.hysteresis,
             now=time.monotonic(),
         )
-        self._emit(news)
+        self._emit(changes)
         sides: tuple[tuple[Side, float | None], ...] = (
             ("below", limits.below),
             ("above", limits.above),
         )
         for side, limit in sides:
             if limit is not None:
-                self._show((device.name, mapping, side))
+                self._update_metric((device.name, mapping, side))
 
-    def interrupted(self, device: str, mapping: str | None = None) -> None:
-        """Raise no alarm for the time in which a value is not known."""
+    def cancel_pending(self, device: str, mapping: str | None = None) -> None:
+        """Cancel pending alarms, because the time without a value must not count as hold time."""
         self.alarms.interrupt(device, mapping)
 
-    def given_up(self, device: str) -> None:
-        """Forget what was compared here: another gateway does it from now on."""
+    def release_device(self, device: str) -> None:
+        """Discard the local evaluation state of a device that this gateway no longer polls."""
         self.alarms.interrupt(device)
-        self._judged.pop(device, None)
-        self._unjudged.pop(device, None)
+        self._evaluated.pop(device, None)
+        self._warned_incomparable.pop(device, None)
 
-    def look(self) -> None:
-        """Raise the alarms whose values have been beyond their limits for long enough."""
+    def tick(self) -> None:
+        """Raise the pending alarms whose hold time has elapsed."""
         for alarm in self.alarms.due(time.monotonic()):
             with self._faults.isolate(alarm.device, "alarms"):
                 self._emit([alarm])
-                self._show(alarm.key)
+                self._update_metric(alarm.key)
 
-    def _emit(self, news: list[Alarm]) -> None:
-        for alarm in news:
+    def _emit(self, changes: list[Alarm]) -> None:
+        for alarm in changes:
             self._execute(alarm)
             if alarm.raised:
                 device, mapping, side = alarm.key
                 DEVICE_ALARM.execute({}, {"device": device, "mapping": mapping, "side": side})
             self._share(alarm)
 
-    def _show(self, key: Key) -> None:
-        """Set the metric of an alarm, if it is not set yet."""
+    def _update_metric(self, key: Key) -> None:
+        """Update an alarm's metric if its state has changed or has not been exported yet."""
         raised = key in self.alarms
         device, mapping, side = key
-        if self._judged[device].get(key) is not raised:
-            self._judged[device][key] = raised
+        if self._evaluated[device].get(key) is not raised:
+            self._evaluated[device][key] = raised
             STATE_ALARM.execute(
                 {"raised_now": int(raised)}, {"device": device, "mapping": mapping, "side": side}
             )
 
-    # -- Of other gateways, and of the file -------------------------------------------------------
+    # -- Peer messages and reloads ----------------------------------------------------------------
 
-    def told(self, alarm: Alarm) -> None:
+    def receive_alarm(self, alarm: Alarm) -> None:
         """Handle another gateway's message about an alarm."""
         device = self._config().devices.get(alarm.device)
-        # What is not in this gateway's file is left out, so that no peer can fill its memory.
+        # Ignoring unconfigured devices and mappings keeps a peer from exhausting memory.
         if device is None or alarm.mapping not in device.schema.mappings:
             return
-        # A value that was read here is newer than the message of the gateway that polled before.
-        if not self._knows(alarm) and self.alarms.note(alarm):
+        # A local reading is newer than a message from the gateway that polled the device before.
+        if not self._is_local(alarm) and self.alarms.note(alarm):
             with self._faults.isolate(alarm.device, "alarms"):
                 self._execute(alarm)
 
-    def reminded(self, alarm: Alarm) -> None:
-        """Handle another gateway's word that an alarm is still raised."""
-        # The other one may still have a file whose limit this gateway has dropped already.
+    def receive_reminder(self, alarm: Alarm) -> None:
+        """Handle another gateway's reminder that an alarm is still raised."""
+        # The sender's configuration may still have a limit that this gateway has already removed.
         if self._config().limited(*alarm.key):
-            self.told(alarm)
+            self.receive_alarm(alarm)
 
-    def certain(self) -> list[Alarm]:
-        """Find the raised alarms whose values this gateway compares itself."""
-        return [each for each in self.alarms if self._knows(each)]
+    def local_alarms(self) -> list[Alarm]:
+        """Return the raised alarms that this gateway evaluates itself."""
+        return [each for each in self.alarms if self._is_local(each)]
 
-    def doubtful(self) -> list[Alarm]:
-        """Find the raised alarms of which only another gateway can know whether they still are."""
-        return [each for each in self.alarms if not self._knows(each)]
+    def remote_alarms(self) -> list[Alarm]:
+        """Return the raised alarms whose current state only another gateway can confirm."""
+        return [each for each in self.alarms if not self._is_local(each)]
 
-    def answer(self, alarm: Alarm) -> Alarm | None:
-        """Say of an alarm that another gateway takes for raised that it is cleared, if it is.
+    def answer_query(self, alarm: Alarm) -> Alarm | None:
+        """Return the cleared alarm if another gateway wrongly considers it raised, or else None.
 
-        One message about an alarm may be lost, for example while a gateway is restarted.
+        The original message may have been lost, for example while a gateway was restarting.
         """
-        if self._judged.get(alarm.device, {}).get(alarm.key) is not False:
+        if self._evaluated.get(alarm.device, {}).get(alarm.key) is not False:
             return None
         return replace(alarm, raised=False, told_by=self._gateway)
 
-    def _knows(self, alarm: Alarm) -> bool:
-        return alarm.key in self._judged.get(alarm.device, {})
+    def _is_local(self, alarm: Alarm) -> bool:
+        return alarm.key in self._evaluated.get(alarm.device, {})
 
     def reloaded(self) -> None:
-        """Clear the alarms that have lost their device or their limit."""
+        """Clear the alarms whose device or limit has been removed from the configuration."""
         for alarm in self.alarms.keep(self._config().limited):
             with self._faults.isolate(alarm.device, "alarms"):
                 self._execute(alarm)
 
     def _execute(self, alarm: Alarm) -> None:
-        self._keep(self.alarms)
+        self._persist(self.alarms)
         event = ALARM_RAISED if alarm.raised else ALARM_CLEARED
         metadata: AlarmRaisedMetadata = {
             "gateway": self._gateway,

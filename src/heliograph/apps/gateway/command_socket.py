@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The socket by which commands on the same machine reach a running gateway.
+"""The Unix socket through which local commands reach a running gateway.
 
-Only the gateway's own user, and root, can open it. A command sends one line of JSON, and gets one.
+Only the gateway's user and root can connect. The request and the response are one JSON line each.
 """
 
 from __future__ import annotations
@@ -13,23 +13,23 @@ import socket
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.gateway.state_files import kept_file
+from heliograph.apps.gateway.state_files import state_file_path
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
 
-_LARGEST: Final = 64 * 1024
-"""Octets of a line; our choice, a hundred times a usual one."""
+_MAX_LINE_BYTES: Final = 64 * 1024
+"""The maximum length of a line. Chosen to be about 100 times the typical length."""
 
 
 class CommandSocket:
-    """Answers commands.
+    """Serves commands on a Unix socket.
 
     Args:
-        path: Where the socket is.
-        answer: Carries out a command, and returns its answer; a ValueError says why it can't. It
-            also gets what is no command.
+        path: The socket's path.
+        answer: Executes a command and returns the response, or raises ValueError to reject it. It
+            must validate its argument, which may be arbitrary input.
     """
 
     def __init__(self, path: Path, answer: Callable[[Any], Awaitable[dict[str, Any]]]) -> None:
@@ -38,30 +38,32 @@ class CommandSocket:
         self._server: asyncio.Server | None = None
 
     async def listen(self) -> OSError | None:
-        """Listen from now on, if it does not yet; return why it can't."""
+        """Start listening unless already doing so. Return the error if that fails."""
         if self._server is not None:
             return None
-        opened = socket.socket(socket.AF_UNIX)
+        sock = socket.socket(socket.AF_UNIX)
         try:
-            with suppress(FileNotFoundError, ConnectionRefusedError):  # a killed gateway left it
-                opened.connect(_short(self.path))
-                return OSError("another gateway of this file answers there")
+            with suppress(FileNotFoundError, ConnectionRefusedError):  # absent, or stale
+                sock.connect(_shortest_path(self.path))
+                return OSError("another gateway with the same file is already listening")
             self.path.unlink(missing_ok=True)
-            before = os.umask(0o177)  # other users may not write to devices
+            before = os.umask(0o177)  # other users must not be able to write to devices
             try:
-                opened.bind(_short(self.path))
+                sock.bind(_shortest_path(self.path))
             finally:
                 os.umask(before)
-            self._server = await asyncio.start_unix_server(self._serve, sock=opened, limit=_LARGEST)
+            self._server = await asyncio.start_unix_server(
+                self._serve, sock=sock, limit=_MAX_LINE_BYTES
+            )
         except OSError as failure:
             return failure
         finally:
             if self._server is None:
-                opened.close()
+                sock.close()
         return None
 
     async def close(self) -> None:
-        """Listen no more."""
+        """Stop listening and remove the socket."""
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -70,15 +72,15 @@ class CommandSocket:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with suppress(OSError):
             try:
-                if line := await reader.readline():  # none: another gateway looks for one
-                    writer.write(json.dumps(await self._answer(_parsed(line))).encode() + b"\n")
+                if line := await reader.readline():  # empty if another gateway is only probing
+                    writer.write(json.dumps(await self._answer(_parse_line(line))).encode() + b"\n")
             except ValueError as error:
                 writer.write(json.dumps({"error": str(error)}).encode() + b"\n")
             await writer.drain()
         writer.close()
 
 
-def _parsed(line: bytes) -> Any:
+def _parse_line(line: bytes) -> Any:
     try:
         return json.loads(line)
     except (ValueError, RecursionError):
@@ -86,27 +88,28 @@ def _parsed(line: bytes) -> Any:
 
 
 def command_path(file: Path) -> Path:
-    """Choose where the socket of a gateway is, by the path of its file."""
-    return kept_file(file.parent, f"{file.stem}.socket")
+    """Return the socket path for a gateway file."""
+    return state_file_path(file.parent, f"{file.stem}.socket")
 
 
 def command(path: Path, message: dict[str, Any], timeout: float) -> dict[str, Any]:
-    """Send a command to the gateway whose socket this is, and return its answer.
+    """Send a command to the gateway that listens at `path`, and return its response.
 
     Raises:
-        OSError: No gateway answers there.
+        OSError: No gateway responds there.
     """
-    with socket.socket(socket.AF_UNIX) as opened:
-        opened.settimeout(timeout)
-        opened.connect(_short(path))
-        opened.sendall(json.dumps(message).encode() + b"\n")
-        with opened.makefile("rb") as stream:
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.settimeout(timeout)
+        sock.connect(_shortest_path(path))
+        sock.sendall(json.dumps(message).encode() + b"\n")
+        with sock.makefile("rb") as stream:
             answer: dict[str, Any] = json.loads(
-                stream.readline(_LARGEST) or b'{"error": "it ended"}'
+                stream.readline(_MAX_LINE_BYTES)
+                or b'{"error": "the gateway closed the connection"}'
             )
             return answer
 
 
-def _short(path: Path) -> str:
-    """Write a path in the shorter way: addresses of sockets have room for a hundred octets."""
+def _shortest_path(path: Path) -> str:
+    """Return the shorter of the absolute and relative path. Socket paths hold about 100 bytes."""
     return min(str(path.absolute()), os.path.relpath(path), key=len)

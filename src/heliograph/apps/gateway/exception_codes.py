@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The exception codes with which a gateway refuses a client's request.
+"""The Modbus exception codes with which the gateway rejects a client's request.
 
-MODBUS Application Protocol V1.1b3, section 7.
+See MODBUS Application Protocol V1.1b3, section 7.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ NO_ANSWER: Final = 11
 
 
 class RefusedError(Exception):
-    """A request that is answered with an exception code."""
+    """A request was rejected, and gets an exception response with `code`."""
 
     def __init__(self, code: int, reason: str = "") -> None:
         super().__init__(reason or f"exception {code}")
@@ -37,7 +37,7 @@ class RefusedError(Exception):
 
 
 def refusal(error: DeviceError) -> RefusedError:
-    """Choose the code for what went wrong between the gateway and a device."""
+    """Map an error between the gateway and a device to the exception code for the client."""
     if isinstance(error, ExceptionReplyError):
         return RefusedError(error.code, str(error))
     if isinstance(error, OtherValueError | VerifyError):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The gateways that share the devices, this one included, and which of them polls what."""
+"""The fleet of gateways: connects cluster membership to the assignment of devices."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 
 class Fleet:
-    """What a gateway knows of the fleet; without a cluster it is alone in it.
+    """One gateway's view of the fleet. Without a cluster, it is the only member.
 
     Args:
-        config: What this gateway's file holds.
+        config: This gateway's configuration.
 
     Attributes:
-        node: Its node in the cluster; None without one.
-        peers: The other gateways; None without a cluster, and until `join`.
+        node: This gateway's cluster node, or None without a cluster.
+        peers: The other gateways, or None without a cluster or before `join`.
     """
 
     def __init__(self, config: GatewayConfig) -> None:
@@ -46,7 +46,7 @@ class Fleet:
         self._changed = False
 
     async def join(self, stack: AsyncExitStack, watch: AlarmWatch, set_points: SetPoints) -> None:
-        """Enter the node, which `stack` leaves, and take part in the cluster from then on."""
+        """Start the cluster node, and register its shutdown on `stack`."""
         if self.node is None or self._cluster is None:
             return
         self.peers = Peers(
@@ -54,31 +54,31 @@ class Fleet:
             self._cluster.seeds,
             digest=lambda: self._config.digest,
             file=lambda: self._identities,
-            changed=self.change,
+            changed=self.request_rebalance,
             freed=self._woken.set,
-            differs=self._differs,
-            told=watch.told,
+            differs=self._report_difference,
+            told=watch.receive_alarm,
             welcome=lambda: [each for each in watch.alarms if each.device in self.mine],
-            answer=watch.answer,
-            reminded=watch.reminded,
+            answer=watch.answer_query,
+            reminded=watch.receive_reminder,
             set_points=set_points,
         )
         if self._cluster.state is not None:
             check_membership(self._cluster.state)
         await stack.enter_async_context(self.node)
 
-    async def meet(self) -> None:
-        """Wait for the others, so that no device is polled twice."""
+    async def wait_for_peers(self) -> None:
+        """Wait up to `cluster.patience` for the other gateways, to avoid polling a device twice."""
         if self.peers is not None and self._cluster is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._cluster.patience):
                     await self.peers.met.wait()
 
     def reloaded(self, config: GatewayConfig) -> None:
-        """Go by another file from now on."""
+        """Switch to a new configuration."""
         self._config, self._identities = config, identities(config)
 
-    # -- Which gateway polls a device -------------------------------------------------------------
+    # -- Device assignment ------------------------------------------------------------------------
 
     @property
     def mine(self) -> frozenset[str]:
@@ -92,16 +92,16 @@ class Fleet:
 
     @property
     def settled(self) -> bool:
-        """Whether nothing is to be taken later."""
+        """Whether no device is waiting to be taken over."""
         return self._sharing.due is None
 
-    def change(self) -> None:
-        """Let the devices be shared out anew; signal handlers of the loop may call it."""
+    def request_rebalance(self) -> None:
+        """Request a rebalance. Safe to call from an event loop signal handler."""
         self._changed = True
         self._woken.set()
 
     async def changed(self) -> bool:
-        """Wait until devices may be taken; return whether they are to be shared out anew."""
+        """Wait until devices may be ready to take, and return whether a rebalance was requested."""
         due = self._sharing.due
         timeout = None if due is None else max(0.0, (due - time.monotonic_ns()) / 1e9)
         with suppress(TimeoutError):
@@ -111,57 +111,57 @@ class Fleet:
         changed, self._changed = self._changed, False
         return changed
 
-    def share_out(self) -> frozenset[str]:
-        """Share the devices out among the gateways there are now; return what is to be given up."""
+    def rebalance(self) -> frozenset[str]:
+        """Reassign the devices among the live gateways, and return the ones to release."""
         others, files = set[str](), {self._name: self._identities}
         if self.peers is not None:
             others, files = self.peers.living, {**self.peers.files, **files}
         return self._sharing.see(self._identities, others, time.monotonic_ns(), files)
 
     def take(self) -> frozenset[str]:
-        """Return the devices to be polled from now on."""
+        """Return the devices to start polling now."""
         held = () if self.peers is None else self.peers.polled.values()
         return self._sharing.take(time.monotonic_ns(), frozenset().union(*held))
 
     def drop(self, devices: Iterable[str]) -> frozenset[str]:
-        """Forget that devices were taken, so that they are taken anew; return which were."""
+        """Mark devices as not polled, so that they are taken again. Return those that were."""
         return self._sharing.drop(devices)
 
     def poller_of(self, device: str) -> str | None:
-        """Return the gateway that polls a device; None between two of them."""
+        """Return the gateway that polls a device, or None during a handover."""
         if device in self.mine:
             return self._name
         told: Mapping[str, frozenset[str]] = {} if self.peers is None else self.peers.polled
         for name, polled in told.items():
             if device in polled:
                 return name
-        # Gateways of earlier versions do not say which devices they poll.
+        # Older gateways don't report which devices they poll.
         silent = self.living - told.keys() - {self._name}
-        supposed = owner(device, self.living)
-        return supposed if supposed in silent else None
+        presumed = owner(device, self.living)
+        return presumed if presumed in silent else None
 
-    # -- Telling the others -----------------------------------------------------------------------
+    # -- Notifying peers --------------------------------------------------------------------------
 
-    def tell(self) -> None:
-        """Tell the others which devices this gateway polls."""
+    def announce_devices(self) -> None:
+        """Send the list of locally polled devices to the other gateways."""
         if self.peers is not None:
             self.peers.polls(self.mine)
 
     def broadcast(self, alarm: Alarm) -> None:
-        """Tell the others of an alarm."""
+        """Send an alarm to the other gateways."""
         if self.peers is not None:
             self.peers.broadcast(alarm)
 
     def share(self, point: SetPoint) -> None:
-        """Tell the others of a value that is written."""
+        """Send a set point to the other gateways."""
         if self.peers is not None:
             self.peers.share(point)
 
-    # -- How it is doing --------------------------------------------------------------------------
+    # -- Status -----------------------------------------------------------------------------------
 
     @property
     def differences(self) -> dict[str, list[str]]:
-        """The gateways whose files differ from this one's, and in which devices."""
+        """The devices that each other gateway configures differently, by gateway name."""
         return {} if self.peers is None else dict(self.peers.differences)
 
     @property
@@ -172,18 +172,18 @@ class Fleet:
         return {each.name: each.state for each in self.node.members()}
 
     def unsaved(self) -> dict[str, Exception]:
-        """Say why the membership can't be kept, by its file."""
+        """Return the error that prevents saving the membership, if any, keyed by its file."""
         if self.node is None or self._cluster is None or self.node.unsaved is None:
             return {}
         return {str(self._cluster.state): self.node.unsaved}
 
     def report(self) -> None:
-        """Execute the event of how many files differ, if that has changed."""
+        """Emit the number of gateways with a different configuration, if it has changed."""
         if self.peers is not None and (differing := len(self.peers.differences)) != self._differing:
             self._differing = differing
             events.STATE_PEERS.execute({"peers_differing": differing}, {})
 
-    def _differs(self, peer: str) -> None:
+    def _report_difference(self, peer: str) -> None:
         metadata: events.PeerDiffersMetadata = {"gateway": self._name, "peer": peer}
         if self.differences[peer]:
             metadata["devices"] = self.differences[peer]

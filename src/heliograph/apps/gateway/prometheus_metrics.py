@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The gateway's metrics for Prometheus.
+"""The gateway's Prometheus metrics.
 
-Its other metrics go by OTLP; these are kept a second time.
+They are aggregated separately from the metrics that are exported over OTLP.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
     from heliograph import Telemetry
 
-__all__ = ["Scraping"]
+__all__ = ["PrometheusMetrics"]
 
 
-class Scraping:
-    """Keeps metrics until Prometheus scrapes them.
+class PrometheusMetrics:
+    """Aggregates metrics for Prometheus to scrape.
 
     Args:
-        service: The service's name; None for that of OpenTelemetry's variables.
-        instance: The gateway's name.
-        tags: Attributes that values of devices have beyond those of the catalog.
-        telemetry: The dispatcher; the default one if None.
+        service: The service name, or None to use OpenTelemetry's environment variables.
+        instance: The `service.instance.id`.
+        tags: The attributes that device values have in addition to those in the catalog.
+        telemetry: The dispatcher, or None for the default one.
     """
 
     def __init__(
@@ -49,10 +49,10 @@ class Scraping:
         self._aggregate.attach()
 
     def text(self) -> bytes:
-        """Everything, in Prometheus' text format."""
+        """Return all metrics in the Prometheus text format."""
         text = exposition([self._target, *self._aggregate.collect(looking=True)])
         return text.encode("utf-8", "backslashreplace")
 
     def close(self) -> None:
-        """Keep no more."""
+        """Stop aggregating."""
         self._aggregate.detach()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where a gateway writes what it keeps over restarts."""
+"""Locates the state files that a gateway keeps across restarts."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ import os
 from pathlib import Path
 from typing import Final
 
-_MACHINE: Final = Path("/etc/machine-id")
+_MACHINE_ID_FILE: Final = Path("/etc/machine-id")
 
 
-def place_of(file: Path) -> str:
-    """Make 16 digits of where a file is: of its path, and of the machine."""
+def location_digest(file: Path) -> str:
+    """Return a 16-digit hash of a file's absolute path and the machine ID."""
     try:
-        machine = _MACHINE.read_bytes()
-    except OSError:  # as in a container
+        machine = _MACHINE_ID_FILE.read_bytes()
+    except OSError:  # containers often have no machine ID
         machine = b""
     return hashlib.sha256(machine + str(file.absolute()).encode()).hexdigest()[:16]
 
 
-def kept_file(folder: Path, name: str) -> Path:
-    """Choose where the gateway writes a file that its own file names, or has by default.
+def state_file_path(folder: Path, name: str) -> Path:
+    """Return the path of the state file `name` for a gateway file in `folder`.
 
-    It is beside the gateway's file, or in the folder that systemd gives a service to write in:
-    others are read-only for it. A file that is there already stays where it is.
+    The file goes next to the gateway file or, under systemd, into `STATE_DIRECTORY`, because other
+    directories are read-only for the service. An existing file next to the gateway file wins.
     """
     beside, given = folder / name, os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     return beside if beside.exists() or not given else Path(given) / name

@@ -158,8 +158,8 @@ def test_garbage_and_strangers_are_disconnected_and_reported_once(tmp_path, plan
     with capture("gateway.client.refused") as seen:
         asyncio.run(main())
     assert [each.metadata["reason"] for each in seen] == [
-        "what it sends is no Modbus/TCP",
-        "it sent a part of a request only",
+        "it sent data that is not Modbus/TCP",
+        "it sent an incomplete request",
     ]
 
 
@@ -192,7 +192,7 @@ def test_a_client_that_vanished_makes_room_for_the_next_one(tmp_path, plant):
 
     with capture("gateway.client.refused") as seen:
         asyncio.run(main())
-    reason = "it was silent for longest when 64 clients were connected"
+    reason = "it was idle the longest when the limit of 64 clients was reached"
     assert [each.metadata["reason"] for each in seen] == [reason]
 
 

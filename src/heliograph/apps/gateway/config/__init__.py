@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The gateway's file: what it may hold, how it is read, and what it says."""
+"""The gateway file: its format, its loader and the resulting configuration."""
 
 from heliograph.apps.gateway.config.file_reader import load
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Adds devices to the text of a gateway's file; all other lines and comments stay as they are."""
+"""Inserts devices into a gateway file, preserving all other lines and comments."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ if TYPE_CHECKING:
 
 
 def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
-    """Return the text of a valid file with more devices, each with its lines in block style.
+    """Return the text of a valid gateway file with `devices`, given as block-style lines, added.
 
     Raises:
-        ValueError: The file is written in a way that leaves no place for them.
+        ValueError: The file's layout doesn't allow a safe insertion.
     """
     import yaml
 
     root: Any = yaml.compose(text)
     end = "\r\n" if "\r\n" in text else "\n"
     lines = [line for device in devices.values() for line in device]
-    there = next(value for key, value in root.value if key.value == "devices")
-    start, after = there.start_mark.index, there.end_mark.index
-    if not there.flow_style:
-        column = there.start_mark.column
-        at = _past_comments(text, _last(there), column)
-        made = _inserted(text, at, [" " * column + line[2:] for line in lines], end)
-    elif there.value or root.flow_style:
+    section = next(value for key, value in root.value if key.value == "devices")
+    start, after = section.start_mark.index, section.end_mark.index
+    if not section.flow_style:
+        column = section.start_mark.column
+        at = _past_comments(text, _end_of_last_value(section), column)
+        result = _inserted(text, at, [" " * column + line[2:] for line in lines], end)
+    elif section.value or root.flow_style:
         comma = "" if text[: after - 1].rstrip().endswith((",", "{")) else ", "
-        made = f"{text[: after - 1]}{comma}{_flow(lines)}{text[after - 1 :]}"
-    else:  # `devices: {}`, as `gateway init` writes it if no device answers
+        result = f"{text[: after - 1]}{comma}{_flow(lines)}{text[after - 1 :]}"
+    else:  # `devices: {}`, which `gateway init` writes if no device responds
         head = text[:start].rstrip(" ")
-        made = _inserted(head + text[after:], len(head), lines, end)
-    before, found = yaml.safe_load(text), yaml.safe_load(made)
+        result = _inserted(head + text[after:], len(head), lines, end)
+    before, found = yaml.safe_load(text), yaml.safe_load(result)
     if None in [found["devices"].pop(name, None) for name in devices] or found != before:
         raise ValueError("the devices of this file are written in an unusual way")
-    return made
+    return result
 
 
 def _flow(lines: Sequence[str]) -> str:
@@ -45,8 +45,8 @@ def _flow(lines: Sequence[str]) -> str:
     return json.dumps(yaml.safe_load("\n".join(lines)), ensure_ascii=False)[1:-1]
 
 
-def _last(node: Any) -> int:
-    """Return where the last value within a node ends; its own end is where the next key begins."""
+def _end_of_last_value(node: Any) -> int:
+    """Return the end offset of a node's last value. A block's own end mark is at the next key."""
     while isinstance(node.value, list) and node.value and not node.flow_style:
         last = node.value[-1]
         node = last[1] if isinstance(last, tuple) else last
@@ -54,8 +54,8 @@ def _last(node: Any) -> int:
 
 
 def _past_comments(text: str, at: int, column: int) -> int:
-    """Go past the comments that belong to the last device: they are indented more than its name."""
-    while text[at - 1] == "\n":  # the end of a text of several lines
+    """Skip the last device's trailing comments, which are indented further than its name."""
+    while text[at - 1] == "\n":  # the end of a multiline string
         at -= 1
     while (following := text.find("\n", at)) >= 0:
         line = text[following + 1 :].partition("\n")[0]
@@ -66,7 +66,7 @@ def _past_comments(text: str, at: int, column: int) -> int:
 
 
 def _inserted(text: str, at: int, lines: Sequence[str], end: str) -> str:
-    """Insert lines behind the line that has this place."""
+    """Insert lines after the line that contains the offset `at`."""
     following = text.find("\n", at)
     if following < 0:
         return f"{text}{end}{end.join(lines)}{end}"

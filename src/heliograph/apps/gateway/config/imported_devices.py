@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes entries of a gateway's file for devices that another program's configuration describes."""
+"""Generates gateway file entries for devices imported from another application's configuration."""
 
 from __future__ import annotations
 
@@ -14,29 +14,27 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
-_LONGEST: Final = 86400.0
-"""Most seconds between two readings that a gateway's file can have."""
-_WIDTH: Final = 100
+_MAX_INTERVAL_S: Final = 86400.0
+"""The longest poll interval that a gateway file allows."""
+_LINE_WIDTH: Final = 100
 
 
 def imported_entries(devices: Iterable[ConfiguredDevice]) -> Entries:
-    """Return an entry for each device, whose device file has its name.
+    """Return an entry for each device, referring to a device file of the same name.
 
-    A device without an address or a unit, or with an impossible unit, is a comment: another device
-    could answer for it.
+    A device whose address or unit ID is missing or invalid is commented out, because a guess could
+    reach a different device.
     """
     found = Entries()
     for device in devices:
         if device.address is None or device.unit is None:
             lacking = "address" if device.address is None else "unit"
-            problem = f"the configuration does not say its {lacking}"
+            problem = f"the configuration does not specify its {lacking}"
         else:
             problem = unit_problem(transport_from_url(device.address), device.unit)
         lines = [*_entry(device)]
         if problem:
-            found.blanks.append(
-                f"# {device.name}: {problem}; complete it, and remove the signs `#`"
-            )
+            found.blanks.append(f"# {device.name}: {problem}; complete the entry and uncomment it")
             found.blanks += [f"#{line}" for line in lines]
         else:
             found.devices[device.name] = lines
@@ -46,8 +44,8 @@ def imported_entries(devices: Iterable[ConfiguredDevice]) -> Entries:
 
 
 def read_sooner(device: ConfiguredDevice) -> list[str]:
-    """Return the names of the values whose interval is longer than a gateway's file can have."""
-    return [name for name, every in device.intervals.items() if every > _LONGEST]
+    """Return the names of the values whose interval exceeds the maximum and is shortened."""
+    return [name for name, every in device.intervals.items() if every > _MAX_INTERVAL_S]
 
 
 def _entry(device: ConfiguredDevice) -> Iterator[str]:
@@ -56,26 +54,26 @@ def _entry(device: ConfiguredDevice) -> Iterator[str]:
     if device.unit != 1:
         yield f"    unit: {'ID' if device.unit is None else device.unit}"
     yield f"    schema: {device.name}.yaml"
-    together: dict[float | None, list[str]] = {}
+    by_interval: dict[float | None, list[str]] = {}
     for each in device.mappings:
         every = device.intervals.get(each["name"])
-        together.setdefault(None if every is None else min(every, _LONGEST), []).append(
+        by_interval.setdefault(None if every is None else min(every, _MAX_INTERVAL_S), []).append(
             each["name"]
         )
-    if {*together} == {None}:
+    if {*by_interval} == {None}:
         return
     yield "    groups:"
-    for every, names in together.items():
+    for every, names in by_interval.items():
         yield f"      {'others' if every is None else f'every-{every:g}-s'}:"
         if every is not None:
             yield f"        every: {every:g}"
-        if len(together) > 1:
+        if len(by_interval) > 1:
             yield from _wrapped("        names: [", [*map(in_line, names)])
 
 
 def _wrapped(line: str, names: list[str]) -> Iterator[str]:
     for name in names[:-1]:
-        if len(line) + len(name) >= _WIDTH and not line.isspace():
+        if len(line) + len(name) >= _LINE_WIDTH and not line.isspace():
             yield line.rstrip()
             line = " " * 10
         line += f"{name}, "

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes a gateway's file for the devices that answer at some addresses."""
+"""Generates a gateway file by identifying the devices at given addresses (`gateway init`)."""
 
 from __future__ import annotations
 
@@ -23,25 +23,25 @@ if TYPE_CHECKING:
     from heliograph.modboss import Transport
     from heliograph.modboss.profiles import Identification, Profile
 
-_REST: Final = """\
+_FOOTER: Final = """\
 
-otlp:                                     # where the values go
+otlp:                                     # where the values are exported
   endpoint: http://127.0.0.1:4318
 MQTT
 
-health: 127.0.0.1:8080                    # answers /healthz and /readyz
-page: 127.0.0.1:8470                      # shows the plant to browsers on this machine
+health: 127.0.0.1:8080                    # serves /healthz and /readyz
+page: 127.0.0.1:8470                      # the web page, for browsers on this machine
 """
 
 
 @dataclass(slots=True)
 class Entries:
-    """What a gateway's file says of the devices that answer at some addresses.
+    """The generated device entries for a gateway file.
 
     Attributes:
-        devices: Name of each recognised device -> its lines.
-        blanks: Comments on what could not be found out.
-        unknown: How many addresses have no device that was recognised.
+        devices: The lines for each recognized device, by name.
+        blanks: Comment lines about whatever could not be determined.
+        unknown: The number of addresses at which no device was recognized.
     """
 
     devices: dict[str, list[str]] = field(default_factory=dict)
@@ -54,43 +54,46 @@ async def entries(
     units: Sequence[int] = (),
     there: Mapping[str, DeviceConfig] = EMPTY,
 ) -> Entries:
-    """Ask what the devices are. Nothing is written to one.
+    """Identify the devices at some addresses, using read requests only.
 
     Args:
-        transports: Their addresses.
-        units: The ids to try; all of a line if empty.
-        there: The devices that the file has already.
+        transports: The addresses to probe.
+        units: The unit IDs to try. If empty, all IDs on a line are tried.
+        there: The devices that the file already contains.
     """
     given = [*transports]
-    found = await asyncio.gather(*[_ask(each, units) for each in given])
-    made, taken = Entries(), {(each.transport.place, each.unit) for each in there.values()}
+    found = await asyncio.gather(*[_probe(each, units) for each in given])
+    result, taken = Entries(), {(each.transport.place, each.unit) for each in there.values()}
     for transport, (at, answer) in zip(given, found, strict=True):
         if isinstance(answer, Exception):
-            made.blanks += _silent(transport, answer)
-            made.unknown += 1
+            result.blanks += _unresponsive_comments(transport, answer)
+            result.unknown += 1
             continue
         new = [each for each in answer if (at.place, each.unit) not in taken]
         for each in new:
             if each.known:
-                name = _name(each, {*there, *made.devices})
-                made.devices[name] = [*_device(at, each, name), *await _doubts(at, each)]
+                name = _name(each, {*there, *result.devices})
+                result.devices[name] = [
+                    *_device(at, each, name),
+                    *await _plausibility_comments(at, each),
+                ]
             else:
-                made.blanks += _unknown(at, each)
-        made.unknown += len(new) == len(answer) and not any(each.known for each in new)
-    return made
+                result.blanks += _unrecognized_comments(at, each)
+        result.unknown += len(new) == len(answer) and not any(each.known for each in new)
+    return result
 
 
 def new_file(found: Entries, broker: str | None = None) -> str:
-    """Return a gateway's file with these devices."""
+    """Return the text of a gateway file with these devices."""
     lines = ["# A gateway that polls these devices.", ""]
     lines += ["devices:" if found.devices else "devices: {}"]
     lines += [line for device in found.devices.values() for line in device]
     mqtt = f'mqtt: {{broker: "{broker or "mqtt://127.0.0.1:1883"}", home_assistant: true}}'
-    rest = _REST.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs heliograph[mqtt]")
+    rest = _FOOTER.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs heliograph[mqtt]")
     return "\n".join([*lines, *found.blanks]) + "\n" + rest
 
 
-async def _ask(
+async def _probe(
     transport: Transport, units: Sequence[int]
 ) -> tuple[Transport, list[Identification] | Exception]:
     try:
@@ -104,7 +107,7 @@ def _likely(found: Identification) -> list[Profile]:
 
 
 def _name(found: Identification, taken: set[str]) -> str:
-    """Call a device by its model, with a number if there are several."""
+    """Name a device after its model, appending a number if the name is taken."""
     schema = "" if found.sunspec is not None else _likely(found)[0].name
     model = str(found.sunspec.get("model") or "device") if found.sunspec else schema
     name = re.sub(r"[^a-z0-9]+", "-", model.rpartition("/")[2].lower()).strip("-") or "device"
@@ -129,27 +132,27 @@ def _device(transport: Transport, found: Identification, name: str) -> Iterator[
         yield f"    # or {each.name}: compare the values with the device's display"
 
 
-async def _doubts(transport: Transport, found: Identification) -> list[str]:
-    """Comment on values that show that the profile is for another device."""
+async def _plausibility_comments(transport: Transport, found: Identification) -> list[str]:
+    """Return comments about implausible values, which suggest that the profile is wrong."""
     if found.sunspec is not None:
         return []
     try:
         async with AsyncDevice(_likely(found)[0].schema, transport, found.unit) as device:
             doubts = await inspect(device)
-    except (ModbossError, OSError):  # it has just answered; the gateway will try again
+    except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
         return []
     return [f"    # perhaps the wrong profile: {text}" for _, text in summaries(doubts)]
 
 
-def _silent(transport: Transport, error: Exception) -> Iterator[str]:
-    yield f"# {transport} gives no answer: {' '.join(str(error).split()) or type(error).__name__}"
+def _unresponsive_comments(transport: Transport, error: Exception) -> Iterator[str]:
+    yield f"# {transport} does not respond: {' '.join(str(error).split()) or type(error).__name__}"
     yield f"#   find its unit id: heliograph modbus scan {quote(full_url(transport))}"
     if (other := otherwise(transport)) is not None:
-        yield f"#   or, if a converter passes bytes on: heliograph modbus scan {other}"
+        yield f"#   or, behind a transparent serial converter: heliograph modbus scan {other}"
 
 
-def _unknown(transport: Transport, last: Identification) -> Iterator[str]:
-    yield f"# {transport}: unit {last.unit} answers, and no profile fits it surely."
+def _unrecognized_comments(transport: Transport, last: Identification) -> Iterator[str]:
+    yield f"# {transport}: unit {last.unit} responds, but no profile is a certain match."
     for each in last.candidates[:3]:
         yield f"#   perhaps {each.profile.name}: {each.profile.device}"
     yield "#   To describe it yourself, see `heliograph modbus import`, or write a device file:"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that may be written to devices: what a device makes of them, and how they are named."""
+"""Validates, normalizes and formats the values that are written to devices."""
 
 from __future__ import annotations
 
@@ -18,25 +18,27 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.config.gateway_config import WriteRule
     from heliograph.modboss import Mapping, Schema
 
-_TEXT: Final = 250
-"""Characters of a value in an event: as many as the largest text of a device has."""
+_MAX_VALUE_CHARS: Final = 250
+"""The maximum length of a value in an event, which fits the longest string a device can hold."""
 
 
 def checked(
     schema: type[Schema], name: str, value: Any, rule: WriteRule, text: str | None = None
 ) -> Any:
-    """Return a value as the device will give it back; `text` is how a user wrote it, if so.
+    """Validate a value, and return it as the device would read it back.
+
+    If given, `text` is the value as the user typed it, and takes precedence.
 
     Raises:
-        ModbossError: The device can't hold it.
-        RefusedError: The rule forbids it, or it is no single value.
+        ModbossError: The mapping can't represent the value.
+        RefusedError: The rule forbids the value, or it is not a scalar.
     """
     mapping = schema.mappings[name]
     try:
         if text is not None:
             value = fitting(mapping, text)
         if isinstance(value, float) and value.is_integer():
-            value = int(value)  # registers of integers refuse 3000.0
+            value = int(value)  # integer codecs reject 3000.0
         encoded = mapping.encode(value)
         if mapping.object_type == "coil" and any(each not in (0, 1) for each in encoded):
             raise RefusedError(ILLEGAL_VALUE, f"{name}: a coil is 0 or 1, not {named(value)}")
@@ -46,29 +48,29 @@ def checked(
     except (TypeError, ValueError, ArithmeticError) as error:
         raise RefusedError(ILLEGAL_VALUE, f"{name}: {error}") from None
     if not isinstance(found, int | float | str) or (isinstance(found, float) and isnan(found)):
-        raise RefusedError(ILLEGAL_VALUE, f"{name}: {named(found)} is no single value")
+        raise RefusedError(ILLEGAL_VALUE, f"{name}: {named(found)} is not a single value")
     if (reason := rule.forbids(found)) is not None:
         raise RefusedError(ILLEGAL_VALUE, f"{name}: {reason}")
     return found
 
 
 def has_parts(mapping: Mapping) -> bool:
-    """Say whether the values of a mapping are lists, flags or bit fields, which no rule allows."""
+    """Return whether a mapping holds lists, flags or bit fields, which can't be written."""
     try:
         found = mapping.decode([0] * mapping.address_count)
-    except (ModbossError, TypeError, ValueError, ArithmeticError):  # 0 means nothing to it
+    except (ModbossError, TypeError, ValueError, ArithmeticError):  # the codec rejects zeros
         return False
     return isinstance(found, Collection) and not isinstance(found, str | enum.Enum)
 
 
 def plain_value(value: Any) -> Any:
-    """Make a value that JSON can hold, and that is equal to itself after that."""
+    """Convert a value to a form that survives a JSON round trip unchanged."""
     if isinstance(value, enum.Enum):
         return value.name
     return float(value) if isinstance(value, Decimal) else value
 
 
 def named(value: Any) -> str:
-    """Write a value as events have it."""
+    """Format a value for an event."""
     text = digits(value) if isinstance(value, float) else str(value)
-    return "unknown" if value is None else text[:_TEXT]
+    return "unknown" if value is None else text[:_MAX_VALUE_CHARS]

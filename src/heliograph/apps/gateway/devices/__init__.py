@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The devices that a gateway polls, and what it reports of their values."""
+"""Device polling, and the events and metrics derived from the values."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Readings of devices with typed values, and the parts of a gateway that get them."""
+"""Typed device readings, and their delivery to subscribers such as the MQTT publisher."""
 
 from __future__ import annotations
 
@@ -13,20 +13,19 @@ if TYPE_CHECKING:
 
 
 Value: TypeAlias = "int | float | str | frozenset[str]"
-"""A number, a truth, a word, or the names of the bits that are set."""
+"""A number, a boolean, a string, or the names of the bits that are set."""
 
 
 @dataclass(slots=True)
 class DeviceReading:
-    """What one reading of a device has changed.
+    """The values that changed in one reading of a device.
 
     Attributes:
-        at: When the latest of its values was read, in nanoseconds since the epoch; 0 if it has no
-            values.
-        values: As the device file types them, under the names of their series. None stands for a
-            value that the device does not have any more.
-        units: Those of the numbers, as far as they have one.
-        failing: Whether the device has begun to fail.
+        at: When the newest value was read, in nanoseconds since the epoch, or 0 without values.
+        values: The values by series name, typed according to the device file. None means that a
+            value is no longer available.
+        units: The unit of each number that has one.
+        failing: Whether the device has just started failing.
     """
 
     device: str
@@ -36,31 +35,33 @@ class DeviceReading:
     failing: bool = False
 
 
-class Takers:
-    """The parts that get each reading, as soon as its events were executed.
+class Subscribers:
+    """The components that receive each reading, right after its events have been emitted.
 
-    If one of them fails, the exception is logged once and the others still get the reading.
+    If a subscriber raises, the exception is logged once and the others still receive the reading.
     """
 
     def __init__(self) -> None:
-        self._takers: dict[str, Callable[[DeviceReading], object]] = {}
+        self._callbacks: dict[str, Callable[[DeviceReading], object]] = {}
         self._faults = FaultIsolator()
 
     def __bool__(self) -> bool:
-        return bool(self._takers)
+        return bool(self._callbacks)
 
-    def add(self, name: str, take: Callable[[DeviceReading], object]) -> None:
-        """Give a part all readings from now on; the log calls it by this name."""
-        self._takers[name] = take
+    def add(self, name: str, callback: Callable[[DeviceReading], object]) -> None:
+        """Subscribe a callback to all future readings. `name` identifies it in the log."""
+        self._callbacks[name] = callback
 
-    def give(self, reading: DeviceReading) -> None:
-        """Give a reading to all parts."""
-        for name, take in self._takers.items():
-            self.call(name, reading.device, take, reading)
+    def publish(self, reading: DeviceReading) -> None:
+        """Pass a reading to every subscriber."""
+        for name, callback in self._callbacks.items():
+            self.call(name, reading.device, callback, reading)
 
-    def call(self, name: str, device: str, take: Callable[..., object], *arguments: Any) -> None:
-        """Let one part take what is new of a device."""
+    def call(
+        self, name: str, device: str, callback: Callable[..., object], *arguments: Any
+    ) -> None:
+        """Call one component with a device's data, logging and suppressing any exception."""
         try:
-            take(*arguments)
+            callback(*arguments)
         except Exception as error:  # noqa: BLE001 - `isolate` would be too slow for every value
             self._faults.log(device, name, error)

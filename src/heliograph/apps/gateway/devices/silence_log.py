@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the log says of devices that give no values: few lines for many events; without I/O.
+"""Debounces the log lines about failing devices and missing values. Performs no I/O.
 
-An inverter that falls asleep loses one value after the other, comes and goes for a while, and is
-off in the end. Each of these is an event. People want one line.
+An inverter that shuts down for the night loses one value after another, flaps for a while, and
+finally goes offline. Each step is an event, but the log should contain a single line.
 """
 
 from __future__ import annotations
@@ -13,21 +13,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-STEADY: Final = 600.0
-"""Seconds for which a state has to last if it is not urgent, or if the device comes and goes. Our
-choice: longer than most inverters need to fall asleep."""
-_BRIEF: Final = 60.0
-"""Seconds for which a device has to fail before a line says so, and at most for which it has to be
-back. Our choice: a weak link loses all tries of a reading several times a day."""
-_BEGINNING: Final = 5.0
-"""Seconds until a line names what a device lacks from the beginning, as it does if its file is
-wrong."""
-_NAMES: Final = 3
-"""Most values that a line names."""
+STABLE_AFTER_S: Final = 600.0
+"""How long a state must last before it is logged, if it is not urgent or the device is flapping.
+Chosen to exceed the time that most inverters take to shut down."""
+_MIN_OUTAGE_S: Final = 60.0
+"""How long a device must fail before that is logged, and the longest that a recovery must last.
+A weak link loses every attempt of a reading several times a day, which is not worth a line."""
+_STARTUP_GRACE_S: Final = 5.0
+"""The delay before logging values that are missing from the start, as with a wrong device file."""
+_MAX_LISTED_NAMES: Final = 3
+"""The maximum number of values that one line lists."""
 
 
 class EventLine(NamedTuple):
-    """An event as it is to be logged."""
+    """An event to log."""
 
     event: str
     measurements: dict[str, Any]
@@ -36,45 +35,44 @@ class EventLine(NamedTuple):
 
 @dataclass(slots=True)
 class _Device:
-    """A device, with times in seconds."""
+    """The debouncing state of one device. Times are in seconds."""
 
     taken: float
-    about: dict[str, Any]
+    labels: dict[str, Any]
     failing: dict[str, Exception] = field(default_factory=dict)
-    """Group -> why it gives no values."""
+    """The error of each failing group."""
     missing: dict[str, str] = field(default_factory=dict)
-    """Value -> why the device does not have it."""
+    """The reason for each missing value."""
     changed: float = 0.0
-    """When one of both changed."""
+    """When `failing` or `missing` last changed."""
     lines: int = 0
-    """Lines about its failing since it was last steady."""
+    """The number of failure and recovery lines since the device was last stable."""
     silent_since: float | None = None
-    """Since when it fails, if a line has said that it does."""
-    lacks: dict[str, float] = field(default_factory=dict)
-    """The values of which a line has said that they are missing, and since when."""
+    """When the failure began, if it has been logged."""
+    logged_missing: dict[str, float] = field(default_factory=dict)
+    """The values that have been logged as missing, and when each went missing."""
 
 
 class SilenceFilter:
-    """Collects the events of devices that fail, and says when there is news for a line."""
+    """Absorbs failure and recovery events, and decides when they warrant a log line."""
 
     def __init__(self) -> None:
         self._devices: dict[str, _Device] = {}
 
     def take(self, event: str, metadata: Mapping[str, Any], now: float) -> bool:
-        """Take an event; return whether `due` reports it, which it does if a device lacks values.
+        """Process an event, and return whether it was absorbed, to be reported later by `due`.
 
-        All other events are for the log as they are. `now` is in seconds of a clock that never goes
-        back.
+        The caller logs all other events unchanged. `now` is in seconds on a monotonic clock.
         """
         if event == "gateway.device.taken":
-            about = {key: metadata[key] for key in ("gateway", "device")}
-            self._devices[metadata["device"]] = _Device(now, about, changed=now)
+            labels = {key: metadata[key] for key in ("gateway", "device")}
+            self._devices[metadata["device"]] = _Device(now, labels, changed=now)
         elif event == "gateway.device.given_up":
             self._devices.pop(metadata["device"], None)
         device = self._devices.get(metadata.get("device", ""))
-        if device is None or event not in _NOTED:
+        if device is None or event not in _DEBOUNCED_EVENTS:
             return False
-        if now - device.changed >= STEADY:
+        if now - device.changed >= STABLE_AFTER_S:
             device.lines = 0
         device.changed = now
         match event:
@@ -89,11 +87,11 @@ class SilenceFilter:
         return True
 
     def due(self, now: float) -> list[EventLine]:
-        """Give the lines that are to be written now; to be called about once a second."""
-        return [line for each in self._devices.values() for line in _news(each, now)]
+        """Return the lines to log now. Call about once a second."""
+        return [line for each in self._devices.values() for line in _due_lines(each, now)]
 
 
-_NOTED: Final = frozenset(
+_DEBOUNCED_EVENTS: Final = frozenset(
     {
         "gateway.device.failing",
         "gateway.device.recovered",
@@ -103,44 +101,52 @@ _NOTED: Final = frozenset(
 )
 
 
-def _news(device: _Device, now: float) -> list[EventLine]:
-    steady, since = now - device.changed, device.silent_since
-    new = [each for each in device.missing if each not in device.lacks]
+def _due_lines(device: _Device, now: float) -> list[EventLine]:
+    stable_s, since = now - device.changed, device.silent_since
+    new = [each for each in device.missing if each not in device.logged_missing]
     if device.failing and since is None:
-        # It comes and goes, or its link is weak; what fails from the beginning is said at once.
-        least = STEADY if device.lines else _BRIEF if now - device.taken > STEADY else 0.0
-        if steady < least:
+        # Wait out flapping and weak links, but log a failure soon after startup immediately.
+        required_s = (
+            STABLE_AFTER_S
+            if device.lines
+            else _MIN_OUTAGE_S
+            if now - device.taken > STABLE_AFTER_S
+            else 0.0
+        )
+        if stable_s < required_s:
             return []
         device.lines += 1
         device.silent_since = device.changed
         [failure, *_] = device.failing.values()
         reasons = {"group": ", ".join(device.failing), "failure": failure}
-        return [EventLine("gateway.device.failing", {}, {**device.about, **reasons})]
+        return [EventLine("gateway.device.failing", {}, {**device.labels, **reasons})]
     if not device.failing and since is not None:
         silent = device.changed - since
-        # One that answers, and has nothing to say, may be off again in a moment.
-        if steady < (STEADY if device.lines > 1 or new else min(silent, _BRIEF)):
+        # A device that responds but lacks values may be about to go offline again.
+        if stable_s < (STABLE_AFTER_S if device.lines > 1 or new else min(silent, _MIN_OUTAGE_S)):
             return []
         device.lines += 1
         device.silent_since = None
-        return [EventLine("gateway.device.recovered", {"since_silent": _ns(silent)}, device.about)]
-    if device.failing or steady < (STEADY if now - device.taken > STEADY else _BEGINNING):
+        return [EventLine("gateway.device.recovered", {"since_silent": _ns(silent)}, device.labels)]
+    if device.failing or stable_s < (
+        STABLE_AFTER_S if now - device.taken > STABLE_AFTER_S else _STARTUP_GRACE_S
+    ):
         return []
     found = []
     if new:
-        device.lacks |= dict.fromkeys(new, device.changed)
-        reasons = {"mapping": _named(new), "reason": device.missing[new[0]]}
-        found.append(EventLine("gateway.value.missing", {}, {**device.about, **reasons}))
-    if back := [each for each in device.lacks if each not in device.missing]:
-        missed = device.changed - min(device.lacks.pop(each) for each in back)
-        names = {**device.about, "mapping": _named(back)}
+        device.logged_missing |= dict.fromkeys(new, device.changed)
+        reasons = {"mapping": _format_names(new), "reason": device.missing[new[0]]}
+        found.append(EventLine("gateway.value.missing", {}, {**device.labels, **reasons}))
+    if back := [each for each in device.logged_missing if each not in device.missing]:
+        missed = device.changed - min(device.logged_missing.pop(each) for each in back)
+        names = {**device.labels, "mapping": _format_names(back)}
         found.append(EventLine("gateway.value.returned", {"since_missing": _ns(missed)}, names))
     return found
 
 
-def _named(names: list[str]) -> str:
-    more = len(names) - _NAMES
-    return ", ".join(names[:_NAMES]) + (f" and {more} more" if more > 0 else "")
+def _format_names(names: list[str]) -> str:
+    more = len(names) - _MAX_LISTED_NAMES
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (f" and {more} more" if more > 0 else "")
 
 
 def _ns(seconds: float) -> int:

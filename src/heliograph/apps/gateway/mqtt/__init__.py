@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The values of a gateway's devices at an MQTT broker, and the devices in Home Assistant."""
+"""Publishes device values over MQTT, with Home Assistant discovery."""

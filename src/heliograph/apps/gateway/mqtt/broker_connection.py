@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One connection to an MQTT broker, in asyncio."""
+"""An asyncio wrapper around one paho connection to an MQTT broker."""
 
 from __future__ import annotations
 
@@ -18,17 +18,16 @@ if TYPE_CHECKING:
 
     from heliograph.apps.gateway.config.gateway_config import Mqtt
 
-_KEEPALIVE: Final = 15
-"""Seconds of silence after which both sides look whether the other is there. The broker
-says after one and a half times as long that the gateway is gone."""
-_PATIENCE: Final = 10.0
-"""Seconds that connecting may take."""
-_MOST: Final = 5000
-"""How many messages may wait for the broker's confirmation."""
+_KEEPALIVE_S: Final = 15
+"""The MQTT keepalive interval. The broker publishes the gateway's last will after 1.5 times this
+long without traffic."""
+_CONNECT_TIMEOUT_S: Final = 10.0
+_MAX_UNACKNOWLEDGED: Final = 5000
+"""The maximum number of unacknowledged messages before the connection is considered broken."""
 
 
 class Message(NamedTuple):
-    """What a broker has sent."""
+    """A message received from the broker."""
 
     topic: str
     payload: bytes
@@ -36,40 +35,39 @@ class Message(NamedTuple):
 
 
 class BrokerConnection:
-    """A connection that is not made again: what it had not confirmed at its end is given back.
+    """A single connection that never reconnects, and leaves unacknowledged messages to its caller.
 
-    paho's client would send that again by itself, to topics that are for the present alone.
+    On a reconnect, paho would resend them to topics that must only carry current values.
 
     Args:
-        settings: The section of the gateway's file.
-        name: What the broker knows the gateway by.
-        status: The topic that says whether the gateway is there; None for a program that only looks
-            whether the broker lets the gateway in.
-        received: Called with each message, in the loop.
+        settings: The `mqtt` section of the gateway file.
+        name: The MQTT client ID.
+        status: The gateway's availability topic, or None to only test the connection.
+        received: Called on the event loop with each incoming message.
     """
 
     def __init__(
         self, settings: Mqtt, name: str, status: str | None, received: Callable[[Message], None]
     ) -> None:
         self.unconfirmed: dict[int, Any] = {}
-        """What was given to `publish` with each message that the broker has not confirmed yet."""
+        """The `about` argument of each unacknowledged message, by message ID."""
         self.refused: list[str] = []
-        """The topics to which the broker does not let the gateway subscribe."""
+        """The topics for which the broker rejected the subscription."""
         self._settings = settings
         self._status = status
         self._received = received
         self._loop = asyncio.get_running_loop()
         self._ended: asyncio.Future[str] = self._loop.create_future()
         self._accepted: asyncio.Future[None] = self._loop.create_future()
-        self._answered = asyncio.Event()
+        self._ack_received = asyncio.Event()
         self._subscribed: set[str] = set()
         self._subscribing: dict[int, str] = {}
-        """Number of a subscription that the broker has not answered yet -> its topic."""
+        """The topic of each unacknowledged subscription, by message ID."""
         client = self._client = Client(
             CallbackAPIVersion.VERSION2, name, clean_session=True, reconnect_on_failure=False
         )
-        client.connect_timeout = _PATIENCE
-        # Else only 20 messages are under way at once: a broker far away would get them ever later.
+        client.connect_timeout = _CONNECT_TIMEOUT_S
+        # With the default limit of 20 in-flight messages, a high-latency broker would fall behind.
         client.max_inflight_messages_set(0)
         if status is not None:
             client.will_set(status, "offline", qos=1, retain=True)
@@ -84,18 +82,18 @@ class BrokerConnection:
         client.on_subscribe = self._on_subscribe
 
     async def open(self, topics: Iterable[str]) -> None:
-        """Connect, and subscribe.
+        """Connect and subscribe.
 
         Raises:
-            PermissionError: The broker refuses the gateway.
-            OSError: The broker can't be reached.
+            PermissionError: The broker rejected the connection.
+            OSError: The broker is unreachable.
         """
         await asyncio.to_thread(
-            self._client.connect, self._settings.host, self._settings.port, _KEEPALIVE
+            self._client.connect, self._settings.host, self._settings.port, _KEEPALIVE_S
         )
         self._client.loop_start()
-        async with asyncio.timeout(_PATIENCE):
-            await self._first(self._accepted)
+        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
+            await self._wait_or_disconnect(self._accepted)
         if self._ended.done():
             raise PermissionError(self._ended.result())
         if self._status is not None:
@@ -103,56 +101,58 @@ class BrokerConnection:
         self.subscribe(topics)
 
     def subscribe(self, topics: Iterable[str]) -> None:
-        """Subscribe to the topics to which it has not subscribed yet."""
+        """Subscribe to any of these topics that are new."""
         for topic in topics:
             if topic not in self._subscribed:
                 self._subscribed.add(topic)
-                _, number = self._client.subscribe(topic, qos=1)
-                if number is not None:
-                    self._subscribing[number] = topic
+                _, message_id = self._client.subscribe(topic, qos=1)
+                if message_id is not None:
+                    self._subscribing[message_id] = topic
 
     async def subscribed(self) -> None:
-        """Wait until the broker has answered all subscriptions, or the connection ends."""
+        """Wait until the broker has acknowledged all subscriptions, or the connection closes."""
         await self._until(lambda: not self._subscribing)
 
     async def ended(self) -> str:
-        """Wait until the connection has ended; return why."""
+        """Wait until the connection closes, and return the reason."""
         return await asyncio.shield(self._ended)
 
     def publish(self, topic: str, payload: str, about: Any = None, *, retain: bool = False) -> int:
-        """Send a message and return its number; `about` is given back if it is not confirmed."""
+        """Publish a message and return its ID. `about` stays in `unconfirmed` until the ack."""
         info = self._client.publish(topic, payload, qos=1, retain=retain)
         self.unconfirmed[info.mid] = about
         if info.rc != MQTT_ERR_SUCCESS:
-            self._end("the connection has broken")
-        elif len(self.unconfirmed) > _MOST:
-            self._end(f"the broker has not confirmed {_MOST} messages")
+            self._end("the connection was lost")
+        elif len(self.unconfirmed) > _MAX_UNACKNOWLEDGED:
+            self._end(f"the broker has not acknowledged {_MAX_UNACKNOWLEDGED} messages")
         return info.mid
 
-    async def confirmed(self, numbers: Iterable[int], most: int = 0) -> bool:
-        """Wait until at most so many of these are unconfirmed; False if the connection ends."""
-        return await self._until(lambda: sum(each in self.unconfirmed for each in numbers) <= most)
+    async def confirmed(self, message_ids: Iterable[int], most: int = 0) -> bool:
+        """Wait until at most `most` of these are unacknowledged. Return False on disconnect."""
+        return await self._until(
+            lambda: sum(each in self.unconfirmed for each in message_ids) <= most
+        )
 
-    async def _until(self, true: Callable[[], bool]) -> bool:
-        """Wait for what the broker's answers make true; False if the connection ends."""
+    async def _until(self, condition: Callable[[], bool]) -> bool:
+        """Wait for a condition that depends on acknowledgments. Return False on disconnect."""
         while not self._ended.done():
-            if true():
+            if condition():
                 return True
-            self._answered.clear()
-            waiting = asyncio.ensure_future(self._answered.wait())
+            self._ack_received.clear()
+            waiting = asyncio.ensure_future(self._ack_received.wait())
             try:
-                await self._first(waiting)
+                await self._wait_or_disconnect(waiting)
             finally:
                 waiting.cancel()
         return False
 
-    async def _first(self, other: asyncio.Future[Any]) -> None:
-        """Wait until something has happened, or the connection has ended."""
+    async def _wait_or_disconnect(self, other: asyncio.Future[Any]) -> None:
+        """Wait until a future completes or the connection closes."""
         futures: set[asyncio.Future[Any]] = {other, self._ended}
         await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
 
     async def close(self) -> None:
-        """Say good-bye; the broker then publishes no will."""
+        """Publish `offline` and disconnect cleanly, so that the broker discards the last will."""
         if not self._ended.done():
             if self._status is not None:
                 last = self.publish(self._status, "offline", retain=True)
@@ -161,40 +161,40 @@ class BrokerConnection:
                         await self.confirmed({last})
             self._client.disconnect()
         await asyncio.to_thread(self._client.loop_stop)
-        # The client's callbacks refer to this object, which refers to the client. In such a circle,
-        # the client's sockets would stay open.
+        # Break the reference cycle between the client's callbacks and this object, which would
+        # keep the client's sockets open.
         for each in ("connect", "disconnect", "message", "publish", "subscribe"):
             setattr(self._client, f"on_{each}", None)
 
-    # -- Called in the client's thread ------------------------------------------------------------
+    # -- Callbacks on paho's thread ---------------------------------------------------------------
 
     def _on_connect(self, _c: Any, _u: Any, _f: Any, reason: ReasonCode, _p: Any) -> None:
         if reason.is_failure:
-            self._call(self._end, f"the broker refuses the gateway: {reason}")
+            self._call(self._end, f"the broker rejected the connection: {reason}")
         else:
             self._call(self._accept)
 
     def _on_disconnect(self, _c: Any, _u: Any, _f: Any, reason: ReasonCode, _p: Any) -> None:
-        # With MQTT 3.1.1, a broker that closes a connection gives no reason.
-        said = "the broker has closed it" if str(reason) == "Unspecified error" else reason
-        self._call(self._end, f"the connection has ended: {said}")
+        # In MQTT 3.1.1, a broker that closes the connection sends no reason code.
+        cause = "closed by the broker" if str(reason) == "Unspecified error" else reason
+        self._call(self._end, f"the connection was lost: {cause}")
 
     def _on_message(self, _c: Any, _u: Any, message: MQTTMessage) -> None:
         self._call(self._received, Message(message.topic, bytes(message.payload), message.retain))
 
-    def _on_publish(self, _c: Any, _u: Any, number: int, _r: Any, _p: Any) -> None:
-        self._call(self._confirm, number)
+    def _on_publish(self, _c: Any, _u: Any, message_id: int, _r: Any, _p: Any) -> None:
+        self._call(self._confirm, message_id)
 
     def _on_subscribe(
-        self, _c: Any, _u: Any, number: int, reasons: list[ReasonCode], _p: Any
+        self, _c: Any, _u: Any, message_id: int, reasons: list[ReasonCode], _p: Any
     ) -> None:
-        self._call(self._answer, number, any(each.is_failure for each in reasons))
+        self._call(self._on_suback, message_id, any(each.is_failure for each in reasons))
 
     def _call(self, function: Callable[..., None], *arguments: Any) -> None:
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(function, *arguments)
 
-    # -- Called in the loop -----------------------------------------------------------------------
+    # -- Callbacks on the event loop --------------------------------------------------------------
 
     def _accept(self) -> None:
         if not self._accepted.done():
@@ -204,12 +204,12 @@ class BrokerConnection:
         if not self._ended.done():
             self._ended.set_result(reason)
 
-    def _answer(self, number: int, refused: bool) -> None:
-        topic = self._subscribing.pop(number, "")
+    def _on_suback(self, message_id: int, refused: bool) -> None:
+        topic = self._subscribing.pop(message_id, "")
         if refused:
             self.refused.append(topic)
-        self._answered.set()
+        self._ack_received.set()
 
-    def _confirm(self, number: int) -> None:
-        self.unconfirmed.pop(number, None)
-        self._answered.set()
+    def _confirm(self, message_id: int) -> None:
+        self.unconfirmed.pop(message_id, None)
+        self._ack_received.set()

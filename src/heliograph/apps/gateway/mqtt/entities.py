@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What Home Assistant makes of a value: its kind of entity, class, unit, limits and steps.
+"""Maps values to Home Assistant entities: platform, device class, unit, range and step.
 
-https://www.home-assistant.io/integrations/mqtt/#mqtt-discovery. Classes and units are those that
-version 2024.12 has: it refuses values with others.
+Only the device classes and units of version 2024.12 are used, because it rejects entities with
+others. See https://www.home-assistant.io/integrations/mqtt/#mqtt-discovery.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
 
 
 class _Unit(NamedTuple):
-    """A unit as Home Assistant writes it, and the class that it fits."""
+    """A unit in Home Assistant's notation, and the matching device class."""
 
     name: str | None
     device_class: str | None = None
     decimals: int = 2
-    """How many are shown; floats of devices have many more."""
+    """The display precision. Devices report floats with many more digits."""
     factor: float = 1
-    """What a value is multiplied by, where Home Assistant takes the class in this unit alone."""
+    """The conversion factor, if Home Assistant doesn't accept the original unit for this class."""
 
 
 _UNITS: Final = {
@@ -90,29 +90,29 @@ _UNITS: Final = {
     "deg": _Unit("°"),
     "1": _Unit(None),
 }
-"""By UCUM. Others are shown as they are, without a class."""
-_LEAST: Final = -(2**31)
-_MOST: Final = 2**32
-"""The limits of a number that neither the gateway's file nor the device file limits."""
-_FINEST: Final = 0.001
-"""The smallest step that Home Assistant takes."""
-_LONGEST: Final = 255
-"""Characters of a state in Home Assistant; it refuses longer ones."""
-_COUNTED: Final = frozenset({"energy", "volume"})
-"""Classes of what meters count; what a battery or a tank holds has a class of its own."""
-_AGAIN: Final = re.compile(r"(^|_)(today|daily|day|week|month|year)(_|$)")
-"""Names of counters that begin anew."""
-_STORED: Final = re.compile(
+"""Keyed by UCUM code. Other units are passed through, without a device class."""
+_DEFAULT_MINIMUM: Final = -(2**31)
+_DEFAULT_MAXIMUM: Final = 2**32
+"""The range of a number that neither the gateway file nor the device file limits."""
+_MIN_STEP: Final = 0.001
+"""The smallest step that Home Assistant accepts."""
+_MAX_STATE_CHARS: Final = 255
+"""The longest state that Home Assistant accepts, in characters."""
+_TOTAL_CLASSES: Final = frozenset({"energy", "volume"})
+"""The device classes of meter totals. The contents of a battery or tank have separate classes."""
+_RESETTING_NAMES: Final = re.compile(r"(^|_)(today|daily|day|week|month|year)(_|$)")
+"""Matches the names of counters that reset periodically."""
+_STORAGE_NAMES: Final = re.compile(
     r"(^|_)(left|stored|storage|remaining|available|capacity|content|level|reserve)(_|$)"
 )
-_MOMENTS: Final = frozenset({"date", "datetime", "timestamp"})
-"""Codecs of values that are seconds since 1970 at the broker."""
-_ALARMS: Final = re.compile(r"(^|_)(alarm|error|fault|fail|failure|warning|problem)s?(_|$)")
+_TIMESTAMP_CODECS: Final = frozenset({"date", "datetime", "timestamp"})
+"""The codecs whose values are published as seconds since the epoch."""
+_ALARM_NAMES: Final = re.compile(r"(^|_)(alarm|error|fault|fail|failure|warning|problem)s?(_|$)")
 _SERIES: Final = re.compile(r"\.get\((\"(?:[^\"\\]|\\.)*\")\)")
 
 
 def series_of(part: dict[str, Any]) -> str | None:
-    """Say which value an entity shows; None if it is about to be removed."""
+    """Return the series that an entity displays, or None if the entity is being removed."""
     found = _SERIES.search(part.get("value_template", ""))
     return None if found is None else json.loads(found[1])
 
@@ -120,37 +120,37 @@ def series_of(part: dict[str, Any]) -> str | None:
 def entities(
     device: DeviceConfig, mapping: Mapping | None, series: str, value: Any, unit: str | None
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Give the entities of a value by their names: one, and one more for each bit that has a name.
+    """Yield the name and configuration of a value's entity, plus one for each named bit.
 
     Args:
-        device: The device's entry in the gateway's file.
-        mapping: What its device file has of the value, if that is known.
-        series: The value's name; that of a part begins with the mapping's.
-        value: The last one that is known.
-        unit: Its unit, if it has one.
+        device: The device's configuration.
+        mapping: The value's mapping, if known.
+        series: The value's name. For a part of a mapping, it starts with the mapping's name.
+        value: The last known value.
+        unit: The value's unit, if any.
     """
     rule = device.writes.get(series)
     if isinstance(value, frozenset):
-        yield series, {"p": "sensor", "value_template": _text(series)}
+        yield series, {"p": "sensor", "value_template": _text_template(series)}
         if mapping is not None:
             alarms = series in device.limits or getattr(mapping.codec, "alarms", False)
             for label in labels(mapping):
-                yield f"{series}.{label}", _bit(series, label, alarm=alarms)
+                yield f"{series}.{label}", _bit_entity(series, label, alarm=alarms)
     elif isinstance(value, str):
-        yield series, _word(mapping, series, rule)
+        yield series, _string_entity(mapping, series, rule)
     elif isinstance(value, bool) or _is_bit(mapping):
-        yield series, _truth(series, rule)
-    elif rule is None and mapping is not None and mapping.codec_name in _MOMENTS:
-        template = _value(series, "x | as_datetime")
+        yield series, _boolean_entity(series, rule)
+    elif rule is None and mapping is not None and mapping.codec_name in _TIMESTAMP_CODECS:
+        template = _value_template(series, "x | as_datetime")
         yield series, {"p": "sensor", "value_template": template, "device_class": "timestamp"}
     elif rule is None:
-        yield series, _measured(device, mapping, series, value, unit)
+        yield series, _sensor_entity(device, mapping, series, value, unit)
     else:
-        yield series, _number(mapping, series, value, unit, rule)
+        yield series, _number_entity(mapping, series, value, unit, rule)
 
 
 def _is_bit(mapping: Mapping | None) -> bool:
-    """Say whether a value is one coil or discrete input, which gives 0 and 1 without a codec."""
+    """Return whether a mapping is a single coil or discrete input, which is 0 or 1 by default."""
     return (
         mapping is not None
         and mapping.object_type in {"coil", "discrete_input"}
@@ -158,82 +158,87 @@ def _is_bit(mapping: Mapping | None) -> bool:
     )
 
 
-def _value(series: str, then: str, part: str = "value_json['values']") -> str:
-    """Make a template that gives nothing where `x`, the value, is missing."""
+def _value_template(series: str, then: str, part: str = "value_json['values']") -> str:
+    """Build a template that evaluates `then` with the value as `x`, or none if it is missing."""
     found = f"{part}.get({json.dumps(series)})"
     return f"{{% set x = {found} %}}{{{{ none if x is none else {then} }}}}"
 
 
-def _text(series: str) -> str:
-    return _value(series, f"x if x | length <= {_LONGEST} else x[:{_LONGEST - 1}] ~ '…'")
+def _text_template(series: str) -> str:
+    return _value_template(
+        series, f"x if x | length <= {_MAX_STATE_CHARS} else x[:{_MAX_STATE_CHARS - 1}] ~ '…'"
+    )
 
 
-def _bit(series: str, label: str, *, alarm: bool) -> dict[str, Any]:
-    template = _value(
+def _bit_entity(series: str, label: str, *, alarm: bool) -> dict[str, Any]:
+    template = _value_template(
         series, f"'ON' if {json.dumps(label)} in x else 'OFF'", "value_json.get('bits', {})"
     )
     return {
         "p": "binary_sensor",
         "value_template": template,
         "entity_category": "diagnostic",  # some devices have a hundred
-        **({"device_class": "problem"} if alarm or _ALARMS.search(series) else {}),
+        **({"device_class": "problem"} if alarm or _ALARM_NAMES.search(series) else {}),
     }
 
 
-def _truth(series: str, rule: WriteRule | None) -> dict[str, Any]:
+def _boolean_entity(series: str, rule: WriteRule | None) -> dict[str, Any]:
     if rule is None:
-        return {"p": "binary_sensor", "value_template": _value(series, "'ON' if x else 'OFF'")}
-    template = _value(series, "'true' if x else 'false'")
+        return {
+            "p": "binary_sensor",
+            "value_template": _value_template(series, "'ON' if x else 'OFF'"),
+        }
+    template = _value_template(series, "'true' if x else 'false'")
     return {"p": "switch", "value_template": template, "payload_on": "true", "payload_off": "false"}
 
 
-def _word(mapping: Mapping | None, series: str, rule: WriteRule | None) -> dict[str, Any]:
+def _string_entity(mapping: Mapping | None, series: str, rule: WriteRule | None) -> dict[str, Any]:
     if rule is None:
-        return {"p": "sensor", "value_template": _text(series)}
+        return {"p": "sensor", "value_template": _text_template(series)}
     if options := () if mapping is None else labels(mapping):
-        # A state without a name is no option, and would leave the one before.
-        template = _value(series, f"x if x in {json.dumps(options)} else none")
+        # An unnamed state is not a valid option, so Home Assistant would keep the previous one.
+        template = _value_template(series, f"x if x in {json.dumps(options)} else none")
         return {"p": "select", "options": [*options], "value_template": template}
-    # A text that is `none` would be the word None.
-    template = _text(series).replace("none if x is none", "'unknown' if x is none")
-    most = _LONGEST if mapping is None else min(_LONGEST, 2 * mapping.address_count)
+    # A text entity would display `none` as the string "None".
+    template = _text_template(series).replace("none if x is none", "'unknown' if x is none")
+    most = _MAX_STATE_CHARS if mapping is None else min(_MAX_STATE_CHARS, 2 * mapping.address_count)
     return {"p": "text", "value_template": template, "max": most}
 
 
 def _unit(unit: str | None) -> _Unit:
-    """Find a unit, whether its device file writes it as UCUM does or as the display."""
+    """Look up a unit by its UCUM code or its display notation."""
     if unit is None:
         return _Unit(None)
     return _UNITS.get(unit) or _UNITS.get(ucum(unit) or "") or _Unit(unit)
 
 
-def _measured(
+def _sensor_entity(
     device: DeviceConfig, mapping: Mapping | None, series: str, value: float, unit: str | None
 ) -> dict[str, Any]:
-    """Describe a number that is read only."""
-    said, found = meaning(series), _unit(unit)
-    quantity = "" if said is None else said.quantity
+    """Build the configuration of a read-only numeric sensor."""
+    known_meaning, found = meaning(series), _unit(unit)
+    quantity = "" if known_meaning is None else known_meaning.quantity
     shown, device_class, decimals, factor = found
     ignored = device.ignore.get(series, None if mapping is None else mapping.ignore)
     counts = ignored is not None and bool(ignored.counter)
     state_class = "total_increasing" if counts else "measurement"
     if quantity in {"charge", "health"} and unit == "1":
-        # A share, which people read in percent.
+        # Display the ratio as a percentage.
         shown, factor, decimals = "%", 100, 1
         device_class = "battery" if quantity == "charge" else None
     elif quantity == "power_factor":
         device_class = "power_factor"
-    elif device_class in _COUNTED:
-        if counts or quantity.startswith("energy") or _AGAIN.search(series):
+    elif device_class in _TOTAL_CLASSES:
+        if counts or quantity.startswith("energy") or _RESETTING_NAMES.search(series):
             state_class = "total_increasing"
-        elif _STORED.search(series):
+        elif _STORAGE_NAMES.search(series):
             device_class = f"{device_class}_storage"
         else:
-            state_class = "total"  # it may fall, which is then no new meter
+            state_class = "total"  # a decrease must not be taken for a meter reset
     then = "x" if factor == 1 else f"(x * {factor!r}) | round({decimals})"
     return {
         "p": "sensor",
-        "value_template": _value(series, then),
+        "value_template": _value_template(series, then),
         "suggested_display_precision": 0 if factor == 1 and type(value) is int else decimals,
         "state_class": state_class,
         **({} if shown is None else {"unit_of_measurement": shown}),
@@ -241,22 +246,26 @@ def _measured(
     }
 
 
-def _number(
+def _number_entity(
     mapping: Mapping | None, series: str, value: float, unit: str | None, rule: WriteRule
 ) -> dict[str, Any]:
-    """Describe a number that can be set, within the limits of its rule and of its registers."""
+    """Build the configuration of a writable number, limited by its rule and its registers."""
     limits = getattr(None if mapping is None else mapping.codec, "limits", lambda: None)()
     least, most, step = limits or (None, None, None)
-    lowest = max((each for each in (least, rule.minimum) if each is not None), default=_LEAST)
-    highest = min((each for each in (most, rule.maximum) if each is not None), default=_MOST)
+    lowest = max(
+        (each for each in (least, rule.minimum) if each is not None), default=_DEFAULT_MINIMUM
+    )
+    highest = min(
+        (each for each in (most, rule.maximum) if each is not None), default=_DEFAULT_MAXIMUM
+    )
     found = _unit(unit)
-    shown = found if found.factor == 1 else _Unit(unit)  # it is set in the device's own unit
+    shown = found if found.factor == 1 else _Unit(unit)  # writes use the device's own unit
     return {
         "p": "number",
-        "value_template": _value(series, f"x if {lowest!r} <= x <= {highest!r} else none"),
+        "value_template": _value_template(series, f"x if {lowest!r} <= x <= {highest!r} else none"),
         "min": lowest,
         "max": highest,
-        "step": max(_FINEST, step or (1 if type(value) is int else 0.01)),
+        "step": max(_MIN_STEP, step or (1 if type(value) is int else 0.01)),
         "mode": "box",
         **({} if shown.name is None else {"unit_of_measurement": shown.name}),
         **({} if shown.device_class is None else {"device_class": shown.device_class}),
@@ -264,5 +273,5 @@ def _number(
 
 
 def counted(part: dict[str, Any]) -> bool:
-    """Say whether Home Assistant adds up what an entity counts."""
+    """Return whether Home Assistant keeps a running sum for an entity."""
     return part.get("state_class") in {"total", "total_increasing"}

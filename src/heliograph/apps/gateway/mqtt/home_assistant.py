@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices as Home Assistant discovers them at an MQTT broker.
+"""Builds the IDs and payloads for Home Assistant's device-based MQTT discovery.
 
-https://www.home-assistant.io/integrations/mqtt/#device-discovery-payload. It takes a whole device
-in one retained message, from version 2024.12 on.
+Since version 2024.12, one retained message can describe a whole device. See
+https://www.home-assistant.io/integrations/mqtt/#device-discovery-payload.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.config.gateway_config import DeviceConfig
     from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
 
-CONFIGURATIONS: Final = "homeassistant/device/+/config"
+DISCOVERY_TOPICS: Final = "homeassistant/device/+/config"
 
 
 def identity(text: str) -> str:
-    """Make an id of a name: letters, digits, `_` and `-`, and another one for each name."""
+    """Convert a name to an ID of letters, digits, `_` and `-`, adding a hash if that changes it."""
     plain = re.sub(r"[^A-Za-z0-9_-]", "_", text)
     return plain if plain == text else f"{plain}_{_digest(text)}"
 
@@ -35,18 +35,18 @@ def _digest(text: str) -> str:
 
 
 def place(name: str) -> str:
-    """Give the topic at which Home Assistant finds the device with an id."""
-    return CONFIGURATIONS.replace("+", name)
+    """Return the discovery topic for a device ID."""
+    return DISCOVERY_TOPICS.replace("+", name)
 
 
-def usual_id(topic: str) -> str:
-    """Give the id of the device at a topic. Two topics may have one id."""
+def default_id(topic: str) -> str:
+    """Return the default ID for the device at a topic. Two topics may have the same one."""
     return identity(topic.replace("/", "_"))
 
 
-def other_id(topic: str) -> str:
-    """Give the id of a device at a topic if another device has its usual id."""
-    return f"{usual_id(topic)}_{_digest(topic)}"
+def fallback_id(topic: str) -> str:
+    """Return the ID to use if another device already has the default ID."""
+    return f"{default_id(topic)}_{_digest(topic)}"
 
 
 def description(
@@ -60,31 +60,31 @@ def description(
     before: dict[str, Any],
     taken: Callable[[str], bool],
 ) -> dict[str, Any]:
-    """Describe a device with the values that it has had.
+    """Build a device's discovery payload from all the values that it has reported so far.
 
     Args:
-        device: Its entry in the gateway's file.
-        known: Its values.
-        mappings: What it holds, by name.
-        name: Its id.
-        topic: What its topics begin with.
-        gateway: The topic that says whether the gateway which polls it is there.
-        before: What Home Assistant knows of it. Ids stay as they are, and so do values that the
-            device does not have at present, as at night.
-        taken: Says whether another device has an entity of this id.
+        device: The device's configuration.
+        known: The device's values.
+        mappings: The device's mappings, by name.
+        name: The device's ID.
+        topic: The prefix of the device's topics.
+        gateway: The availability topic of the gateway that polls the device.
+        before: The previous payload. Its IDs are preserved, as are entities whose values are
+            temporarily missing, for example at night.
+        taken: Returns whether another device has an entity with the given ID.
     """
     old: dict[str, Any] = before.get("cmps", {})
     parts = {
         key: part
         for key, part in old.items()
-        if series_of(part) not in known.latest and _is_read(device, mappings, part)
+        if series_of(part) not in known.latest and _is_polled(device, mappings, part)
     }
     for series, value in known.latest.items():
-        base = _mapping(mappings, series)
+        base = _find_mapping(mappings, series)
         unit = known.units.get(series)
         for each, about in entities(device, mappings.get(base or ""), series, value, unit):
             key = identity(each)
-            entity = old.get(key, {}).get("unique_id") or identity(f"{usual_id(topic)}_{each}")
+            entity = old.get(key, {}).get("unique_id") or identity(f"{default_id(topic)}_{each}")
             if "unique_id" not in old.get(key, {}) and taken(entity):
                 entity = f"{entity}_{_digest(f'{topic}/{each}')}"
             command = {"command_topic": f"{topic}/{series}/set"}
@@ -92,10 +92,12 @@ def description(
                 "unique_id": entity,
                 "name": _title(each),
                 **about,
-                **(command if series in device.writes and about["p"] in _SET else {}),
+                **(
+                    command if series in device.writes and about["p"] in _WRITABLE_PLATFORMS else {}
+                ),
             }
     return {
-        "dev": {"ids": [name], "name": device.name, **_about(device, known)},
+        "dev": {"ids": [name], "name": device.name, **_device_info(device, known)},
         "o": {"name": "heliograph", "sw": version("heliograph")},
         "state_topic": f"{topic}/state",
         "availability": [{"topic": gateway}, {"topic": f"{topic}/status"}],
@@ -105,14 +107,15 @@ def description(
     }
 
 
-_SET: Final = frozenset({"number", "select", "switch", "text"})
-"""The kinds of entities that can be set."""
+_WRITABLE_PLATFORMS: Final = frozenset({"number", "select", "switch", "text"})
+"""The entity platforms that accept commands."""
 
 
-def without(found: dict[str, Any], before: dict[str, Any]) -> dict[str, Any] | None:
-    """Give the message that removes what is gone, or is of another kind now; None if nothing is.
+def removal_payload(found: dict[str, Any], before: dict[str, Any]) -> dict[str, Any] | None:
+    """Return a payload that removes deleted or retyped entities, or None if there are none.
 
-    What is left with its platform alone is removed. Home Assistant would else keep both kinds.
+    Home Assistant removes an entity whose entry contains only its platform. Without this step, it
+    would keep a retyped entity under both platforms.
     """
     gone = {
         key: {"p": part["p"]}
@@ -122,8 +125,8 @@ def without(found: dict[str, Any], before: dict[str, Any]) -> dict[str, Any] | N
     return {**found, "cmps": {**found["cmps"], **gone}} if gone else None
 
 
-def _mapping(mappings: Iterable[str], series: str) -> str | None:
-    """Find the mapping that a value is, or is a part of."""
+def _find_mapping(mappings: Iterable[str], series: str) -> str | None:
+    """Return the name of the mapping to which a series belongs."""
     name = series
     while name not in mappings:
         name, dot, _ = name.rpartition(".")
@@ -132,30 +135,30 @@ def _mapping(mappings: Iterable[str], series: str) -> str | None:
     return name
 
 
-def _is_read(
+def _is_polled(
     device: DeviceConfig, mappings: Mapping[str, modboss.Mapping], part: dict[str, Any]
 ) -> bool:
-    """Say whether the gateway still reads the value of an entity."""
+    """Return whether the gateway still polls an entity's value."""
     series = series_of(part)
     if series is None:
         return False
     if not mappings:
-        return True  # a SunSpec device that has not said yet what it has
-    found = _mapping(mappings, series)
+        return True  # a SunSpec device whose models have not been discovered yet
+    found = _find_mapping(mappings, series)
     return found is not None and any(
         group.names is None or found in group.names for group in device.groups
     )
 
 
 def _title(name: str) -> str:
-    """Make `voltage_l1` the words "Voltage L1"."""
+    """Convert a name such as `voltage_l1` to a title such as "Voltage L1"."""
     text = re.sub(r"\bl([123])\b", r"L\1", re.sub(r"[_.]", " ", name))
     return text[:1].upper() + text[1:]
 
 
-def _about(device: DeviceConfig, known: DeviceValues) -> dict[str, str]:
-    """Name the device's maker and model, by what it says itself or by its profile."""
-    said = {
+def _device_info(device: DeviceConfig, known: DeviceValues) -> dict[str, str]:
+    """Return the manufacturer, model and similar details, from the device or else its profile."""
+    reported = {
         key: str(known.latest[name])
         for key, name in (
             ("mf", "manufacturer"),
@@ -167,6 +170,10 @@ def _about(device: DeviceConfig, known: DeviceValues) -> dict[str, str]:
     }
     settings = device.schema.schema_settings
     model = str(settings.about.get("device", device.schema.schema_name))
-    maker, words = device.place.partition("/")[0].replace("-", " "), model.split()
-    named = " ".join(words[: len(maker.split())])
-    return {**({"mf": named} if named.lower() == maker.lower() else {}), "mdl": model, **said}
+    manufacturer, words = device.place.partition("/")[0].replace("-", " "), model.split()
+    named = " ".join(words[: len(manufacturer.split())])
+    return {
+        **({"mf": named} if named.lower() == manufacturer.lower() else {}),
+        "mdl": model,
+        **reported,
+    }

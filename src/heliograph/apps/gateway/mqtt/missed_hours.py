@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fills in the hours that Home Assistant's energy page has missed.
+"""Backfills the hourly statistics of Home Assistant's energy dashboard after an outage.
 
-Home Assistant adds all energy of an outage to the hour in which it sees the counter again. It takes
-hourly statistics afterwards, so the gateway notes its counters at each full hour, and gives those
-of the hours that are missing between two that Home Assistant has.
+Home Assistant attributes all the energy from an outage to the hour in which it next sees the
+counter. It does accept imported statistics, though, so the gateway records its counters on the
+hour and imports any hours that are missing between two existing ones.
 
 https://developers.home-assistant.io/docs/api/websocket
 """
@@ -26,17 +26,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from pathlib import Path
 
-_HOUR: Final = 3600
-_KEPT: Final = 10 * 24
-"""Hours for which counters are noted. After longer outages, Home Assistant has forgotten its sum,
-and begins a new one."""
-_NEAR: Final = 60
-"""Seconds around a full hour in which the counters count as those of that hour; our choice."""
-_COMPILED: Final = 180
-"""Seconds after a full hour in which Home Assistant has written its statistics."""
-_PATIENCE: Final = 30.0
-"""Seconds for an answer."""
-_SHARES: Final = {
+_HOUR_S: Final = 3600
+_RETENTION_HOURS: Final = 10 * 24
+"""How long counters are kept. After a longer outage, Home Assistant has discarded its sum and
+starts a new one."""
+_MAX_SAMPLE_OFFSET_S: Final = 60
+"""How far from the full hour a sample may be taken and still count for that hour."""
+_STATISTICS_DELAY_S: Final = 180
+"""How long after the full hour Home Assistant is assumed to have compiled its statistics."""
+_TIMEOUT_S: Final = 30.0
+_UNIT_FACTORS: Final = {
     "Wh": 1,
     "kWh": 1e3,
     "MWh": 1e6,
@@ -46,7 +45,7 @@ _SHARES: Final = {
     "L": 1,
     "m³": 1e3,
 }
-"""A user may have chosen another unit for an entity."""
+"""Conversion factors to Wh or L, because a user may have changed an entity's unit."""
 
 
 class Total(NamedTuple):
@@ -57,7 +56,7 @@ class Total(NamedTuple):
 
 
 class Row(NamedTuple):
-    """What Home Assistant has of an hour: when it began, and the counter and the sum at its end."""
+    """One hour of statistics: its start time, and the counter and running sum at its end."""
 
     start: int
     state: float
@@ -65,111 +64,117 @@ class Row(NamedTuple):
 
 
 def missing(rows: Sequence[Row], noted: Mapping[int, float]) -> list[Row]:
-    """Give the hours between those that Home Assistant has.
+    """Return the rows that fill the gaps in Home Assistant's statistics.
 
     Args:
-        rows: What it has, in order.
-        noted: Seconds since 1970 -> the counter then.
+        rows: The existing rows, in chronological order.
+        noted: The recorded counter values, by seconds since the epoch.
     """
     found = []
     for before, after in pairwise(rows):
-        for start in range(before.start + _HOUR, after.start, _HOUR):
-            state = noted.get(start + _HOUR)
+        for start in range(before.start + _HOUR_S, after.start, _HOUR_S):
+            state = noted.get(start + _HOUR_S)
             if state is None or not before.state <= state <= after.state:
                 continue
             total = before.sum + state - before.state
-            if total <= after.sum:  # else the sum was begun anew
+            if total <= after.sum:  # otherwise the sum was reset
                 found.append(Row(start, state, total))
     return found
 
 
 class MissedHours:
-    """Notes counters at each full hour, and fills in what Home Assistant lacks.
+    """Records counters every hour, and imports the hours that Home Assistant is missing.
 
     Args:
-        url: Home Assistant's address, as a browser has it.
-        token: An administrator's token.
-        file: Where the counters are noted, so that they outlive the gateway.
-        totals: Returns the present counters by the unique ids of their entities.
+        url: Home Assistant's base URL.
+        token: An administrator's access token.
+        file: The state file, which persists the recorded counters across restarts.
+        totals: Returns the current counter values, by the unique ID of their entity.
     """
 
     def __init__(
         self, url: str, token: str, file: Path, totals: Callable[[], Mapping[str, Total]]
     ) -> None:
         self.failure: Exception | None = None
-        self._url = _socket_of(url)
+        self._url = _websocket_url(url)
         self._token = token
         self._file = file
         self._totals = totals
-        self._noted: dict[str, dict[int, Total]] = {}
+        self._samples: dict[str, dict[int, Total]] = {}
         try:
             for name, hours in parse_json(read_bytes(file)).items():
-                self._noted[name] = {int(hour): Total(*each) for hour, each in hours.items()}
+                self._samples[name] = {int(hour): Total(*each) for hour, each in hours.items()}
         except (OSError, ValueError, TypeError, AttributeError):
-            self._noted = {}  # there is no file yet, or a power cut has damaged it
+            self._samples = {}  # the file doesn't exist yet, or a power failure has corrupted it
 
     async def run(self) -> None:
-        """Do so each hour until cancelled."""
+        """Record and backfill every hour until canceled."""
         while True:
-            await asyncio.sleep(_HOUR - time.time() % _HOUR)
+            await asyncio.sleep(_HOUR_S - time.time() % _HOUR_S)
             now = time.time()
-            hour = round(now / _HOUR) * _HOUR
-            if abs(now - hour) > _NEAR:  # the clock was set, or the machine was suspended
+            hour = round(now / _HOUR_S) * _HOUR_S
+            if (
+                abs(now - hour) > _MAX_SAMPLE_OFFSET_S
+            ):  # the clock was stepped, or the machine was suspended
                 continue
             self.note(hour)
-            await asyncio.sleep(_COMPILED)
+            await asyncio.sleep(_STATISTICS_DELAY_S)
             try:
-                async with asyncio.timeout(_PATIENCE):
+                async with asyncio.timeout(_TIMEOUT_S):
                     await self.fill()
                 self.failure = None
             except (OSError, ValueError, WebSocketException) as error:
                 self.failure = error
 
     def note(self, hour: int) -> None:
-        """Note the present counters as those of a full hour."""
+        """Record the current counter values for `hour`, given in seconds since the epoch."""
         for name, total in self._totals().items():
-            self._noted.setdefault(name, {})[hour] = total
-        oldest = hour - _KEPT * _HOUR
-        self._noted = {
+            self._samples.setdefault(name, {})[hour] = total
+        oldest = hour - _RETENTION_HOURS * _HOUR_S
+        self._samples = {
             name: kept
-            for name, hours in self._noted.items()
+            for name, hours in self._samples.items()
             if (kept := {each: total for each, total in hours.items() if each >= oldest})
         }
         try:
-            write_bytes(self._file, json.dumps(self._noted).encode())
+            write_bytes(self._file, json.dumps(self._samples).encode())
         except OSError as error:
             self.failure = error
 
     async def fill(self) -> int:
-        """Give Home Assistant the hours that it lacks; return how many.
+        """Import the missing hours into Home Assistant, and return their number.
 
         Raises:
-            OSError: It can't be reached, or refuses.
+            OSError: Home Assistant is unreachable or rejected a request.
         """
-        async with connect(self._url, open_timeout=_PATIENCE, max_size=2**24) as socket:
-            home = _Home(socket)
-            await home.log_in(self._token)
-            registry = await home.ask("config/entity_registry/list")
+        async with connect(self._url, open_timeout=_TIMEOUT_S, max_size=2**24) as socket:
+            session = _Session(socket)
+            await session.log_in(self._token)
+            registry = await session.call("config/entity_registry/list")
             entities = {
-                each["entity_id"]: self._noted[each["unique_id"]]
+                each["entity_id"]: self._samples[each["unique_id"]]
                 for each in registry
-                if each["platform"] == "mqtt" and each["unique_id"] in self._noted
+                if each["platform"] == "mqtt" and each["unique_id"] in self._samples
             }
             if not entities:
                 return 0
-            known = await home.ask("recorder/get_statistics_metadata", statistic_ids=[*entities])
+            known = await session.call(
+                "recorder/get_statistics_metadata", statistic_ids=[*entities]
+            )
             return sum(
-                [await self._fill(home, each, entities[each["statistic_id"]]) for each in known]
+                [await self._fill(session, each, entities[each["statistic_id"]]) for each in known]
             )
 
-    async def _fill(self, home: _Home, about: Mapping[str, Any], hours: Mapping[int, Total]) -> int:
+    async def _fill(
+        self, session: _Session, about: Mapping[str, Any], hours: Mapping[int, Total]
+    ) -> int:
         name, unit = about["statistic_id"], about["statistics_unit_of_measurement"]
-        kind, share = about.get("unit_class"), _SHARES.get(unit)
-        if share is None or not about["has_sum"]:
+        kind, factor = about.get("unit_class"), _UNIT_FACTORS.get(unit)
+        if factor is None or not about["has_sum"]:
             return 0
-        answer = await home.ask(
+        answer = await session.call(
             "recorder/statistics_during_period",
-            start_time=_moment(min(hours) - 2 * _HOUR),
+            start_time=_isoformat(min(hours) - 2 * _HOUR_S),
             statistic_ids=[name],
             period="hour",
             types=["state", "sum"],
@@ -180,7 +185,9 @@ class MissedHours:
             for each in answer.get(name, ())
             if each.get("state") is not None and each.get("sum") is not None
         ]
-        noted = {hour: each.value * _SHARES[each.unit] / share for hour, each in hours.items()}
+        noted = {
+            hour: each.value * _UNIT_FACTORS[each.unit] / factor for hour, each in hours.items()
+        }
         found = missing(rows, noted)
         if not found:
             return 0
@@ -192,9 +199,10 @@ class MissedHours:
             "unit_of_measurement": unit,
         }
         stats = [
-            {"start": _moment(each.start), "state": each.state, "sum": each.sum} for each in found
+            {"start": _isoformat(each.start), "state": each.state, "sum": each.sum}
+            for each in found
         ]
-        # Versions differ in the keys that they demand, and refuse those that they do not know.
+        # Home Assistant versions require different keys, and reject unknown ones.
         forms: list[dict[str, Any]] = [
             {"mean_type": 0, "unit_class": kind},
             {"has_mean": False, "mean_type": 0},
@@ -203,7 +211,7 @@ class MissedHours:
         for form in forms:
             try:
                 given = {**metadata, **form}
-                await home.ask("recorder/import_statistics", metadata=given, stats=stats)
+                await session.call("recorder/import_statistics", metadata=given, stats=stats)
                 break
             except RefusedCommandError:
                 if form is forms[-1]:
@@ -211,30 +219,30 @@ class MissedHours:
         return len(found)
 
 
-def _socket_of(url: str) -> str:
+def _websocket_url(url: str) -> str:
     return f"ws{url.rstrip('/').removeprefix('http')}/api/websocket"
 
 
 async def check_token(url: str, token: str) -> None:
-    """See whether Home Assistant takes a token, and lets it fill in hours.
+    """Verify that Home Assistant accepts a token and allows it to import statistics.
 
     Raises:
-        OSError: It can't be reached, or refuses the token.
-        WebSocketException: Something else answers there.
+        OSError: Home Assistant is unreachable or rejected the token.
+        WebSocketException: The server is not Home Assistant.
     """
-    async with connect(_socket_of(url), open_timeout=_PATIENCE) as socket:
-        home = _Home(socket)
-        await home.log_in(token)
-        if not (await home.ask("auth/current_user"))["is_admin"]:
-            raise PermissionError("the token is not an administrator's")
+    async with connect(_websocket_url(url), open_timeout=_TIMEOUT_S) as socket:
+        session = _Session(socket)
+        await session.log_in(token)
+        if not (await session.call("auth/current_user"))["is_admin"]:
+            raise PermissionError("the token does not belong to an administrator")
 
 
 class RefusedCommandError(OSError):
-    """Home Assistant does not carry out a command."""
+    """Home Assistant rejected a command."""
 
 
-class _Home:
-    """A session with Home Assistant."""
+class _Session:
+    """A session with Home Assistant's WebSocket API."""
 
     def __init__(self, socket: Any) -> None:
         self._socket = socket
@@ -246,16 +254,16 @@ class _Home:
         answer = await self._receive()
         if answer["type"] != "auth_ok":
             raise PermissionError(
-                "Home Assistant refuses the token; make a new one, as an administrator"
+                "Home Assistant rejected the token; create a new one as an administrator"
             )
 
-    async def ask(self, command: str, **arguments: Any) -> Any:
-        """Carry out a command, and return its result."""
+    async def call(self, command: str, **arguments: Any) -> Any:
+        """Execute a command and return its result."""
         self._number += 1
         await self._socket.send(json.dumps({"id": self._number, "type": command, **arguments}))
         answer = await self._receive()
         if not answer.get("success"):
-            raise RefusedCommandError(f"Home Assistant refuses {command}: {answer.get('error')}")
+            raise RefusedCommandError(f"Home Assistant rejected {command}: {answer.get('error')}")
         return answer["result"]
 
     async def _receive(self) -> dict[str, Any]:
@@ -263,5 +271,5 @@ class _Home:
         return found
 
 
-def _moment(seconds: int) -> str:
+def _isoformat(seconds: int) -> str:
     return dt.datetime.fromtimestamp(seconds, dt.UTC).isoformat()

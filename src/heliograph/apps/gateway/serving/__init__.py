@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Modbus clients that use devices through the gateway."""
+"""The Modbus/TCP proxy through which clients access devices via the gateway."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A Modbus/TCP server for any number of clients."""
+"""A Modbus/TCP server for concurrent clients."""
 
 from __future__ import annotations
 
@@ -29,41 +29,41 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.serving.shared_link import Source
 
 _HEADER: Final = struct.Struct(">HHHB")
-_CLIENTS: Final = 64
-"""Connections to one address at a time; our choice, above what a site has."""
+_MAX_CLIENTS: Final = 64
+"""The maximum number of connections per listen address. Chosen to exceed what a site needs."""
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""Seconds of silence until the system asks whether a client is there, seconds between two such
-questions, and how many of them. By default, the first comes after two hours."""
-_PATIENCE: Final = 10.0
-"""Seconds for the rest of a request, and until a client takes its answer."""
-_REPORTED: Final = 1000
-"""Clients and reasons of which it is known that they have been reported."""
+"""TCP keepalive: idle seconds before the first probe, seconds between probes, and their number.
+The system default only sends the first probe after two hours."""
+_IO_TIMEOUT_S: Final = 10.0
+"""How long a client has to complete a request, or to accept a response."""
+_MAX_TRACKED_REJECTIONS: Final = 1000
+"""How many (client, reason) pairs are tracked for deduplication. Further ones go unreported."""
 
 
 class Target(Protocol):
-    """What answers the requests to one unit id."""
+    """Handles the requests for one unit ID."""
 
     @property
     def device(self) -> str:
-        """The name of the device."""
+        """The device's name."""
 
     async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:
-        """Carry out a request; return where the answer comes from, and the answer.
+        """Handle a request, and return the source of the response and the response PDU.
 
         Raises:
-            RefusedError: It gets an exception code.
+            RefusedError: The client should get an exception response.
         """
 
 
 class ModbusServer:
-    """Answers Modbus clients at one address.
+    """Serves Modbus clients at one address.
 
     Args:
-        listens: Where, as `host:port`.
+        listens: The listen address, as `host:port`.
 
     Attributes:
-        targets: What answers, by unit id. None is for all ids that have no target of their own.
-        allowed: The networks of clients; empty for all.
+        targets: The handler for each unit ID. The key None is the fallback for all other IDs.
+        allowed: The networks from which clients may connect. Empty allows all.
     """
 
     def __init__(self, listens: str) -> None:
@@ -73,21 +73,21 @@ class ModbusServer:
         self._server: asyncio.Server | None = None
         self._faults = FaultIsolator()
         self._clients: dict[asyncio.Task[None], str] = {}
-        """The one that was silent for longest comes first."""
+        """The connected clients, least recently active first."""
         self._reported: dict[tuple[str, str], None] = {}
 
     @property
     def clients(self) -> list[str]:
-        """The addresses of the clients that are connected."""
+        """The addresses of the connected clients."""
         return sorted(self._clients.values())
 
     @property
     def port(self) -> int | None:
-        """The port that it listens at; None if it does not."""
+        """The bound port, or None if the server is not listening."""
         return None if self._server is None else self._server.sockets[0].getsockname()[1]
 
     async def listen(self) -> OSError | None:
-        """Listen from now on, if it does not yet; return why it can't."""
+        """Start listening unless already doing so. Return the error if that fails."""
         if self._server is None:
             host, _, port = self.listens.rpartition(":")
             try:
@@ -97,7 +97,7 @@ class ModbusServer:
         return None
 
     async def close(self) -> None:
-        """End all connections, and listen no more."""
+        """Stop listening and close all connections."""
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -110,50 +110,50 @@ class ModbusServer:
         assert task is not None
         client, *_ = writer.get_extra_info("peername") or ("",)
         if self.allowed and not any(ip_address(client) in each for each in self.allowed):
-            self._refuse(client, "its address is not in `allow`")
+            self._report_rejection(client, "its address is not in `allow`")
             writer.transport.abort()
             return
-        if len(self._clients) >= _CLIENTS:
-            # A client with weak Wi-Fi may have vanished without a word, and again and again.
-            longest = next(iter(self._clients))
-            longest.cancel()
-            text = f"it was silent for longest when {_CLIENTS} clients were connected"
-            self._refuse(self._clients.pop(longest), text)
+        if len(self._clients) >= _MAX_CLIENTS:
+            # Evict the idlest client, since one on weak Wi-Fi can leave many dead connections.
+            idlest = next(iter(self._clients))
+            idlest.cancel()
+            text = f"it was idle the longest when the limit of {_MAX_CLIENTS} clients was reached"
+            self._report_rejection(self._clients.pop(idlest), text)
         connection = writer.get_extra_info("socket")
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, number in _KEEPALIVE.items():
             if (option := getattr(socket, name, None)) is not None:
                 connection.setsockopt(socket.IPPROTO_TCP, option, number)
         self._clients[task] = client
-        about: ClientConnectedMetadata = {"client": client, "listens_at": self.listens}
-        CLIENT_CONNECTED.execute({}, about)
+        metadata: ClientConnectedMetadata = {"client": client, "listens_at": self.listens}
+        CLIENT_CONNECTED.execute({}, metadata)
         try:
-            await self._converse(reader, writer, client, task)
+            await self._handle_requests(reader, writer, client, task)
         except ValueError as error:
-            self._refuse(client, str(error))
+            self._report_rejection(client, str(error))
         except (OSError, EOFError, asyncio.CancelledError):
-            pass  # the client has left, or the server ends
+            pass  # the client disconnected, or the server is shutting down
         finally:
             self._clients.pop(task, None)
             writer.transport.abort()
-            CLIENT_DISCONNECTED.execute({}, about)
+            CLIENT_DISCONNECTED.execute({}, metadata)
 
-    def _refuse(self, client: str, reason: str) -> None:
-        """Report why a client is disconnected: once, for most try again and again."""
-        if (client, reason) not in self._reported and len(self._reported) < _REPORTED:
+    def _report_rejection(self, client: str, reason: str) -> None:
+        """Report why a client was disconnected, but only once, because most keep reconnecting."""
+        if (client, reason) not in self._reported and len(self._reported) < _MAX_TRACKED_REJECTIONS:
             self._reported[client, reason] = None
             CLIENT_REFUSED.execute(
                 {}, {"client": client, "listens_at": self.listens, "reason": reason}
             )
 
-    async def _converse(
+    async def _handle_requests(
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
         client: str,
         task: asyncio.Task[None],
     ) -> None:
-        """Answer a client's requests in turn; a ValueError says what is wrong with them."""
+        """Handle a client's requests in order, raising ValueError if one is malformed."""
         host, port, *_ = writer.get_extra_info("sockname")
         place = {
             "server_address": host,
@@ -164,22 +164,22 @@ class ModbusServer:
         while True:
             head = await reader.readexactly(1)
             try:
-                async with asyncio.timeout(_PATIENCE):
+                async with asyncio.timeout(_IO_TIMEOUT_S):
                     head += await reader.readexactly(_HEADER.size - 1)
                     number, protocol, size, unit = _HEADER.unpack(head)
                     if protocol or not 2 <= size <= 254:
-                        # Nothing says where the next request begins.
-                        raise ValueError("what it sends is no Modbus/TCP")
+                        # The framing is lost, so the next request can't be located.
+                        raise ValueError("it sent data that is not Modbus/TCP")
                     pdu = await reader.readexactly(size - 1)
             except (TimeoutError, EOFError):
-                raise ValueError("it sent a part of a request only") from None
-            self._clients[task] = self._clients.pop(task)  # the last one to make room for another
+                raise ValueError("it sent an incomplete request") from None
+            self._clients[task] = self._clients.pop(task)  # now the most recently active
             with reported(place, unit, pdu) as answers:
                 answers.append(answer := await self._answer(unit, pdu, client))
             writer.write(_HEADER.pack(number, 0, len(answer) + 1, unit) + answer)
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_IO_TIMEOUT_S):
                 await writer.drain()
-            # Polls and other clients go on, also if this one has sent thousands of requests.
+            # Yield, so that a client that pipelines thousands of requests can't starve the others.
             await asyncio.sleep(0)
 
     async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A device that looks like a meter of another maker to its Modbus clients."""
+"""Meter emulation: presents a device to Modbus clients as another manufacturer's meter."""
 
 from __future__ import annotations
 
@@ -26,15 +26,16 @@ if TYPE_CHECKING:
 
 
 class ServedMeter:
-    """Answers with the values of the gateway's last readings.
+    """Responds with the values from the gateway's latest readings.
 
-    An old value is no answer: a battery that follows a meter without news would feed into the grid.
+    Stale values are never served, because a battery that regulates on a frozen meter would export
+    to the grid.
 
     Args:
-        name: The name of the device.
-        meter: What it looks like.
-        fresh: Seconds that a reading may be old.
-        groups: Gives what is polled of a device, by its name; nothing if another gateway polls it.
+        name: The device's name.
+        meter: The meter to emulate.
+        fresh: The maximum age of a reading, in seconds.
+        groups: Returns a device's poll groups by its name, or none if another gateway polls it.
     """
 
     def __init__(
@@ -49,23 +50,23 @@ class ServedMeter:
         self._fresh = fresh
         self._groups = groups
 
-    async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:  # noqa: ARG002 - any may read
-        """Carry out a request; see `Target`."""
+    async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:  # noqa: ARG002 - any client may read
+        """Handle a request; see `Target`."""
         if pdu[0] not in self._meter.functions:
             raise RefusedError(ILLEGAL_FUNCTION)
         try:
-            asked = parse(pdu)
+            request = parse(pdu)
         except ValueError:
             raise RefusedError(ILLEGAL_VALUE) from None
-        if not self._meter.has(asked.address, asked.size):
+        if not self._meter.has(request.address, request.size):
             raise RefusedError(ILLEGAL_ADDRESS)
         try:
-            found = self._meter.read(asked.address, asked.size, self._known())
-        except ModbossError:  # one of the values is missing now
+            found = self._meter.read(request.address, request.size, self._fresh_values())
+        except ModbossError:  # one of the values is currently missing
             raise RefusedError(NO_ANSWER) from None
         return "memory", answer_read(pdu[0], found)
 
-    def _known(self) -> dict[str, Any]:
+    def _fresh_values(self) -> dict[str, Any]:
         groups = self._groups(self.device)
         if not groups:
             raise RefusedError(NO_PATH)
@@ -73,7 +74,7 @@ class ServedMeter:
         for group in groups:
             if self._meter.uses(group.names):
                 read_at = min(group.times.values(), default=group.at)
-                # A clock that was set back must not make an old value look new.
+                # The lower bound keeps stale values from looking fresh if the clock is set back.
                 if group.failure is not None or not -1 < now - read_at <= self._fresh:
                     raise RefusedError(NO_ANSWER)
                 known |= group.values

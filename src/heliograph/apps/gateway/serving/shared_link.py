@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A device that any number of Modbus clients read, though it takes one connection.
+"""A response cache that lets many Modbus clients read a device that accepts one connection.
 
-The gateway's polls and the clients' requests use one link. It remembers what devices answered, and
-a client gets what is fresh enough. The device is asked for the rest:
+The gateway's polls and the clients' requests share one link, which caches the responses. A client
+is served from the cache if the data is fresh enough; otherwise, its request goes to the device.
 
-*   An answer is given out whole or in part, never joined with another one: a counter of two
-    registers would have a value between two readings, which the device never had.
-*   Equal requests that come at once are made once.
-*   One request of all clients waits for the link at a time, so that a poll waits for one at most.
+*   A read is served from a single cached response, never from several. Otherwise, a two-register
+    counter could be torn between two readings, giving a value that the device never had.
+*   Identical concurrent requests are coalesced.
+*   Only one client request at a time queues on the link, so a poll waits for at most one.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
 
 Source: TypeAlias = Literal["memory", "joined", "request"]
-"""Where an answer comes from: an earlier one, another client's request, or a request of its own."""
-_Asked: TypeAlias = tuple[int, int, int]
-"""Function, address and count."""
+"""The source of a response: the cache, another client's request, or a dedicated request."""
+_ReadKey: TypeAlias = tuple[int, int, int]
+"""The function code, address and count of a read request."""
 
 READS: Final[Mapping[int, ObjectType]] = {
     1: "coil",
@@ -38,23 +38,23 @@ READS: Final[Mapping[int, ObjectType]] = {
     3: "holding_register",
     4: "input_register",
 }
-"""What each function reads."""
-_REMEMBERED: Final = 256
-"""Answers of a device; our choice, above the requests that all its clients together make."""
-_WAITING: Final = 32
-"""Different requests that may wait for a device. Clients give up after seconds."""
+"""The object type that each function code reads."""
+_MAX_CACHED_RESPONSES: Final = 256
+"""The cache size per device. Chosen to exceed the distinct requests of all its clients."""
+_MAX_PENDING_REQUESTS: Final = 32
+"""The maximum number of distinct pending requests per device. Clients time out within seconds."""
 
 
 class SharedLink(Link):
-    """A link that remembers the answers of the devices that are shared."""
+    """A link that caches the responses of shared devices."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self.turn: asyncio.Lock = asyncio.Lock()
+        self.client_lock: asyncio.Lock = asyncio.Lock()
         self._shared: dict[int, SharedDevice] = {}
 
     def share(self, unit: Unit) -> SharedDevice:
-        """Give the device with a unit's id; it is one, however many entries of a file name it."""
+        """Return the shared device for a unit ID, which is the same for all entries that use it."""
         return self._shared.setdefault(unit.device_id, SharedDevice(self, unit))
 
     async def _request(
@@ -66,7 +66,7 @@ class SharedLink(Link):
         waited: int,
         terms: Terms | None,
     ) -> Any:
-        began, found = time.monotonic(), None
+        started_at, found = time.monotonic(), None
         try:
             found = await super()._request(function, address, argument, device_id, waited, terms)
         except BaseException as error:
@@ -74,58 +74,61 @@ class SharedLink(Link):
             raise
         finally:
             if (device := self._shared.get(device_id)) is not None:
-                device.observe(function, address, argument, found, began)
+                device.observe(function, address, argument, found, started_at)
         return found
 
 
 def share(device: AsyncDevice[Any]) -> SharedDevice | None:
-    """Give a device for Modbus clients; None if its link remembers nothing."""
+    """Return the shared view of a device, or None if its link has no cache."""
     return device.link.share(device.unit) if isinstance(device.link, SharedLink) else None
 
 
 class SharedDevice:
-    """One device behind a link, for the clients of the gateway."""
+    """One device on a shared link, as the gateway's Modbus clients see it."""
 
     def __init__(self, link: SharedLink, unit: Unit) -> None:
         self._link, self._unit = link, unit
-        # What the device answered, and when it was asked; the latest comes last.
-        self._known: dict[_Asked, tuple[Sequence[int] | RefusedError, float]] = {}
-        self._under_way: dict[_Asked, asyncio.Task[Any]] = {}
+        # Each response with the time of its request, oldest first.
+        self._cache: dict[_ReadKey, tuple[Sequence[int] | RefusedError, float]] = {}
+        self._in_flight: dict[_ReadKey, asyncio.Task[Any]] = {}
         self._failed: RefusedError | None = None
-        self._rest_until = 0.0
+        self._reject_until = 0.0
 
-    def observe(self, function: int, address: int, argument: Any, found: Any, began: float) -> None:
-        """Take note of a request that is over, whether a poll's or a client's.
+    def observe(
+        self, function: int, address: int, argument: Any, found: Any, started_at: float
+    ) -> None:
+        """Update the cache after a poll's or a client's request has completed.
 
-        `found` is the answer, or why there is none.
+        `found` is the response, or the exception that the request raised.
         """
         if function not in READS:
-            if function != 43:  # a write may have changed anything, also if nothing confirmed it
-                self._known.clear()
+            if function != 43:  # a write may have changed anything, even without a confirmation
+                self._cache.clear()
         elif isinstance(found, LinkError):
-            # Each request to a device that is off costs a time-out. Half of the time is the polls'.
+            # Each request to an offline device costs a timeout. Rejecting clients for equally long
+            # leaves half of the link's time for the polls.
             now = time.monotonic()
-            self._failed, self._rest_until = refusal(found), now + (now - began)
+            self._failed, self._reject_until = refusal(found), now + (now - started_at)
         elif isinstance(found, ExceptionReplyError):
             if found.refusal:
-                self._remember((function, address, argument), refusal(found), began)
+                self._store((function, address, argument), refusal(found), started_at)
         elif not isinstance(found, BaseException):
-            self._rest_until = 0.0
-            self._remember((function, address, argument), found, began)
+            self._reject_until = 0.0
+            self._store((function, address, argument), found, started_at)
 
-    def _remember(self, asked: _Asked, found: Sequence[int] | RefusedError, began: float) -> None:
-        self._known.pop(asked, None)
-        self._known[asked] = found, began
-        if len(self._known) > _REMEMBERED:
-            del self._known[next(iter(self._known))]
+    def _store(self, key: _ReadKey, found: Sequence[int] | RefusedError, started_at: float) -> None:
+        self._cache.pop(key, None)
+        self._cache[key] = found, started_at
+        if len(self._cache) > _MAX_CACHED_RESPONSES:
+            del self._cache[next(iter(self._cache))]
 
-    def _recall(self, asked: _Asked, since: float) -> Sequence[int] | None:
-        function, address, count = asked
-        for (known, start, size), (found, began) in reversed(self._known.items()):
-            if began < since:
+    def _lookup(self, key: _ReadKey, since: float) -> Sequence[int] | None:
+        function, address, count = key
+        for (known, start, size), (found, started_at) in reversed(self._cache.items()):
+            if started_at < since:
                 break
             if isinstance(found, RefusedError):
-                if (known, start, size) == asked:
+                if (known, start, size) == key:
                     raise RefusedError(found.code)
             elif known == function and start <= address and address + count <= start + size:
                 return found[address - start : address - start + count]
@@ -134,47 +137,47 @@ class SharedDevice:
     async def read(
         self, function: int, address: int, count: int, fresh: float
     ) -> tuple[Sequence[int], Source]:
-        """Give what the device held within the last `fresh` seconds.
+        """Return registers or bits that are at most `fresh` seconds old.
 
         Raises:
-            RefusedError: The device refuses, is silent, or has too much to do.
+            RefusedError: The device rejected the request, did not respond, or is overloaded.
         """
-        now, asked = time.monotonic(), (function, address, count)
-        if (found := self._recall(asked, now - fresh)) is not None:
+        now, key = time.monotonic(), (function, address, count)
+        if (found := self._lookup(key, now - fresh)) is not None:
             return found, "memory"
-        if self._failed is not None and now < self._rest_until:
+        if self._failed is not None and now < self._reject_until:
             raise RefusedError(self._failed.code)
         source: Source = "joined"
-        if (task := self._under_way.get(asked)) is None:
-            if len(self._under_way) >= _WAITING:
+        if (task := self._in_flight.get(key)) is None:
+            if len(self._in_flight) >= _MAX_PENDING_REQUESTS:
                 raise RefusedError(BUSY)
             source = "request"
-            request = self._in_turn(self._unit.read(READS[function], address, count))
-            task = self._under_way[asked] = asyncio.create_task(request)
-            task.add_done_callback(lambda task: self._over(asked, task))
-        # A client that leaves must not take the answer from the others.
+            request = self._serialized(self._unit.read(READS[function], address, count))
+            task = self._in_flight[key] = asyncio.create_task(request)
+            task.add_done_callback(lambda task: self._on_done(key, task))
+        # A client that disconnects must not cancel the request for the others.
         return await asyncio.shield(task), source
 
-    def _over(self, asked: _Asked, task: asyncio.Task[Any]) -> None:
-        del self._under_way[asked]
+    def _on_done(self, key: _ReadKey, task: asyncio.Task[Any]) -> None:
+        del self._in_flight[key]
         if not task.cancelled():
-            task.exception()  # all clients that asked may have left
+            task.exception()  # mark it as retrieved, since every client may have disconnected
 
     async def identify(self, kind: int, first: int) -> tuple[dict[int, bytes], int | None]:
-        """Read the texts by which the device identifies itself, as `Link.ask` gives them.
+        """Read the device identification objects, in the form that `Link.ask` returns.
 
         Raises:
-            RefusedError: As of `read`.
+            RefusedError: The device rejected the request or did not respond.
         """
-        asked = self._link.ask(43, first, kind, self._unit.device_id)
-        found: tuple[dict[int, bytes], int | None] = await self._in_turn(asked)
+        key = self._link.ask(43, first, kind, self._unit.device_id)
+        found: tuple[dict[int, bytes], int | None] = await self._serialized(key)
         return found
 
-    async def _in_turn(self, request: Coroutine[Any, Any, Any]) -> Any:
+    async def _serialized(self, request: Coroutine[Any, Any, Any]) -> Any:
         try:
-            async with self._link.turn:
+            async with self._link.client_lock:
                 return await request
         except DeviceError as error:
             raise refusal(error) from None
         finally:
-            request.close()  # if it was cancelled before its turn
+            request.close()  # in case it was canceled before it started

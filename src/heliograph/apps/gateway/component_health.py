@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The parts of a gateway that do not work, while the rest does."""
+"""Component health: tracks which parts of the gateway are failing while the rest keeps running."""
 
 from __future__ import annotations
 
@@ -16,48 +16,48 @@ Part = Literal["health", "line", "mqtt", "page", "peer", "serve", "state", "stor
 
 
 @dataclass(frozen=True, slots=True)
-class _Trouble:
+class _Failure:
     failure: Exception
     since: int
 
 
-class Troubles:
-    """Reports each part once when it fails, and once when it works again."""
+class ComponentHealth:
+    """Emits one event when a component fails, and another when it recovers."""
 
     def __init__(self, gateway: str) -> None:
         self._gateway = gateway
-        self._known: dict[tuple[Part, str], _Trouble] = {}
-        self._counted: dict[Part, int] = {}
+        self._failures: dict[tuple[Part, str], _Failure] = {}
+        self._exported_counts: dict[Part, int] = {}
 
-    def see(self, part: Part, failures: Mapping[str, Exception]) -> None:
-        """Take the present failures of a part, by address, path or name; none if it works."""
+    def update(self, part: Part, failures: Mapping[str, Exception]) -> None:
+        """Set a component's current failures, keyed by address, path or name. Empty if healthy."""
         for about, failure in failures.items():
-            known = self._known.get((part, about))
+            known = self._failures.get((part, about))
             since = time.monotonic_ns() if known is None else known.since
-            self._known[part, about] = _Trouble(failure, since)
+            self._failures[part, about] = _Failure(failure, since)
             if known is None:
                 PART_FAILING.execute(
                     {},
                     {"gateway": self._gateway, "part": part, "about": about, "failure": failure},
                 )
-        for key in [key for key in self._known if key[0] == part and key[1] not in failures]:
-            trouble = self._known.pop(key)
+        for key in [key for key in self._failures if key[0] == part and key[1] not in failures]:
+            recorded = self._failures.pop(key)
             PART_RECOVERED.execute(
-                {"since_failing": time.monotonic_ns() - trouble.since},
+                {"since_failing": time.monotonic_ns() - recorded.since},
                 {"gateway": self._gateway, "part": part, "about": key[1]},
             )
 
-        if self._counted.get(part) != len(failures):
-            self._counted[part] = len(failures)
+        if self._exported_counts.get(part) != len(failures):
+            self._exported_counts[part] = len(failures)
             STATE_PART.execute({"parts_failing": len(failures)}, {"part": part})
 
     def state(self) -> list[dict[str, Any]]:
-        """Return the present failures, as plain data."""
+        """Return the current failures as JSON-compatible data."""
         return [
             {
                 "part": part,
                 "about": about,
-                "failure": str(trouble.failure) or type(trouble.failure).__name__,
+                "failure": str(recorded.failure) or type(recorded.failure).__name__,
             }
-            for (part, about), trouble in self._known.items()
+            for (part, about), recorded in self._failures.items()
         ]

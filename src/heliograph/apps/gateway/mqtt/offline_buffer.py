@@ -1,0 +1,210 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The MQTT offline buffer: stores readings on disk until the broker has acknowledged them."""
+
+from __future__ import annotations
+
+import errno
+import json
+import time
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from heliograph.apps.gateway.events import READINGS_DROPPED
+
+if TYPE_CHECKING:
+    from heliograph.store import Keep
+
+_MAX_FILE_READINGS: Final = 2000
+"""The maximum number of readings per file. It exceeds ten seconds of data from 100 devices."""
+_ROTATE_AFTER_S: Final = 10.0
+"""How long a file is appended to before rotation. Old readings are evicted a file at a time."""
+_RETRY_DELAY_S: Final = 1.0
+"""The delay before retrying after a disk write has failed."""
+_SUFFIX: Final = ".jsonl"
+
+Reading: TypeAlias = tuple[str, dict[str, Any]]
+"""A device name and its state payload."""
+
+
+class OfflineBuffer:
+    """A directory of JSON Lines files with one reading per line, bounded by the `keep` limits.
+
+    Without `keep`, only the most recent readings are buffered, in memory.
+    """
+
+    def __init__(self, keep: Keep | None) -> None:
+        self._keep = keep
+        self._directory = None if keep is None else Path(keep.folder) / "mqtt"
+        self.lost: int = 0
+        """The number of dropped readings."""
+        self._saved: Counter[str] = Counter()
+        """The number of readings in each file that this process has written, by file name."""
+        self._lines: list[bytes] = []
+        """The lines that have not been written to disk yet."""
+        self._retry_at = 0.0
+        self._path: Path | None = None
+        """The file that is currently being appended to, if any."""
+        self._written = 0
+        self._since = 0.0
+        self._latest = 0
+        """The timestamp in the newest file's name, in nanoseconds since the epoch."""
+        self._sent: set[Path] = set()
+        """Files that were delivered but can't be deleted, for example on a read-only disk."""
+        self.earlier: bool = bool(self._files())
+        """Whether a previous run may have left readings. Counting them would take too long."""
+        self.lost_more: bool = False
+        """Whether readings from a previous run may have been lost with a deleted directory."""
+
+    @property
+    def waiting(self) -> int:
+        """The number of buffered readings from this run."""
+        return self._saved.total() + len(self._lines)
+
+    @property
+    def in_memory(self) -> bool:
+        """Whether some readings are buffered only in memory."""
+        return bool(self._lines)
+
+    def add(self, device: str, message: dict[str, Any]) -> None:
+        """Buffer a reading. It is written immediately, so that it survives a crash."""
+        self._lines.append(_encode_line(device, message))
+        if time.monotonic() >= self._retry_at:
+            self.save()
+
+    def save(self) -> None:
+        """Write the in-memory readings to disk, and evict data that exceeds the limits."""
+        self._check_directory()
+        if not self._lines:
+            return
+        if self._directory is None or self._keep is None:
+            self._trim_memory("the in-memory buffer is full")
+            return
+        now = time.monotonic()
+        try:
+            if (
+                self._path is None
+                or self._written >= _MAX_FILE_READINGS
+                or now - self._since > _ROTATE_AFTER_S
+            ):
+                self._evict(self._directory, self._keep)
+                # Keep the names in order even if the clock was set back.
+                self._latest = max(time.time_ns(), self._latest + 1)
+                self._path = self._directory / f"{self._latest:020}{_SUFFIX}"
+                self._written, self._since = 0, now
+            self._directory.mkdir(parents=True, exist_ok=True)
+            _append(self._path, b"".join(self._lines))
+        except OSError as error:
+            self._retry_at = now + _RETRY_DELAY_S
+            self._trim_memory(str(error))
+            return
+        self._written += len(self._lines)
+        self._saved[self._path.name] += len(self._lines)
+        self._lines = []
+
+    def next(self) -> tuple[Path | None, list[Reading]]:
+        """Return the oldest file and its readings. The path is None for in-memory readings."""
+        self.save()
+        self._path = None  # rotate, so that new readings are not deleted along with these
+        files = self._files()
+        self._check_files(files)
+        for path in files:
+            with suppress(OSError):
+                if found := [*_parse_lines(path.read_bytes())]:
+                    return path, found
+                path.unlink()
+        found, self._lines = [*_parse_lines(b"".join(self._lines))], []
+        self._saved.clear()
+        self.earlier = False
+        return None, found
+
+    def keep_unacknowledged(self, path: Path | None, readings: list[Reading]) -> None:
+        """Keep only the unacknowledged readings from `next`, so that no others are sent twice."""
+        if path is None:
+            self._lines[:0] = [_encode_line(*each) for each in readings]
+            return
+        del self._saved[path.name]
+        if readings:
+            self._saved[path.name] = len(readings)
+        with suppress(OSError):  # on failure, readings may be duplicated but are not lost
+            if not readings:
+                self._sent.add(path)
+                path.unlink()
+                self._sent.remove(path)
+                return
+            rest = path.with_suffix(".new")
+            rest.write_bytes(b"".join(_encode_line(*each) for each in readings))
+            rest.replace(path)
+
+    def _check_directory(self) -> None:
+        """Report the buffered readings as dropped if their directory has been deleted."""
+        if self._saved and self._directory is not None:
+            try:
+                self._directory.stat()
+            except OSError as error:
+                if error.errno == errno.ENOENT:
+                    self._report_dropped(self._saved.total(), f"{self._directory} was removed")
+                    self._saved.clear()
+                    self.lost_more, self.earlier = self.lost_more or self.earlier, False
+
+    def _check_files(self, files: list[Path]) -> None:
+        """Report the readings of any known file that is not in `files` as dropped."""
+        if gone := self._saved.keys() - {each.name for each in files}:
+            self._report_dropped(
+                sum(map(self._saved.pop, gone)), f"files of {self._directory} were removed"
+            )
+
+    def _files(self) -> list[Path]:
+        found = () if self._directory is None else self._directory.glob(f"*{_SUFFIX}")
+        return sorted({*found} - self._sent)
+
+    def _evict(self, folder: Path, keep: Keep) -> None:
+        oldest = f"{max(0, time.time_ns() - round(keep.age * 1e9)):020}"
+        size = dropped = 0
+        files = sorted(folder.glob(f"*{_SUFFIX}"), reverse=True)
+        self._check_files(files)
+        for path in files:
+            size += path.stat().st_size
+            if size > keep.size or path.name < oldest:
+                dropped += path.read_bytes().count(b"\n")
+                path.unlink()
+                del self._saved[path.name]
+        if dropped:
+            self._report_dropped(dropped, "the limits of `keep` are reached")
+
+    def _trim_memory(self, reason: str) -> None:
+        """Drop the oldest in-memory readings if there are too many."""
+        if len(self._lines) >= 2 * _MAX_FILE_READINGS:
+            del self._lines[:_MAX_FILE_READINGS]
+            self._report_dropped(_MAX_FILE_READINGS, reason)
+
+    def _report_dropped(self, count: int, reason: str) -> None:
+        self.lost += count
+        READINGS_DROPPED.execute({"readings": count}, {"drop_reason": reason})
+
+
+def _append(path: Path, content: bytes) -> None:
+    """Append all of `content` or nothing, because retrying a partial write would duplicate it."""
+    with path.open("ab", buffering=0) as file:
+        end = file.tell()
+        try:
+            if file.write(content) < len(content):
+                raise OSError(errno.ENOSPC, "no space left on the disk")
+        except OSError:
+            file.truncate(end)
+            raise
+
+
+def _encode_line(device: str, message: dict[str, Any]) -> bytes:
+    return json.dumps({"device": device, **message}).encode() + b"\n"
+
+
+def _parse_lines(content: bytes) -> list[Reading]:
+    """Parse the lines of a file, skipping any that a power failure has corrupted."""
+    found = []
+    for line in content.splitlines():
+        with suppress(ValueError, KeyError):
+            reading = json.loads(line)
+            found.append((reading.pop("device"), reading))
+    return found
