@@ -25,7 +25,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_there_is_a_file_to_begin_with(call: Call, call_json: Callable[..., Any]) -> None:
+def test_starter_file_is_available(call: Call, call_json: Callable[..., Any]) -> None:
     assert call("gateway", "--print-default").stdout == DEFAULT
     assert call_json("gateway", "--print-default")["file"] == DEFAULT
 

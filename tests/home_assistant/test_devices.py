@@ -304,7 +304,7 @@ def until(home: Home, wanted: dict[str, str]) -> dict[str, Any]:
     return home.until(lambda states: ours(states) == wanted and states)
 
 
-def test_each_value_stands_there_once_and_as_its_device_file_says(
+def test_values_appear_once_and_match_the_device_file(
     tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)

@@ -36,7 +36,7 @@ def test_without_limits_there_is_no_alarm() -> None:
     assert Alarms().judge("a", "b", 1e9, below=None, above=None, told_by="g1@a") == []
 
 
-def test_what_another_gateway_has_raised_the_next_one_does_not_raise_again() -> None:
+def test_alarm_is_not_raised_again_after_failover() -> None:
     alarms = Alarms()
     assert alarms.note(Alarm("boiler-1", "flow", "above", True, 80.0, 75.0, "g2@b"))
     assert not alarms.note(Alarm("boiler-1", "flow", "above", True, 81.0, 75.0, "g2@b"))
@@ -76,7 +76,7 @@ def test_an_alarm_survives_being_sent() -> None:
         {"told_by": None},
     ],
 )
-def test_what_is_no_alarm_is_refused(change: dict[str, Any]) -> None:
+def test_invalid_alarm_is_rejected(change: dict[str, Any]) -> None:
     message = Alarm("boiler-1", "flow", "above", True, 80.0, 75.0, "g2@b").message()
 
     with pytest.raises(ValueError):  # noqa: PT011 - whatever it says, it is only logged

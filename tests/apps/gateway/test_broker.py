@@ -199,7 +199,7 @@ def test_a_device_that_moves_to_another_gateway_stays(
     asyncio.run(main())
 
 
-def test_what_release_0_1_0_has_described_is_removed_by_gateways_of_its_host(
+def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:
     def described(host: str, device: str) -> str:
@@ -251,7 +251,7 @@ def test_a_program_that_comes_later_has_the_present_values(
     asyncio.run(main())
 
 
-def test_what_a_reload_applies_and_what_needs_a_restart(
+def test_reload_applies_some_settings_and_warns_about_the_rest(
     tmp_path: Path, broker: Broker, server: VirtualServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
@@ -421,7 +421,7 @@ def test_rules_that_hide_devices_from_home_assistant_are_named(
         broker.stop()
 
 
-def test_each_reading_has_its_own_time_also_when_the_clock_was_set_back() -> None:
+def test_reading_keeps_its_timestamp_after_the_clock_is_set_back() -> None:
     known = DeviceValues()
     for at in (3 * 10**9, 2 * 10**9):
         known.take(DeviceReading("pump", at, {"speed": at}))

@@ -161,7 +161,7 @@ def test_no_gateway_stands_in_for_a_device_that_it_has_otherwise(tmp_path: Path)
         asyncio.run(main(one, another))
 
 
-def test_both_gateways_say_that_one_has_another_file_now(tmp_path: Path) -> None:
+def test_changed_file_is_reported_by_both_gateways(tmp_path: Path) -> None:
     (tmp_path / "room.yaml").write_text(SCHEMA)
     device = VirtualDevice(Schema.from_file(tmp_path / "room.yaml"))
 

@@ -75,7 +75,9 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
 
 
 @pytest.mark.thorough
-def test_what_a_broker_forgets_at_night_is_described_again(tmp_path: Path, broker: Broker) -> None:
+def test_discovery_is_republished_if_the_broker_loses_it_at_night(
+    tmp_path: Path, broker: Broker
+) -> None:
     (tmp_path / "pump.yaml").write_text(
         "holding_registers:\n"
         "  power: {address: 0, codec: int16, missing: -32768}\n"
@@ -105,9 +107,7 @@ def test_what_a_broker_forgets_at_night_is_described_again(tmp_path: Path, broke
 
 @pytest.mark.medium
 @pytest.mark.parametrize("in_use", [False, True])
-def test_each_value_has_an_id_of_its_own_that_stays(
-    tmp_path: Path, broker: Broker, *, in_use: bool
-) -> None:
+def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_use: bool) -> None:
     """Joined by `_`, each pair of these has one id."""
     values = {"heat": "pump_power", "heat_pump": "power", "hall/1": "speed", "hall_1": "speed"}
     devices = {

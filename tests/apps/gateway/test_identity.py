@@ -53,7 +53,7 @@ def test_comments_order_and_options_of_the_connection_make_no_difference(told):
         ("power", "energy"),
     ],
 )
-def test_what_reads_other_values_is_another_device(told, before, after):
+def test_identity_differs_if_the_schema_reads_other_values(told, before, after):
     schema = SCHEMA + POWER + STATE
     changed = schema.replace(before, after)
 

@@ -148,7 +148,7 @@ def test_values_that_a_device_lacks_at_night_are_one_line(site: Site) -> None:
     assert back.measurements == {"since_missing": (8 * 3600 + 599) * 10**9}
 
 
-def test_what_a_device_lacks_from_the_beginning_is_said_soon() -> None:
+def test_values_missing_at_startup_are_logged_promptly() -> None:
     journal = SilenceFilter()
     about = {"gateway": "g1", "device": "roof"}
     journal.take("gateway.device.taken", about, 0)
@@ -159,7 +159,7 @@ def test_what_a_device_lacks_from_the_beginning_is_said_soon() -> None:
     assert names(journal.due(6)) == ["value.missing"]
 
 
-def test_each_device_has_its_own_lines_and_one_that_is_given_up_none() -> None:
+def test_log_lines_are_per_device_and_stop_on_release() -> None:
     site = Site(roof=0, shed=0)
     site.say("device.failing", "roof")
     site.say("device.failing", "shed")

@@ -80,7 +80,7 @@ def statuses(events: Any, mapping: str) -> dict[str, int]:
     }
 
 
-def test_each_change_is_reported_with_the_old_and_the_new_value(tmp_path: Path) -> None:
+def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, BOILER, VALUES, tags={"site": "north"}) as (boiler, document):
             async with running(tmp_path, document) as gateway:
@@ -226,7 +226,7 @@ class Room(Schema):
         ("level", [7], None, None),
     ],
 )
-def test_what_log_events_say_of_a_value(
+def test_values_are_formatted_for_log_events(
     name: str, registers: list[int], text: str | None, active: set[str] | None
 ) -> None:
     mapping = Room.mappings[name]

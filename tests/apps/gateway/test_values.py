@@ -222,7 +222,7 @@ def test_a_value_that_is_missing_ends(
         asyncio.run(main())
 
 
-def test_what_a_device_never_had_is_no_event(tmp_path: Path) -> None:
+def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> None:
     text = (
         "holding_registers: {unused: {address: 0, codec: int16, missing: 0x8000}, "
         "speed: {address: 1, codec: uint16}}"

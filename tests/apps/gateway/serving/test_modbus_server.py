@@ -102,7 +102,7 @@ def test_many_clients_cost_the_device_one_request(tmp_path, plant):
     asyncio.run(main())
 
 
-def test_nothing_older_than_asked_for_is_given_out(tmp_path, plant):
+def test_cached_response_is_never_older_than_fresh(tmp_path, plant):
     async def main():
         async with serving(tmp_path, plant, fresh=0) as (port, _), connected(port) as client:
             for requests in (2, 3):
@@ -210,7 +210,7 @@ def test_only_allowed_clients_get_in(tmp_path, plant):
     assert [each.metadata["reason"] for each in seen] == ["its address is not in `allow`"]
 
 
-def test_who_asks_and_what_it_costs_is_seen(tmp_path, plant):
+def test_client_requests_and_their_cost_are_observable(tmp_path, plant):
     async def main():
         async with serving(tmp_path, plant) as (port, gateway), connected(port) as client:
             for _ in range(3):
