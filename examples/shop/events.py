@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class Nothing(TypedDict):
-    """What an event without measurements, or without metadata, carries."""
+    """The measurements or metadata of an event that has none."""
 
 
 class OrderPlacedMeasurements(TypedDict):
@@ -80,9 +80,9 @@ class QueueDepthMeasurements(TypedDict):
 
 class CheckoutStartMeasurements(TypedDict):
     system_time: int
-    """Wall clock at the event, since the epoch (`ns`)."""
+    """Wall-clock time of the event, since the epoch (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class CheckoutStartMetadata(TypedDict):
@@ -91,16 +91,16 @@ class CheckoutStartMetadata(TypedDict):
     method: Literal["card", "invoice"]
     """How the customer pays."""
     telemetry_span_context: Any
-    """What a span's start, stop and exception have in common; unique in the process."""
+    """Token that correlates a span's start, stop and exception; unique per process."""
 
 
 class CheckoutStopMeasurements(TypedDict):
     lines: int
     """Lines of the order (`{line}`)."""
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class CheckoutStopMetadata(CheckoutStartMetadata):
@@ -110,20 +110,20 @@ class CheckoutStopMetadata(CheckoutStartMetadata):
 
 class CheckoutExceptionMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
     lines: NotRequired[int]
     """Lines of the order (`{line}`)."""
 
 
 class CheckoutExceptionMetadata(CheckoutStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     result: NotRequired[Ok[Any] | Error[Any]]
     """How it ended: Ok, or an Error with the reason."""
 
@@ -153,18 +153,18 @@ class CheckoutHandle(Protocol):
 
 class PaymentStopMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class PaymentExceptionMetadata(CheckoutStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
 
 
 class PaymentHandle(Protocol):
@@ -194,16 +194,16 @@ class PackingStartMetadata(TypedDict):
     order_id: str
     """Id of the order."""
     telemetry_span_context: Any
-    """What a span's start, stop and exception have in common; unique in the process."""
+    """Token that correlates a span's start, stop and exception; unique per process."""
 
 
 class PackingExceptionMetadata(PackingStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
 
 
 class PackingHandle(Protocol):

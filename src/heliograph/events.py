@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 
 
 class Nothing(TypedDict):
-    """What an event without measurements, or without metadata, carries."""
+    """The measurements or metadata of an event that has none."""
 
 
 class TelemetryHandlerFailureMeasurements(TypedDict):
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
     system_time: int
-    """Wall clock at the event, since the epoch (`ns`)."""
+    """Wall-clock time of the event, since the epoch (`ns`)."""
 
 
 class TelemetryHandlerFailureMetadata(TypedDict):
@@ -39,11 +39,11 @@ class TelemetryHandlerFailureMetadata(TypedDict):
     handler_config: Any
     """Config that the handler was attached with."""
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     events: list[str] | tuple[str, ...]
     """All events that the handler was attached to."""
     measurements: Mapping[str, Any]
@@ -96,7 +96,7 @@ class CatalogViolationMetadata(TypedDict):
 
 class PollerMeasurementMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
 
 
 class PollerMeasurementMetadata(TypedDict):
@@ -115,11 +115,11 @@ class PollerFailureMetadata(TypedDict):
     name: str
     """Name of the periodic measurement."""
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     policy: Literal["keep", "remove"]
     """Failure policy that was applied to the measurement."""
 
@@ -169,7 +169,7 @@ class OtelExportMeasurements(TypedDict):
     count: int
     """Spans, data points or log records in the export attempt (`{item}`)."""
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
 
 
 class OtelExportMetadata(TypedDict):

@@ -110,7 +110,7 @@ def test_select_gives_names_in_catalog_order_once(
             ),
         ),
         ("shop.ordr.*", "no event matches 'shop.ordr.*'; at 'ordr': did you mean 'order'?"),
-        ("store.**", "no event matches 'store.**'; names begin with shop"),
+        ("store.**", "no event matches 'store.**'; event names start with shop"),
     ],
 )
 def test_a_pattern_that_matches_nothing_is_an_error(
@@ -124,7 +124,7 @@ def test_a_pattern_that_matches_nothing_is_an_error(
 
 
 def test_no_pattern_is_an_error(catalog: Catalog) -> None:
-    with pytest.raises(ValueError, match=r"no pattern is given; '\*\*' means every event"):
+    with pytest.raises(ValueError, match=r"at least one pattern is required; use '\*\*' to match"):
         catalog.select()
 
 
@@ -234,7 +234,7 @@ def test_two_documents_may_not_claim_the_same(tmp_path: Path) -> None:
         load(first, second)
 
     assert str(caught.value) == (
-        f"{second}: catalog 'shop' is in {first} already; load one of them, or rename one"
+        f"{second}: catalog 'shop' is already declared in {first}; load one of them, or rename one"
     )
 
     second.write_text(SHOP.replace("catalog: shop", "catalog: store"))
@@ -243,11 +243,11 @@ def test_two_documents_may_not_claim_the_same(tmp_path: Path) -> None:
 
     told = str(caught.value).splitlines()
     assert told[0] == (
-        f"{second}:6:3: span 'shop.sale' is declared at {first}:6:3 already in "
+        f"{second}:6:3: span 'shop.sale' is already declared at {first}:6:3 in "
         "spans.shop.sale; remove it from one of the two catalogs"
     )
     assert told[-1] == (
-        f"{second}:13:3: metric 'shop.orders' is declared at {first}:13:3 already in "
+        f"{second}:13:3: metric 'shop.orders' is already declared at {first}:13:3 in "
         "metrics.shop.orders; remove it from one of the two catalogs"
     )
     assert len(told) == 2 + 3 + 1
@@ -258,7 +258,9 @@ def test_an_event_may_not_be_part_of_a_span_elsewhere(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text(SHOP)
     second.write_text(HEAD.format("store") + "events: {shop.sale.stop: {brief: B}}\n")
 
-    with pytest.raises(CatalogError, match=r"^[^\n]*event 'shop.sale.stop' is declared at [^\n]*$"):
+    with pytest.raises(
+        CatalogError, match=r"^[^\n]*event 'shop.sale.stop' is already declared at [^\n]*$"
+    ):
         load(tmp_path / "a.yaml", second)
 
 
@@ -297,8 +299,10 @@ def test_an_unknown_name_is_an_error_with_a_suggestion() -> None:
 
     first, second = str(caught.value).splitlines()
     assert first == "no catalog 'modbos' is installed; did you mean 'modboss'?"
-    assert second.startswith("no catalog 'xyz' is installed; installed are gateway, heliograph, ")
-    assert second.endswith("; a file's name must end in .yaml or have a slash")
+    assert second.startswith(
+        "no catalog 'xyz' is installed; installed catalogs: gateway, heliograph, "
+    )
+    assert second.endswith("; a path must end in .yaml or contain a slash")
 
 
 def test_a_file_named_without_its_ending_is_suggested(
@@ -307,9 +311,9 @@ def test_a_file_named_without_its_ending_is_suggested(
     (tmp_path / "shop.yaml").write_text("catalog: shop\n")
     monkeypatch.chdir(tmp_path)
 
-    with pytest.raises(UnknownCatalogError, match=r"for the file, write shop\.yaml$"):
+    with pytest.raises(UnknownCatalogError, match=r"to load the file, use shop\.yaml$"):
         load("shop")
-    with pytest.raises(UnknownCatalogError, match="installed are"):
+    with pytest.raises(UnknownCatalogError, match="installed catalogs:"):
         load("x" * 300)
 
 

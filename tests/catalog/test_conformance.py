@@ -194,7 +194,7 @@ def test_names_made_up_without_end_are_not_all_remembered() -> None:
 
 def test_an_old_name_is_a_violation(catalog: Catalog) -> None:
     assert told(catalog, "shop.old", {}, {"name": 1}) == [
-        "an old name; it is shop.named now",
+        "deprecated name; renamed to shop.named",
         "metadata.name: expected string, got int",
     ]
 
@@ -407,11 +407,11 @@ def test_names_made_up_without_end_are_counted_and_logged_up_to_a_bound(
 
 @pytest.mark.parametrize("mode", ["", "log", None])
 def test_a_mode_that_is_none_is_refused(mode: Any, catalog: Catalog) -> None:
-    with pytest.raises(ValueError, match="it must be one of raise, report, sample"):
+    with pytest.raises(ValueError, match="expected one of raise, report, sample"):
         catalog.enforce(cast("Mode", mode))
 
 
 @pytest.mark.parametrize("rate", [0, -1, 1.5, math.nan])
 def test_a_rate_that_is_none_is_refused(rate: float, catalog: Catalog) -> None:
-    with pytest.raises(ValueError, match="it must be above 0 and at most 1"):
+    with pytest.raises(ValueError, match="must be greater than 0 and at most 1"):
         catalog.enforce("sample", rate=rate)

@@ -62,7 +62,7 @@ def test_the_check_has_nothing_against_it() -> None:
 def test_the_reference_page_lists_it() -> None:
     page = markdown.render(shop())
 
-    assert "| `user` (may be absent) | int | `shop.user` | high | public | Who asks |" in page
+    assert "| `user` (optional) | int | `shop.user` | high | public | Who asks |" in page
 
 
 @pytest.mark.parametrize(
@@ -72,10 +72,10 @@ def test_the_reference_page_lists_it() -> None:
         (
             "context: baggage",
             "context: baggage, sensitivity: sensitive",
-            "sensitive field would go",
+            "sensitive field can't be propagated",
         ),
         ("{type: int, brief: Who asks", "{type: result, brief: Who", "type result can't be bound"),
-        ("type: string", "type: map", "a field of type map can't go to other services"),
+        ("type: string", "type: map", "a field of type map can't be propagated as baggage"),
         ("cardinality: high, context: local", "context: local, sensitivity: secret", "sensitivity"),
     ],
 )
@@ -85,7 +85,7 @@ def test_what_can_not_be_is_refused(old: str, new: str, problem: str) -> None:
 
 
 def test_a_metric_cannot_be_split_by_a_bound_field_of_many_values() -> None:
-    with pytest.raises(CatalogError, match="tag 'user' has too many values"):
+    with pytest.raises(CatalogError, match="tag 'user' has high cardinality"):
         shop("tags: [tenant]", "tags: [user]")
 
 

@@ -128,27 +128,27 @@ def test_a_module_may_register_a_file_beside_it(site: Path) -> None:
         (
             "shop_pkg:missing.yaml",
             (
-                "there is no file 'missing.yaml' in the package; add it to the package's data: "
+                "file 'missing.yaml' not found in the package; add it to the package's data: "
                 "setuptools leaves YAML files out unless told"
             ),
         ),
         (
             "no_such_pkg:x.yaml",
-            "there is no package 'no_such_pkg'; reinstall or correct the distribution",
+            "no package named 'no_such_pkg'; reinstall or correct the distribution",
         ),
         (
             "shop_pkg.no:x.yaml",
-            "there is no package 'shop_pkg.no'; reinstall or correct the distribution",
+            "no package named 'shop_pkg.no'; reinstall or correct the distribution",
         ),
         (
             "shop_pkg.no.more:x.yaml",
-            "there is no package 'shop_pkg.no.more'; reinstall or correct the distribution",
+            "no package named 'shop_pkg.no.more'; reinstall or correct the distribution",
         ),
-        ("..:x.yaml", "there is no package '..'; reinstall or correct the distribution"),
+        ("..:x.yaml", "no package named '..'; reinstall or correct the distribution"),
         (
             "sys:x.yaml",
             (
-                "there is no file 'x.yaml' in the package; add it to the package's data: "
+                "file 'x.yaml' not found in the package; add it to the package's data: "
                 "setuptools leaves YAML files out unless told"
             ),
         ),
@@ -180,7 +180,7 @@ def test_two_catalogs_of_one_name_are_told_when_it_is_asked_for(site: Path) -> N
         load("modboss")
 
     assert str(caught.value) == (
-        "two installed catalogs are called 'modboss': of heliograph and of my-shop "
+        "two installed catalogs are named 'modboss': one from heliograph and one from my-shop "
         "(shop_pkg:catalog.yaml); uninstall one of them, or load them by their paths"
     )
     assert load("partisan").documents
@@ -205,7 +205,7 @@ def test_a_package_can_not_take_the_events_of_another_one(
     register(site, "mail_pkg:catalog.yaml", "mail", "my-mail")
 
     assert load().documents[-1].name == "shop"
-    assert "The catalog 'mail' of my-mail (mail_pkg:catalog.yaml) is left out" in caplog.text
+    assert "Skipping catalog 'mail' from my-mail (mail_pkg:catalog.yaml)" in caplog.text
 
 
 @pytest.mark.thorough
@@ -285,7 +285,7 @@ def test_installed_catalogs_stand_beside_those_that_are_there() -> None:
 
     assert "modboss" in [document.name for document in load_installed([mine])]
     assert "modboss" not in [document.name for document in load_installed(again)]
-    with pytest.raises(CatalogError, match="is declared at"):
+    with pytest.raises(CatalogError, match="is already declared at"):
         load_installed([theirs])
 
 
@@ -296,7 +296,7 @@ def test_two_broken_catalogs_of_one_name_are_two(site: Path) -> None:
     register(site, "missing_a:a.yaml", distribution="a")
     register(site, "missing_b:b.yaml", distribution="b")
 
-    with pytest.raises(CatalogError, match="two installed catalogs are called 'shop': of a "):
+    with pytest.raises(CatalogError, match="two installed catalogs are named 'shop': one from a "):
         load("shop")
 
 
@@ -316,6 +316,6 @@ def test_a_catalog_must_be_called_what_it_is_registered_as(site: Path) -> None:
         load("store")
 
     assert str(caught.value) == (
-        f"{site}/shop_pkg/catalog.yaml: the catalog calls itself 'shop', but my-shop "
-        "(shop_pkg:catalog.yaml) registers it as 'store'; use one name in both places"
+        f"{site}/shop_pkg/catalog.yaml: the catalog is named 'shop', but my-shop "
+        "(shop_pkg:catalog.yaml) registers it as 'store'; use the same name in both places"
     )

@@ -198,35 +198,35 @@ def handler(
         (
             handler("no_such_module:f"),
             (
-                "3:38: there is no module 'no_such_module' in handlers[0].handler; correct its "
+                "3:38: no module named 'no_such_module' in handlers[0].handler; correct its "
                 "name, or make it importable"
             ),
         ),
         (
             handler("watch_pkg.wacth:remember"),
             (
-                "3:38: there is no module 'watch_pkg.wacth' in handlers[0].handler; correct its "
+                "3:38: no module named 'watch_pkg.wacth' in handlers[0].handler; correct its "
                 "name, or make it importable"
             ),
         ),
         (
             handler("no_such_module.inner:f"),
             (
-                "3:38: there is no module 'no_such_module' in handlers[0].handler; correct its "
+                "3:38: no module named 'no_such_module' in handlers[0].handler; correct its "
                 "name, or make it importable"
             ),
         ),
         (
             handler("watch_pkg.needs:f"),
             (
-                "3:38: importing 'watch_pkg.needs' fails: ModuleNotFoundError: No module named "
+                "3:38: failed to import 'watch_pkg.needs': ModuleNotFoundError: No module named "
                 "'surely_not_installed' in handlers[0].handler; fix that module"
             ),
         ),
         (
             handler("watch_pkg.broken:f"),
             (
-                "3:38: importing 'watch_pkg.broken' fails: RuntimeError: not today in "
+                "3:38: failed to import 'watch_pkg.broken': RuntimeError: not today in "
                 "handlers[0].handler; fix that module"
             ),
         ),
@@ -267,7 +267,7 @@ def handler(
             handler("watch_pkg.watch:none_at_all"),
             (
                 "3:38: 'watch_pkg.watch:none_at_all' can't be called with four arguments in "
-                "handlers[0].handler; let it take event, measurements, metadata, config"
+                "handlers[0].handler; it must accept event, measurements, metadata, config"
             ),
         ),
         (
@@ -360,7 +360,7 @@ def test_faults_of_the_catalogs_are_told_and_not_what_follows_from_them(
     (tmp_path / "shop.yaml").write_text("catalog: shop\nversion: 1.0.0\n")
 
     assert faults(write(tmp_path, handler()), telemetry) == [
-        f"{tmp_path}/shop.yaml:1:1: missing 'brief'; add brief: what it is, in one line"
+        f"{tmp_path}/shop.yaml:1:1: missing 'brief'; add brief: one-line description"
     ]
 
 

@@ -93,12 +93,12 @@ KNOWN = ["shop.order.placed", "shop.order.paid", "shop.sale.start", "shop.sale.s
         ("shop.order", "did you mean 'shop.order.**'?"),
         ("shop.oder.*", "at 'oder': did you mean 'order'?"),
         ("shop.*.plced", "at 'plced': did you mean 'placed'?"),
-        ("shop.xyz.*", "below 'shop' are order, sale"),
-        ("xyz.*", "names begin with shop, other"),
-        ("other.x.*", "nothing is below 'other'"),
-        ("shop.**.x", "below 'shop' are order, sale"),
-        ("**.x", "names begin with shop, other"),
-        ("", "names begin with shop, other"),
+        ("shop.xyz.*", "available under 'shop': order, sale"),
+        ("xyz.*", "event names start with shop, other"),
+        ("other.x.*", "there are no events under 'other'"),
+        ("shop.**.x", "available under 'shop': order, sale"),
+        ("**.x", "event names start with shop, other"),
+        ("", "event names start with shop, other"),
     ],
 )
 def test_a_suggestion(pattern: str, suggestion: str) -> None:
@@ -108,8 +108,8 @@ def test_a_suggestion(pattern: str, suggestion: str) -> None:
 def test_a_long_list_is_cut() -> None:
     known = [f"shop.{letter}" for letter in "abcdefghij"]
 
-    assert suggest("shop.xyz*", known) == "below 'shop' are a, b, c, d, e, f, g, h, ..."
-    assert suggest("xyz.*", [*"abcdefghij"]) == "names begin with a, b, c, d, e, f, g, h, ..."
+    assert suggest("shop.xyz*", known) == "available under 'shop': a, b, c, d, e, f, g, h, ..."
+    assert suggest("xyz.*", [*"abcdefghij"]) == "event names start with a, b, c, d, e, f, g, h, ..."
 
 
 def test_where_there_is_nothing_nothing_is_suggested() -> None:

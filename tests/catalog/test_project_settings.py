@@ -98,7 +98,7 @@ def test_the_working_directory_is_the_default(
 @pytest.mark.parametrize(
     ("text", "faults"),
     [
-        ("[tool.heliograph", ["not TOML: "]),
+        ("[tool.heliograph", ["invalid TOML: "]),
         (
             "[tool]\nheliograph = 1",
             ["expected a mapping, found the number 1 in tool.heliograph; its keys are catalogs, "],
@@ -137,7 +137,7 @@ def test_the_working_directory_is_the_default(
             [
                 "unknown key 'pyhton' in tool.heliograph.catalogs[0]; did you mean 'python'?",
                 "expected text, found the number 1 in tool.heliograph.catalogs[0].markdown; quote",
-                "missing 'catalog' in tool.heliograph.catalogs[0]; add catalog: its file, or the",
+                "missing 'catalog' in tool.heliograph.catalogs[0]; add catalog: path, or the",
             ],
         ),
     ],
@@ -155,5 +155,5 @@ def test_every_problem_is_named(tmp_path: Path, text: str, faults: list[str]) ->
 def test_a_file_that_is_no_text(tmp_path: Path) -> None:
     (tmp_path / "pyproject.toml").write_bytes(b"\xff")
 
-    with pytest.raises(ProjectError, match="not TOML"):
+    with pytest.raises(ProjectError, match="invalid TOML"):
         find(tmp_path)

@@ -3,7 +3,7 @@
 
 import pytest
 
-from heliograph.catalog.units import meant
+from heliograph.catalog.units import suggest_ucum_code
 
 CODES = """1 % s ms By KiBy By/s {request} {request}/s 1/min m/s2 kW.h dB Cel kbit/s uS/cm hPa mbar
 m3/h g/m3 (kW.h)/d 10*3/ul [ppm] [in_i] mm[Hg] deg %{rh} m2 mol/l Ohm a"""
@@ -11,7 +11,7 @@ m3/h g/m3 (kW.h)/d 10*3/ul [ppm] [in_i] mm[Hg] deg %{rh} m2 mol/l Ohm a"""
 
 @pytest.mark.parametrize("unit", CODES.split())
 def test_a_code_is_what_it_is(unit: str) -> None:
-    assert meant(unit) is None
+    assert suggest_ucum_code(unit) is None
 
 
 @pytest.mark.parametrize(
@@ -31,5 +31,5 @@ def test_a_code_is_what_it_is(unit: str) -> None:
     ],
 )
 def test_what_is_none_has_a_code_that_was_meant(unit: str, code: str) -> None:
-    assert meant(unit) == code
-    assert meant(code) is None
+    assert suggest_ucum_code(unit) == code
+    assert suggest_ucum_code(code) is None

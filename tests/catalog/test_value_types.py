@@ -10,7 +10,7 @@ from types import MappingProxyType
 import pytest
 
 from heliograph import Error, Ok
-from heliograph.catalog.conformance import fits
+from heliograph.catalog.conformance import matches_type
 from heliograph.catalog.model import TYPES
 
 VALUES = {
@@ -55,7 +55,7 @@ VALUES = {
     ],
 )
 def test_a_type_admits(kind: str, admitted: str) -> None:
-    found = {name for name, value in VALUES.items() if fits(kind, value)}
+    found = {name for name, value in VALUES.items() if matches_type(kind, value)}
 
     # A stack summary is a list.
     assert found - {"list", "stack"} == set(admitted.split()) - {"list", "stack"}
@@ -63,4 +63,4 @@ def test_a_type_admits(kind: str, admitted: str) -> None:
 
 @pytest.mark.parametrize("kind", TYPES)
 def test_every_type_has_a_test(kind: str) -> None:
-    assert fits(kind, object()) == (kind == "any")
+    assert matches_type(kind, object()) == (kind == "any")

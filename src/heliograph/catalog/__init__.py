@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What events exist, what they carry, and which spans, metrics and log events they become.
+"""Catalogs: schemas for events, and for the spans, metrics and log records derived from them.
 
-A catalog is a YAML file. Loaded, it selects events by patterns:
+A catalog is a YAML file. Once loaded, it can select events by glob pattern:
 
     catalog = heliograph.catalog.load("shop.yaml")
     catalog.attach("audit", "shop.order.*", write_audit_line)
@@ -72,7 +72,7 @@ __all__ = [
     "load_text",
 ]
 
-_LATER = {
+_LAZY_IMPORTS = {
     "Attachment": "handlers_file",
     "attach_from_config": "handlers_file",
     "format_reference": "loading.grammar",
@@ -80,12 +80,12 @@ _LATER = {
     "load_document": "loading.loader",
     "load_text": "loading.loader",
 }
-"""What reads files. Programs that export need none of it, and would start later for it."""
+"""Lazily imported names and their modules. Importing the file parsers would slow down startup."""
 
 
 def __getattr__(name: str) -> object:
-    if name in _LATER:
-        found = globals()[name] = getattr(import_module(f"{__name__}.{_LATER[name]}"), name)
+    if name in _LAZY_IMPORTS:
+        found = globals()[name] = getattr(import_module(f"{__name__}.{_LAZY_IMPORTS[name]}"), name)
         return found
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 

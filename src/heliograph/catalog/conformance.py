@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Check executed events against their catalog.
+"""Runtime validation of emitted events against their catalog.
 
-A checker for an event is made when the event is first executed, so a check costs a few dictionary
-look-ups and type tests. A violation names types, never values: they may be sensitive, and
-violations are logged and exported. The one exception is a value outside the closed set of a public
-field.
+Each event's checker is compiled on first use, so a check costs only a few dictionary lookups and
+type tests. Violations are logged and exported, so they mention types rather than values, which may
+be sensitive. The only value ever shown is one that is not among a public field's allowed values.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import EventSpec, FieldSpec, Use
 
 Mode: TypeAlias = Literal["raise", "report", "sample"]
-"""What `enforce` does with a violation."""
+"""How `enforce` handles violations."""
 
 VIOLATION: Final = "heliograph.catalog.violation"
-"""The event that reports a violation; catalogued in heliograph.yaml."""
+"""The event that reports a violation, declared in heliograph.yaml."""
 
 MAX_ELEMENTS: Final = 100
-"""So many elements of an array are checked. Our choice: the cost must not grow with the data."""
+"""Maximum number of array elements to check, which bounds the cost of a check."""
 
-# So many unknown names are remembered. Without the limit, an emitter with generated names could
-# fill the memory.
-_MAX_UNKNOWN: Final = 1024
+# Bounds the per-name caches, which dynamically generated event names could otherwise grow without
+# limit.
+_MAX_TRACKED_NAMES: Final = 1024
 
 _Check: TypeAlias = "Callable[[Any], str]"
 
@@ -60,8 +59,8 @@ SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
     {
         "string": lambda value: isinstance(value, str),
         "int": _is_int,
-        # An int passes for a float, as it does for a type checker; NaN and infinity are floats.
-        # So does a Decimal, such as a price: it is exported as a number.
+        # An int is accepted as a float, as in type checkers, and so are NaN and infinity. A
+        # Decimal, such as a price, is accepted because it is exported as a number.
         "float": _is_number,
         "number": _is_number,
         "bool": lambda value: isinstance(value, bool),
@@ -80,8 +79,8 @@ _OTHER_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
 )
 
 
-def fits(kind: str, value: Any) -> bool:
-    """Return whether a value is of a catalog's type; an array needs only to be a list or tuple."""
+def matches_type(kind: str, value: Any) -> bool:
+    """Return whether a value has the given field type. Array elements are not checked."""
     if kind.endswith("[]"):
         return isinstance(value, list | tuple)
     check = SCALAR_CHECKS.get(kind) or _OTHER_CHECKS[kind]
@@ -92,7 +91,7 @@ def fits(kind: str, value: Any) -> bool:
 
 
 class Conformance:
-    """Checks events against their specifications, aliases included."""
+    """Validates events against their specs, including those of aliases."""
 
     def __init__(self, events: Mapping[str, EventSpec]) -> None:
         self._events = events
@@ -101,9 +100,10 @@ class Conformance:
         self._unknown: dict[str, list[Violation]] = {}
 
     def concerns(self, event: str) -> bool:
-        """Return whether an event belongs to the libraries of these catalogs.
+        """Return whether an event is in a namespace that these catalogs cover.
 
-        A name's first segment is the library's; a name without a dot is no library's.
+        The namespace is the first segment of the name. A name without a dot can't belong to
+        another library, so it is always covered.
         """
         first, dot, _ = event.partition(".")
         return not dot or first in self._namespaces
@@ -122,7 +122,7 @@ class Conformance:
     def _unknown_event(self, event: str) -> list[Violation]:
         violations = self._unknown.get(event)
         if violations is None:
-            if len(self._unknown) >= _MAX_UNKNOWN:
+            if len(self._unknown) >= _MAX_TRACKED_NAMES:
                 return [Violation(event, "", "no catalog declares it")]
             present = [name for name, spec in self._events.items() if spec.alias_of is None]
             suggestion = did_you_mean(event, present, "declare it, or correct the name")
@@ -143,27 +143,27 @@ class _Checker:
     def check(self, measurements: object, metadata: object) -> list[Violation]:
         violations: list[Violation] = []
         if self._alias_of is not None:
-            problem = f"an old name; it is {self._alias_of} now"
+            problem = f"deprecated name; renamed to {self._alias_of}"
             violations.append(Violation(self._event, "", problem))
         for (part, required, checks), given in zip(
             self._parts, (measurements, metadata), strict=True
         ):
             if not isinstance(given, Mapping):
-                self._add(violations, part, f"expected a mapping, got {_name(given)}")
+                self._add(violations, part, f"expected a mapping, got {_type_name(given)}")
                 continue
-            misspelt: set[str] = set()
+            misspelled: set[str] = set()
             for key, value in given.items():
                 check = checks.get(key)
                 if check is None:
                     absent = checks.keys() - given.keys()
-                    misspelt.update(nearest(str(key), absent)[:1])
+                    misspelled.update(nearest(str(key), absent)[:1])
                     suggestion = did_you_mean(str(key), absent)
                     problem = f"undeclared; {suggestion}" if suggestion else "undeclared"
                     self._add(violations, f"{part}.{shorten(str(key))}", problem)
                 elif (value is not None or key in required) and (problem := check(value)):
                     self._add(violations, f"{part}.{key}", problem)
             for key in required:
-                if key not in given and key not in misspelt:
+                if key not in given and key not in misspelled:
                     self._add(violations, f"{part}.{key}", "missing")
         return violations
 
@@ -172,24 +172,24 @@ class _Checker:
 
 
 def _compile(uses: Sequence[Use]) -> tuple[tuple[str, ...], dict[str, _Check]]:
-    checks = {use.key: _check_of(use.field) for use in uses}
+    checks = {use.key: _compile_field_check(use.field) for use in uses}
     return tuple(use.key for use in uses if use.required), checks
 
 
-def _name(value: object) -> str:
+def _type_name(value: object) -> str:
     return type(value).__name__
 
 
-def _check_of(field: FieldSpec) -> _Check:
-    """Return a function that returns the problem with a value of the field, or an empty text."""
+def _compile_field_check(field: FieldSpec) -> _Check:
+    """Build a validator that recounters an error message, or an empty string for a valid value."""
     kind = field.type
     if not kind.endswith("[]"):
-        return _check_one(kind, field)
-    check_element = _check_one(kind.removesuffix("[]"), field)
+        return _compile_value_check(kind, field)
+    check_element = _compile_value_check(kind.removesuffix("[]"), field)
 
     def check_array(value: Any) -> str:
-        if not fits(kind, value):
-            return f"expected {kind}, got {_name(value)}"
+        if not matches_type(kind, value):
+            return f"expected {kind}, got {_type_name(value)}"
         for index, element in enumerate(value[:MAX_ELEMENTS]):
             if problem := check_element(element):
                 return f"element {index}: {problem}"
@@ -198,17 +198,17 @@ def _check_of(field: FieldSpec) -> _Check:
     return check_array
 
 
-def _check_one(kind: str, field: FieldSpec) -> _Check:
+def _compile_value_check(kind: str, field: FieldSpec) -> _Check:
     scalar = SCALAR_CHECKS.get(kind)
     values = frozenset(field.values)
 
     def check_type(value: Any) -> str:
         if kind == "result" and isinstance(value, BaseException):
-            return ""  # a standalone module has no `Error` to put it in
-        return "" if fits(kind, value) else f"expected {kind}, got {_name(value)}"
+            return ""  # a standalone module has no `Error` class to wrap it in
+        return "" if matches_type(kind, value) else f"expected {kind}, got {_type_name(value)}"
 
     def check_scalar(value: Any) -> str:
-        return "" if scalar(value) else f"expected {kind}, got {_name(value)}"  # type: ignore[misc]  # not None where it is used
+        return "" if scalar(value) else f"expected {kind}, got {_type_name(value)}"  # type: ignore[misc]  # not None where it is used
 
     def check_value(value: Any) -> str:
         if problem := check_type(value):
@@ -232,18 +232,18 @@ def enforce(
     telemetry: core.Telemetry,
     catalog_of: Callable[[str], str | None],
 ) -> core.Observation:
-    """Check what `telemetry` executes until the observation is closed.
+    """Validate the events that `telemetry` emits until the observation is closed.
 
     See `Catalog.enforce`.
     """
     if mode not in get_args(Mode):
-        raise ValueError(f"mode is {mode!r}; it must be one of {', '.join(get_args(Mode))}")
+        raise ValueError(f"invalid mode {mode!r}: expected one of {', '.join(get_args(Mode))}")
     if not 0 < rate <= 1:
-        raise ValueError(f"rate is {rate!r}; it must be above 0 and at most 1")
+        raise ValueError(f"invalid rate {rate!r}: must be greater than 0 and at most 1")
 
     if mode == "raise":
 
-        def insist(
+        def raise_on_violation(
             event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
         ) -> None:
             if not conformance.concerns(event):
@@ -251,7 +251,7 @@ def enforce(
             if violations := conformance.check(event, measurements, metadata):
                 raise ConformanceError(event, violations)
 
-        return telemetry.observe(insist, on_failure="raise")
+        return telemetry.observe(raise_on_violation, on_failure="raise")
 
     reporter = _Reporter(telemetry, catalog_of)
 
@@ -264,23 +264,27 @@ def enforce(
     if mode == "report" or rate == 1:
         return telemetry.observe(report)
 
-    # Check every n-th execution of each event, and the first. A random choice could miss rare
-    # events.
+    # Check the first occurrence of each event and then every nth, because random sampling could
+    # miss rare events.
     interval = round(1 / rate)
-    turns: dict[str, count[int]] = {}
+    counters: dict[str, count[int]] = {}
 
     def sample(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
-        turn = turns.get(event)
-        if turn is None:
-            turn = count() if len(turns) >= _MAX_UNKNOWN else turns.setdefault(event, count())
-        if next(turn) % interval == 0:
+        counter = counters.get(event)
+        if counter is None:
+            counter = (
+                count()
+                if len(counters) >= _MAX_TRACKED_NAMES
+                else counters.setdefault(event, count())
+            )
+        if next(counter) % interval == 0:
             report(event, measurements, metadata)
 
     return telemetry.observe(sample)
 
 
 class _Reporter:
-    """Executes an event for each violating event, and logs the first of each name."""
+    """Emits a violation event for each nonconforming event, and logs once per event name."""
 
     def __init__(self, telemetry: core.Telemetry, catalog_of: Callable[[str], str | None]) -> None:
         self._telemetry = telemetry
@@ -293,6 +297,6 @@ class _Reporter:
         if (catalog := self._catalog_of(event)) is not None:
             metadata["catalog"] = catalog
         self._telemetry.execute(VIOLATION, {"count": len(problems)}, metadata)
-        if event not in self._logged and len(self._logged) < _MAX_UNKNOWN:
+        if event not in self._logged and len(self._logged) < _MAX_TRACKED_NAMES:
             self._logged.add(event)
             _log.warning("%s does not conform to its catalog: %s", event, "; ".join(problems))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Attach the handlers that a file lists.
+"""Attach handlers from a YAML config file.
 
-A file of handlers names functions, and the events that they are attached to:
+A handler config file lists functions and the events to attach them to:
 
-    catalogs: [modboss, shop.yaml]        # names, or paths from this file; all installed if absent
+    catalogs: [modboss, shop.yaml]        # names or relative paths; default: all installed
     handlers:
       - id: slow-reads
         events: modboss.read.stop         # a pattern, or a list of them
@@ -51,51 +51,56 @@ HANDLER: Final = Record(
     "handler",
     "A function attached to events",
     (
-        Key("id", Text(), "Its id, unique in the dispatcher", required=True),
+        Key("id", Text(), "Handler ID, unique within the dispatcher", required=True),
         Key(
             "events",
             Either(_PATTERN, ListOf(_PATTERN, least=1)),
-            "The patterns of the events it is attached to",
+            "Patterns of the events to attach the handler to",
             required=True,
         ),
         Key(
             "handler",
             Text("a path to a function", f"{_DOTTED}:{_DOTTED}", '"package.module:function"'),
-            "The function",
+            "Import path of the handler function",
             required=True,
         ),
-        Key("config", Anything(), "What it is given as its fourth argument", default="nothing"),
+        Key(
+            "config",
+            Anything(),
+            "Value passed to the handler as its fourth argument",
+            default="nothing",
+        ),
         Key(
             "on_failure",
             Choice("policy", ("detach", "keep", "quarantine")),
-            "What follows when it raises",
+            "What to do when the handler raises an exception",
             default="detach",
         ),
     ),
 )
-"""One entry of a file of handlers."""
+"""The schema of one handler entry."""
 
 HANDLERS: Final = Record(
-    "file of handlers",
+    "handler config file",
     "Which functions are attached to which events",
     (
         Key(
             "catalogs",
             ListOf(Text("the name or path of a catalog"), least=1),
-            "The catalogs whose events are meant, by name or by path from this file",
+            "Catalogs to match the patterns against, by name or by path relative to this file",
             default="all installed",
         ),
-        Key("handlers", ListOf(HANDLER), "The functions", required=True),
+        Key("handlers", ListOf(HANDLER), "Handlers to attach", required=True),
     ),
 )
-"""What a file of handlers may hold."""
+"""The schema of a handler config file."""
 
 
 class Attachment:
-    """The handlers that a file attached. Closing it detaches them; also a context manager.
+    """The handlers attached from a config file. Usable as a context manager that detaches them.
 
     Attributes:
-        events: for each handler's id, the events that it was attached to.
+        events: Maps each handler ID to the events that the handler was attached to.
     """
 
     events: Mapping[str, tuple[str, ...]]
@@ -107,15 +112,15 @@ class Attachment:
 
     @property
     def handler_ids(self) -> tuple[str, ...]:
-        """The handlers' ids, in the order of the file."""
+        """The handler IDs, in file order."""
         return tuple(self.events)
 
     def close(self) -> None:
-        """Detach those that are still attached; closing twice is closing once."""
+        """Detach the handlers that are still attached. This method is idempotent."""
         if not self._closed:
             self._closed = True
             for handler_id in self.events:
-                with suppress(core.HandlerNotFoundError):  # it failed, or was detached by its id
+                with suppress(core.HandlerNotFoundError):  # already detached
                     self._telemetry.detach(handler_id)
 
     def __enter__(self) -> Self:
@@ -131,19 +136,20 @@ def attach_from_config(
     catalog: Catalog | None = None,
     telemetry: core.Telemetry | None = None,
 ) -> Attachment:
-    """Attach all handlers of a file, or none of them.
+    """Attach all the handlers in a config file, or none of them if there is an error.
 
     Args:
-        path: the file. The modules it names are imported, so it must be as trusted as code.
-        catalog: used in place of the catalogs that the file names.
-        telemetry: the dispatcher; the default one if None.
+        path: The config file. The modules that it names are imported, so it must be trusted like
+            code.
+        catalog: Overrides the catalogs listed in the file.
+        telemetry: The dispatcher, or None for the default one.
 
     Returns:
-        The attachment. Close it to detach them.
+        An `Attachment` that detaches the handlers when closed.
 
     Raises:
-        ConfigError: the file cannot be read, is malformed, or names what does not exist; all its
-            problems are named.
+        ConfigError: The file is unreadable or invalid, or refers to something that doesn't exist.
+            The error lists every problem.
         ImportError: PyYAML is not installed.
     """
     problems = FileProblems()
@@ -164,11 +170,13 @@ def plan_handlers(
     *,
     catalog: Catalog | None = None,
 ) -> Handlers:
-    """Import the handlers that a part of a larger file names, and find their events.
+    """Import the handlers in a config section and resolve their event patterns.
 
-    The section is a checked mapping, which may have more keys than `HANDLERS` has. Paths of
-    catalogs are relative to the folder. A given catalog is used in place of those that the section
-    names.
+    Args:
+        section: A validated mapping, which may have more keys than `HANDLERS` defines.
+        folder: The base directory for relative catalog paths.
+        problems: Collects the errors.
+        catalog: Overrides the catalogs listed in the section.
     """
     if catalog is None:
         catalog = _load_catalogs(section, folder, problems)
@@ -177,10 +185,10 @@ def plan_handlers(
 
 
 class Handlers:
-    """The imported handlers of a file. They can be attached several times.
+    """The imported handlers of a config file, which can be attached more than once.
 
-    `lacking` has the problems that may go away, such as a missing folder. These handlers are
-    attached all the same, and each logs its problem.
+    `lacking` holds problems that may be transient, such as a missing directory. The affected
+    handlers are attached anyway and log the problem themselves.
     """
 
     lacking: tuple[FileProblem, ...]
@@ -196,9 +204,10 @@ class Handlers:
         return any(plan.handler is handler for plan in self._plans)
 
     def attach(self, telemetry: core.Telemetry | None = None) -> Attachment:
-        """Attach all of them or none.
+        """Attach all the handlers, or none of them if there is an error.
 
-        An id that is taken and a coroutine function raise a `ConfigError`.
+        Raises:
+            ConfigError: A handler ID is already in use, or a handler is a coroutine function.
         """
         dispatcher = core.default() if telemetry is None else telemetry
         attached: dict[str, tuple[str, ...]] = {}
@@ -233,13 +242,13 @@ class _Plan:
                 self.config,
                 on_failure=self.on_failure,
             )
-        except (TypeError, ValueError) as failure:  # the id is taken, or it is a coroutine function
+        except (TypeError, ValueError) as failure:  # duplicate ID, or a coroutine function
             raise ConfigError([FileProblem(str(failure), self.where)]) from failure
         self.catalog.govern(telemetry)
 
 
 def _load_catalogs(top: Entry, folder: Path, problems: FileProblems) -> Catalog:
-    """Return the catalogs that the file names, or an empty one after reporting what is wrong."""
+    """Load the catalogs listed in the file. On failure, report it and return an empty catalog."""
     given: list[str | os.PathLike[str]] = [
         folder / cell.value if is_path(cell.value) else cell.value for cell in top.items("catalogs")
     ]
@@ -247,7 +256,7 @@ def _load_catalogs(top: Entry, folder: Path, problems: FileProblems) -> Catalog:
         return load(*given)
     except CatalogError as failure:
         for problem in failure.faults:
-            # An unknown catalog has no place of its own; report it at this file's key.
+            # An unknown catalog has no location, so report it at the `catalogs` key.
             problems.add(problem.message, problem.where or top.where_of("catalogs"), problem.fix)
     return Catalog(())
 
@@ -302,7 +311,7 @@ def _events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str
     cells = given if isinstance(given, tuple) else (Cell(given, entry.where_of("events")),)
     names: list[str] = []
     for cell in cells:
-        # Without a catalog no pattern matches. Why there is none is reported already.
+        # If the catalogs failed to load, that was already reported and no pattern can match.
         if catalog.documents:
             try:
                 names += catalog.select(cell.value)
@@ -313,7 +322,7 @@ def _events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str
 
 
 def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
-    """Return the function that an entry names, or None after reporting why it can't be used."""
+    """Import the function that an entry names, or report the error and return None."""
     path: str | None = entry.get("handler")
     if path is None:
         return None
@@ -325,16 +334,16 @@ def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
         missing = failure.name if isinstance(failure, ModuleNotFoundError) else None
         if missing is not None and f"{module_name}.".startswith(f"{missing}."):
             fix = "correct its name, or make it importable"
-            problems.add(f"there is no module {missing!r}", where, fix)
+            problems.add(f"no module named {missing!r}", where, fix)
         else:
             reason = f"{type(failure).__name__}: {shorten(str(failure), 200)}"
-            problems.add(f"importing {module_name!r} fails: {reason}", where, "fix that module")
+            problems.add(f"failed to import {module_name!r}: {reason}", where, "fix that module")
         return None
     for attribute in attributes.split("."):
         if not hasattr(found, attribute):
             name = getattr(found, "__name__", type(found).__name__)
             fix = did_you_mean(attribute, dir(found), "correct its name, or define it")
-            problems.add(f"{name!r} has no {attribute!r}", where, fix)
+            problems.add(f"{name!r} has no attribute {attribute!r}", where, fix)
             return None
         found = getattr(found, attribute)
     if not callable(found) or makes_callables(found):
@@ -342,10 +351,10 @@ def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
         fix = "name a function, such as heliograph.handlers:json_line"
         problems.add(f"{path!r} is {what}", where, fix)
         return None
-    # Coroutine functions are refused later, when they are attached.
+    # Coroutine functions are rejected later, when they are attached.
     if not code_flags(found) & COROUTINE and not takes(found, 4):
         message = f"{path!r} can't be called with four arguments"
-        problems.add(message, where, "let it take event, measurements, metadata, config")
+        problems.add(message, where, "it must accept event, measurements, metadata, config")
         return None
     handler: Handler = found
     return handler

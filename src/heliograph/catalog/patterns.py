@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Patterns over event names.
+"""Glob patterns for event names.
 
-A name matches itself. `*` stands for one whole segment, or for any part of one (`queue_*`); `**`
-stands for any number of segments, none included. So `modboss.*.stop` is the stop of every modboss
-operation, and `partisan.membership.**` whatever begins with that.
+A plain name matches itself. `*` matches one whole segment or any part of one (`queue_*`), and `**`
+matches zero or more segments. For example, `modboss.*.stop` matches the stop event of every
+modboss operation, and `partisan.membership.**` matches every name with that prefix.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ if TYPE_CHECKING:
 
 
 def is_glob(pattern: str) -> bool:
-    """Return whether a pattern stands for more than one name."""
+    """Return whether a pattern contains a wildcard."""
     return "*" in pattern
 
 
 def compile_pattern(pattern: str) -> re.Pattern[str]:
-    """Return an expression for the names that `pattern` matches, each with a dot at its end."""
+    """Compile a pattern to a regex. Append a dot to an event name before matching it."""
     parts: list[str] = []
     for segment in pattern.split("."):
         if segment == "**":
-            # Join repeated `**`: they mean the same as one, and would make the regular expression
-            # very slow.
-            if parts[-1:] != [_ANY]:
-                parts.append(_ANY)
+            # Collapse consecutive `**`, which are equivalent to one but cause excessive
+            # backtracking.
+            if parts[-1:] != [_ANY_SEGMENTS]:
+                parts.append(_ANY_SEGMENTS)
         elif segment == "*":
             parts.append(r"[^.]+\.")
         else:
@@ -39,7 +39,7 @@ def compile_pattern(pattern: str) -> re.Pattern[str]:
     return re.compile("".join(parts))
 
 
-_ANY = r"(?:[^.]+\.)*"
+_ANY_SEGMENTS = r"(?:[^.]+\.)*"
 
 
 def suggest(pattern: str, names: Collection[str]) -> str:
@@ -47,28 +47,28 @@ def suggest(pattern: str, names: Collection[str]) -> str:
     if not names:
         return "the catalog has no events"
     segments = pattern.split(".")
-    reached: list[str] = list(names)
+    candidates: list[str] = list(names)
     depth = 0
-    # Find the first segment at which no name matches any more.
+    # Find the first segment that no name matches.
     while depth < len(segments) and segments[depth] != "**":
-        begins = compile_pattern(".".join([*segments[: depth + 1], "**"]))
-        further = [name for name in reached if begins.fullmatch(f"{name}.")]
+        prefix_regex = compile_pattern(".".join([*segments[: depth + 1], "**"]))
+        further = [name for name in candidates if prefix_regex.fullmatch(f"{name}.")]
         if not further:
             break
-        reached = further
+        candidates = further
         depth += 1
     if depth == len(segments):
         return f"did you mean {f'{pattern}.**'!r}?"
     if not is_glob(pattern) and (near := did_you_mean(pattern, names)):
         return near
-    begun = ".".join(segments[:depth])
+    prefix = ".".join(segments[:depth])
     following = dict.fromkeys(
-        name.split(".")[depth] for name in reached if name.count(".") >= depth
+        name.split(".")[depth] for name in candidates if name.count(".") >= depth
     )
     near = did_you_mean(segments[depth], following)
     if near:
         return f"at {segments[depth]!r}: {near}"
     if not following:
-        return f"nothing is below {begun!r}"
+        return f"there are no events under {prefix!r}"
     listed = listing(following)
-    return f"below {begun!r} are {listed}" if begun else f"names begin with {listed}"
+    return f"available under {prefix!r}: {listed}" if prefix else f"event names start with {listed}"

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The names that OpenTelemetry's semantic conventions define.
+"""Attribute and metric names defined by the OpenTelemetry semantic conventions.
 
-`semconv.json` holds the names and types of every attribute and the names of every metric that the
-conventions define, deprecated ones included: such a name is never free again. The file states its
-source and version; `load` is its only reader.
+`semconv.json` lists the name and type of every attribute and the name of every metric. It includes
+deprecated names, because they stay reserved. The file records its source and version, and is only
+read by `load`.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class SemanticConventions:
-    """One version of the semantic conventions, as far as names go."""
+    """The names in one version of the semantic conventions."""
 
     source: str
     version: str
     attributes: Mapping[str, str]
-    """Type by name: string, int, double, boolean, any, or the first two with `[]`."""
+    """Types by attribute name: string, int, double, boolean, any, string[] or int[]."""
     templates: Mapping[str, str]
-    """Type by prefix, for attributes whose last segment the user chooses."""
+    """Types by prefix, for template attributes, whose last segment is chosen by the user."""
     deprecated_attributes: Mapping[str, str]
-    """What stands in for each; empty if nothing does."""
+    """The replacement for each deprecated attribute, or an empty string if there is none."""
     metrics: frozenset[str]
     deprecated_metrics: Mapping[str, str]
     namespaces: frozenset[str]

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Attributes that several fields have, perhaps in several catalogs.
+"""Conflict detection for attributes that several fields share, possibly across catalogs.
 
-A database has one column for an attribute, so all its fields have one type. What one of them calls
-sensitive stays in the process, whatever the others say.
+A backend stores an attribute in one column, so all fields with that attribute must have the same
+type. If any of them is sensitive, the attribute is redacted for all of them.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ _log: Final = logging.getLogger("heliograph.catalog")
 _logged: Final = set[str]()
 
 
-def disagreements(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec, FieldSpec, str]]:
-    """Yield two fields that contradict each other about their attribute, and how they do."""
+def attribute_conflicts(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec, FieldSpec, str]]:
+    """Yield each pair of fields that conflict over an attribute, with an error message."""
     first: dict[str, FieldSpec] = {}
     for field in fields:
         if field.attribute is None or (not field.sensitive and attribute_type(field) is None):
@@ -40,10 +40,13 @@ def disagreements(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec, Fiel
             for each in (other, field)
         )
         if other.sensitive != field.sensitive:
-            said = ("sensitive", "public") if other.sensitive else ("public", "sensitive")
-            message = f"is {said[0]} in {one} and {said[1]} in {two}; say the same in both"
+            levels = ("sensitive", "public") if other.sensitive else ("public", "sensitive")
+            message = (
+                f"is {levels[0]} in {one} and {levels[1]} in {two}; use the same sensitivity in "
+                "both"
+            )
         elif field.sensitive:
-            continue  # its type stays in the process, too
+            continue  # never exported, so the type doesn't matter
         else:
             message = (
                 f"is of type {other.type} in {one} and of type {field.type} in {two}; "
@@ -53,27 +56,28 @@ def disagreements(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec, Fiel
 
 
 def agreed(documents: Sequence[Document]) -> tuple[Document, ...]:
-    """Return catalogs of which none exports what another one calls sensitive.
+    """Return the catalogs with each attribute marked sensitive in all if it is sensitive in any.
 
-    Contradictions are logged, each once in the life of the process: a program must start with them.
+    Conflicts are logged once per process rather than raised, because they must not prevent the
+    application from starting.
     """
     fields = [field for document in documents for field in document.fields.values()]
-    found = [each for each in disagreements(fields) if each[0].catalog != each[1].catalog]
+    found = [each for each in attribute_conflicts(fields) if each[0].catalog != each[1].catalog]
     if not found:
         return tuple(documents)
     for _, field, message in found:
         if message not in _logged:
             _logged.add(message)
             _log.warning("%s: %s", field.where, message)
-    secret = frozenset(field.attribute for field in fields if field.sensitive) - {None}
-    return tuple([_without(document, secret) for document in documents])
+    sensitive = frozenset(field.attribute for field in fields if field.sensitive) - {None}
+    return tuple([_mark_sensitive(document, sensitive) for document in documents])
 
 
-def _without(document: Document, secret: AbstractSet[str | None]) -> Document:
-    """Return a catalog in which fields with these attributes are sensitive."""
+def _mark_sensitive(document: Document, sensitive: AbstractSet[str | None]) -> Document:
+    """Return a copy of a catalog in which the fields with the given attributes are sensitive."""
 
     def hide(field: FieldSpec) -> FieldSpec:
-        if field.sensitive or field.attribute not in secret:
+        if field.sensitive or field.attribute not in sensitive:
             return field
         return replace(field, sensitive=True, context=field.context and "local")
 
@@ -90,18 +94,20 @@ def _without(document: Document, secret: AbstractSet[str | None]) -> Document:
         return replace(spec, start=start, stop=stop, exception=exception)
 
     def metric(spec: MetricSpec) -> MetricSpec:
-        return replace(spec, tags=tuple([tag for tag in spec.tags if tag.attribute not in secret]))
+        return replace(
+            spec, tags=tuple([tag for tag in spec.tags if tag.attribute not in sensitive])
+        )
 
     return replace(
         document,
-        fields=_each(document.fields, hide),
-        events=_each(document.events, event),
-        spans=_each(document.spans, span),
-        metrics=_each(document.metrics, metric),
+        fields=_map_values(document.fields, hide),
+        events=_map_values(document.events, event),
+        spans=_map_values(document.spans, span),
+        metrics=_map_values(document.metrics, metric),
     )
 
 
-def _each(
+def _map_values(
     entries: Mapping[str, _Entry], change: Callable[[_Entry], _Entry]
 ) -> Mapping[str, _Entry]:
     return MappingProxyType({name: change(entry) for name, entry in entries.items()})

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names of spans that are made of their fields, such as `{method} {route}`."""
+"""Span name templates with field placeholders, such as `{method} {route}`."""
 
 from __future__ import annotations
 
@@ -11,35 +11,35 @@ if TYPE_CHECKING:
 
     from heliograph.catalog.model import FieldSpec, SpanSpec
 
-_FIELD: Final = re.compile(r"\{(\w+)\}")
+_PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
 _TYPES: Final = frozenset({"string", "int", "bool"})
-_LONGEST: Final = 256  # characters
+_MAX_NAME_LENGTH: Final = 256
 
 
 def fields_in_name(span: SpanSpec) -> dict[str, FieldSpec | None]:
-    """Return the fields that a span's name is made of; None for those that no event has."""
+    """Return the fields in a span's name template. A field that no event carries maps to None."""
     known = {use.field.name: use.field for event in span.events for use in event.metadata}
-    return {name: known.get(name) for name in _FIELD.findall(span.span_name or "")}
+    return {name: known.get(name) for name in _PLACEHOLDER.findall(span.span_name or "")}
 
 
-def problems_of_name(span: SpanSpec) -> Iterator[str]:
-    """Say why fields can't be in a span's name, each with the fix."""
+def name_template_errors(span: SpanSpec) -> Iterator[str]:
+    """Yield an error message, with a hint, for each field that is unsuitable for a span name."""
     for name, field in fields_in_name(span).items():
         if field is None:
-            yield f"no event of the span carries {name!r}; name a field of its metadata"
+            yield f"no event of the span carries {name!r}; use one of its metadata fields"
         elif field.sensitive:
-            yield f"{name!r} is sensitive; name another field"
+            yield f"{name!r} is sensitive; use another field"
         elif field.type not in _TYPES:
-            yield f"{name!r} is of type {field.type}; name a text"
+            yield f"{name!r} is of type {field.type}; use a string, int or bool field"
         elif field.high_cardinality:
             yield (
-                f"{name!r} has too many values, and each would be an operation of its own; name "
-                "what few spans differ by, such as the route instead of the address"
+                f"{name!r} has high cardinality, so each value would become a separate operation; "
+                "use a low-cardinality field, such as the route instead of the URL"
             )
 
 
 def naming_keys(span: SpanSpec) -> dict[str, str]:
-    """Return the keys of the fields whose values go into a span's name, by the fields' names."""
+    """Map the name of each usable field in a span's name template to its metadata key."""
     return {
         name: field.key
         for name, field in fields_in_name(span).items()
@@ -48,9 +48,9 @@ def naming_keys(span: SpanSpec) -> dict[str, str]:
 
 
 def namer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | None:
-    """Return what names a span by the metadata of its last event; None if its name is fixed.
+    """Return a function that renders a span's name from its metadata, or None for a fixed name.
 
-    A field without a value leaves no gap. If nothing is left, the span has its name in the catalog.
+    Missing values are omitted. If the result is empty, the span's name in the catalog is used.
     """
     keys = naming_keys(span)
     if not keys:
@@ -64,20 +64,20 @@ def namer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | None:
             given = metadata.get(keys[found[1]])
             return "" if given is None else str(given)
 
-        return shortened(_FIELD.sub(value, template)) or span.name
+        return shortened(_PLACEHOLDER.sub(value, template)) or span.name
 
     return name_of
 
 
 def shortened(name: str) -> str:
-    """Return a filled template as a name: without the gaps of absent values, and not endless."""
-    return " ".join(name.split())[:_LONGEST]
+    """Collapse the whitespace left by missing values, and truncate the name."""
+    return " ".join(name.split())[:_MAX_NAME_LENGTH]
 
 
 def template_of_attributes(span: SpanSpec) -> str | None:
-    """Return the template of a span's name by attributes, such as `pay by {shop.payment}`.
+    """Return a span's name template in terms of attributes, such as `pay by {shop.payment}`.
 
-    None if its name is fixed. Receivers know the attributes of a span, not its fields.
+    Receivers only know a span's attributes, not its fields. The result is None for a fixed name.
     """
     if namer(span) is None:
         return None
@@ -87,4 +87,4 @@ def template_of_attributes(span: SpanSpec) -> str | None:
         field = fields[found[1]]
         return found[0] if field is None else f"{{{field.attribute or field.name}}}"
 
-    return _FIELD.sub(attribute, span.span_name or "")
+    return _PLACEHOLDER.sub(attribute, span.span_name or "")

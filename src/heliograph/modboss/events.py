@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 class Nothing(TypedDict):
-    """What an event without measurements, or without metadata, carries."""
+    """The measurements or metadata of an event that has none."""
 
 
 class ValueUndecodedMetadata(TypedDict):
@@ -171,9 +171,9 @@ class PollValueReturnedMetadata(PollMissedMetadata):
 
 class ReadStartMeasurements(TypedDict):
     system_time: int
-    """Wall clock at the event, since the epoch (`ns`)."""
+    """Wall-clock time of the event, since the epoch (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class ReadStartMetadata(TypedDict):
@@ -194,7 +194,7 @@ class ReadStartMetadata(TypedDict):
     unit_id: NotRequired[int]
     """Modbus unit ID, from 0 to 255."""
     telemetry_span_context: Any
-    """What a span's start, stop and exception have in common; unique in the process."""
+    """Token that correlates a span's start, stop and exception; unique per process."""
 
 
 class ReadStopMeasurements(TypedDict):
@@ -211,9 +211,9 @@ class ReadStopMeasurements(TypedDict):
     largest_gap: int
     """Largest single gap bridged (`{address}`)."""
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class ReadStopMetadata(ReadStartMetadata):
@@ -224,9 +224,9 @@ class ReadStopMetadata(ReadStartMetadata):
 
 class ReadExceptionMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
     batches: NotRequired[int]
     """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: NotRequired[int]
@@ -243,11 +243,11 @@ class ReadExceptionMeasurements(TypedDict):
 
 class ReadExceptionMetadata(ReadStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     result: NotRequired[Ok[Any] | Error[Any]]
     """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
     values."""
@@ -290,16 +290,16 @@ class WriteStopMeasurements(TypedDict):
     objects_requested: int
     """Registers, coils or inputs in the attempted batches, excluding gaps (`{object}`)."""
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class WriteExceptionMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
     batches: NotRequired[int]
     """Batches attempted, including a failed one but not retries (`{batch}`)."""
     total_attempts: NotRequired[int]
@@ -372,9 +372,9 @@ class ReadCallbackStopMeasurements(TypedDict):
     largest_gap: int
     """Largest single gap bridged (`{address}`)."""
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class ReadCallbackStopMetadata(ReadCallbackStartMetadata):
@@ -387,9 +387,9 @@ class ReadCallbackStopMetadata(ReadCallbackStartMetadata):
 
 class ReadCallbackExceptionMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
     gap_addresses_read: NotRequired[int]
     """Gap addresses read and discarded (`{address}`)."""
     largest_gap: NotRequired[int]
@@ -398,11 +398,11 @@ class ReadCallbackExceptionMeasurements(TypedDict):
 
 class ReadCallbackExceptionMetadata(ReadCallbackStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     result: NotRequired[Ok[Any] | Error[Any]]
     """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
     values."""
@@ -458,9 +458,9 @@ class ReadCallbackHandle(Protocol):
 
 class WriteCallbackStopMeasurements(TypedDict):
     duration: int
-    """Time the operation took (`ns`)."""
+    """Duration of the operation (`ns`)."""
     monotonic_time: int
-    """Monotonic clock at the event (`ns`)."""
+    """Monotonic time of the event (`ns`)."""
 
 
 class WriteCallbackHandle(Protocol):
@@ -543,7 +543,7 @@ class ServeStartMetadata(TypedDict):
     ]
     """Name of the Modbus function."""
     telemetry_span_context: Any
-    """What a span's start, stop and exception have in common; unique in the process."""
+    """Token that correlates a span's start, stop and exception; unique per process."""
 
 
 class ServeStopMetadata(ServeStartMetadata):
@@ -556,11 +556,11 @@ class ServeStopMetadata(ServeStartMetadata):
 
 class ServeExceptionMetadata(ServeStartMetadata):
     kind: Literal["error", "exit", "cancelled"]
-    """How the operation was left: by an error, by an exit, or cancelled."""
+    """How the operation was interrupted: by an error, an exit or cancellation."""
     reason: BaseException
-    """The exception itself."""
+    """The exception object."""
     stacktrace: "StackSummary"
-    """The frames between the place that caught the exception and its origin."""
+    """Stack frames from where the exception was caught to where it was raised."""
     result: NotRequired[Ok[Any] | Error[Any]]
     """`Ok(value)` or `Error(reason)`, with an operation's return value or a callback's raw
     values."""

@@ -99,8 +99,14 @@ def test_nothing_changed() -> None:
         ("sensitivity: sensitive", "note: x", "additive", "fields.secret", "may be exported"),
         (ORDER, ORDER.replace("{", "{sensitivity: sensitive, "), "breaking", "fields.order", ""),
         (ORDER, ORDER.replace("{", "{cardinality: high, "), "additive", "fields.order", "of high"),
-        ("cash]", "cash, coin]", "additive", "fields.method", "may have the values 'coin' too"),
-        ("[card, cash]", "[card]", "breaking", "fields.method", "no longer has the values 'cash'"),
+        ("cash]", "cash, coin]", "additive", "fields.method", "now also allows the values 'coin'"),
+        (
+            "[card, cash]",
+            "[card]",
+            "breaking",
+            "fields.method",
+            "no longer allows the values 'cash'",
+        ),
         (", values: [card, cash]", "", "breaking", "fields.method", "no longer a closed set"),
         (
             ORDER,
@@ -122,7 +128,7 @@ def test_nothing_changed() -> None:
             ORDER.replace("{", "{deprecated: {renamed_to: method}, "),
             "additive",
             "fields.order",
-            "is deprecated in favour of method",
+            "is deprecated in favor of method",
         ),
         # events
         (
@@ -305,7 +311,9 @@ def test_keeping_exception_texts_in_breaks_their_readers() -> None:
     found = diff(document(spoken), document(silent))
 
     assert found.impact == "breaking"
-    assert "of exceptions only the class is exported now" in {c.reason for c in found.changes}
+    assert "exception messages and stack traces are now redacted" in {
+        c.reason for c in found.changes
+    }
     assert diff(document(silent), document(spoken)).impact == "additive"
 
 
@@ -357,7 +365,7 @@ def test_other_events_that_end_a_series_are_additive() -> None:
     [change] = diff(document(last), document(ended)).changes
 
     assert (change.impact, change.path) == ("additive", "metrics.shop.order.amount")
-    assert change.reason == "other events end its series"
+    assert change.reason == "different events remove its series"
 
 
 def test_exporting_every_value_is_additive() -> None:
@@ -379,7 +387,7 @@ def test_combining_workers_otherwise_is_additive() -> None:
 
     assert (change.impact, change.reason) == (
         "additive",
-        "workers are combined by 'max', by 'last' before",
+        "worker aggregation 'last' is now 'max'",
     )
 
 
@@ -419,8 +427,8 @@ def test_an_exception_that_is_no_failure_now_breaks_alerts() -> None:
     [breaking, additive] = diff(expecting, other).changes
 
     assert (breaking.impact, breaking.path) == ("breaking", "spans.shop.payment")
-    assert breaking.reason.startswith("OSError: no failure now")
-    assert (additive.impact, additive.reason) == ("additive", "KeyError: a failure now")
+    assert breaking.reason.startswith("OSError: no longer counts as a failure")
+    assert (additive.impact, additive.reason) == ("additive", "KeyError: now counts as a failure")
 
 
 def test_a_catalog_that_comes_is_additive_and_one_that_goes_is_breaking() -> None:
@@ -446,18 +454,21 @@ def test_the_fields_of_a_catalog_without_events_are_compared() -> None:
 
     for new, reason in (
         ("order: {type: int", "type string is now int"),
-        ("number: {type: string", "removed: catalogs that take it do not load"),
+        ("number: {type: string", "removed: catalogs that use it fail to load"),
         (
             "order: {sensitivity: sensitive, type: string",
-            "is sensitive now: not exported, and catalogs that split a metric by it do not load",
+            "is now sensitive: it is not exported, and catalogs that use it as a tag fail to load",
         ),
         (
             "order: {cardinality: high, type: string",
-            "is of high cardinality now: catalogs that split a metric by it do not load",
+            "now has high cardinality: catalogs that use it as a tag fail to load",
         ),
         (
             "order: {values: [a], type: string",
-            "its values are a closed set now: catalogs with a metric of other values do not load",
+            (
+                "is now restricted to a list of values: catalogs that filter on other values "
+                "fail to load"
+            ),
         ),
     ):
         found = diff(common, document(COMMON.replace("order: {type: string", new)))
@@ -481,7 +492,7 @@ BOUND = f"{COMMON}events: {{common.seen: {{brief: X}}}}\n"
             "context: baggage, key: client, attribute: common.tenant",
             "is bound as 'client'",
         ),
-        ("context: baggage", "context: local", "other services no longer get it"),
+        ("context: baggage", "context: local", "it no longer propagates to other services"),
     ],
 )
 def test_a_bound_field_that_is_lost_breaks_others(old: str, new: str, reason: str) -> None:
@@ -536,8 +547,8 @@ def test_an_old_name_kept_as_an_alias_is_additive() -> None:
 
     assert result.impact == "additive"
     assert (
-        "is deprecated in favour of shop.order.lost: "
-        "handlers attached without a catalog, and queries of a backend, have to name that"
+        "is deprecated in favor of shop.order.lost: "
+        "backend queries and handlers attached without a catalog must use the new name"
     ) in {each.reason for each in result.changes}
 
 
@@ -639,7 +650,7 @@ def test_the_metrics_of_a_renamed_attribute_are_named() -> None:
 
     reasons = {(change.path, change.reason) for change in diff(document(), document(text)).changes}
 
-    label = "tag 'method' is the label shop_way in Prometheus, shop_method before"
+    label = "tag 'method' is the label shop_way in Prometheus instead of shop_method"
     assert ("metrics.shop.payment.duration", label) in reasons
 
 
@@ -663,5 +674,5 @@ def test_a_new_tag_splits_the_sum_that_an_alert_compares(metric: str, impact: Im
 
     assert result.impact == impact
     assert impact == "additive" or result.changes[0].reason == (
-        "compares each method by itself: it may fire no more"
+        "is now evaluated separately for each method, so it may stop firing"
     )

@@ -384,9 +384,9 @@ def test_findings(project: Project, source: str, expected: list[tuple[str, str]]
     ("source", "words"),
     [
         ("execute('shop.order.plaecd')", "did you mean 'shop.order.placed'"),
-        ("execute('unheard.of')", "declare it, or name the catalog that does"),
-        ("execute('shop.payment')", "a span has that name"),
-        ("span('shop.order.placed')", "a point event has that name"),
+        ("execute('unheard.of')", "declare it, or specify the catalog that does"),
+        ("execute('shop.payment')", "that name is a span"),
+        ("span('shop.order.placed')", "that name is a point event"),
         ("execute(f'store.{x}')", "'store.*' matches nothing in any catalog"),
         ("execute('shop.order.made')", "use 'shop.order.placed'"),
         ("execute('shop.order.lost')", "deprecated: Nothing is lost any more"),
@@ -554,7 +554,7 @@ def test_a_file_named_twice_is_read_once(project: Project) -> None:
 
 
 def test_a_path_that_does_not_exist_is_an_error(tmp_path: Path) -> None:
-    with pytest.raises(FileNotFoundError, match="no such file or folder"):
+    with pytest.raises(FileNotFoundError, match="no such file or directory"):
         scan([tmp_path / "nowhere"], [])
 
 
@@ -607,10 +607,10 @@ def test_a_handler_of_an_event_that_nothing_executes_is_an_error(project: Projec
         (21, "shop.visit.ended"),
     ]
     assert found[0].message == (
-        "nothing executes the event 'shop.order.shiped', to which a handler is attached; "
+        "a handler is attached to the event 'shop.order.shiped', which is never emitted; "
         "did you mean 'shop.order.shipped', 'shop.order.placed' or 'shop.order.lost'?"
     )
-    assert "it is called 'shop.order.placed' now" in found[4].message
+    assert "it was renamed to 'shop.order.placed'" in found[4].message
     assert all(each.kind != "handler" for each in result.executions)
 
 

@@ -28,8 +28,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
     [
         pytest.param(
             "catalog: shop\n",
-            "shop.yaml:1:1: missing 'version'; add version: its semantic version\n"
-            "shop.yaml:1:1: missing 'brief'; add brief: what it is, in one line",
+            "shop.yaml:1:1: missing 'version'; add version: semantic version of the catalog\n"
+            "shop.yaml:1:1: missing 'brief'; add brief: one-line description",
             id="a key missing at the top",
         ),
         pytest.param(
@@ -93,7 +93,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "schema_url: shop\n",
-            "shop.yaml:4:1: 'shop' is not an http or https address in schema_url; write it "
+            "shop.yaml:4:1: 'shop' is not an http or https URL in schema_url; write it "
             "like https://example.org/shop/1.0.0",
             id="a schema_url that is none",
         ),
@@ -128,9 +128,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  Amount: {type: int, brief: A}\n",
-            "shop.yaml:5:3: 'Amount' is not a field's name in fields.Amount; write it like "
-            "order_id",
-            id="a field's name in capitals",
+            "shop.yaml:5:3: 'Amount' is not a field name in fields.Amount; write it like order_id",
+            id="a field name in capitals",
         ),
         pytest.param(
             "fields:\n  a: {type: strng, brief: A}\n",
@@ -140,24 +139,26 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  a: {}\n",
-            "shop.yaml:5:3: missing 'type' in fields.a; add type: what its values are\n"
-            "shop.yaml:5:3: missing 'brief' in fields.a; add brief: what it is, in one line",
+            "shop.yaml:5:3: missing 'type' in fields.a; add type: data type\n"
+            "shop.yaml:5:3: missing 'brief' in fields.a; add brief: one-line description",
             id="a field without type and brief",
         ),
         pytest.param(
             "fields:\n  duration: {type: int, brief: A}\n",
             "shop.yaml:5:3: 'duration' is a standard field in fields.duration; remove it if you "
-            "mean 'time the operation took', else rename yours",
+            "mean 'duration of the operation', otherwise rename your field",
             id="a standard field declared",
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, unit: seconds}\n",
-            "shop.yaml:5:28: 'seconds' is no UCUM code in fields.a.unit; did you mean 's'?",
+            "shop.yaml:5:28: 'seconds' is not a valid UCUM code in fields.a.unit; did you "
+            "mean 's'?",
             id="a unit in words",
         ),
         pytest.param(
             'fields:\n  a: {type: int, brief: A, unit: "{order"}\n',
-            "shop.yaml:5:28: '{order' is no UCUM code in fields.a.unit; did you mean '{order}'?",
+            "shop.yaml:5:28: "
+            "'{order' is not a valid UCUM code in fields.a.unit; did you mean '{order}'?",
             id="a unit whose brace is open",
         ),
         pytest.param(
@@ -169,13 +170,13 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         pytest.param(
             "fields:\n  a: {type: int, brief: A, values: [1, two]}\n",
             "shop.yaml:5:40: the text 'two' is not of type int in fields.a.values; change "
-            "it, or the field's type",
+            "the value or the field's type",
             id="a value of another type",
         ),
         pytest.param(
             "fields:\n  a: {type: map, brief: A, values: [1]}\n",
-            "shop.yaml:5:28: the values of a field of type map cannot be listed in "
-            "fields.a.values; remove them",
+            "shop.yaml:5:28: 'values' is not supported for a field of type map in "
+            "fields.a.values; remove it",
             id="values of a map",
         ),
         pytest.param(
@@ -202,8 +203,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             'fields:\n  a: {type: "int[]", brief: A, examples: [[1, b]]}\n',
-            "shop.yaml:5:47: the text 'b' is not of type int in fields.a.examples[0]; change "
-            "it, or the field's type",
+            "shop.yaml:5:47: the text 'b' is not of type int in fields.a.examples[0]; "
+            "change the value or the field's type",
             id="an example's element of another type",
         ),
         pytest.param(
@@ -252,23 +253,23 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "metadata: [schema]",
             "metadata: [duration]",
-            "shop.yaml:23:41: standard measurement 'duration' among the metadata in "
+            "shop.yaml:23:41: standard measurement 'duration' is listed under metadata in "
             "spans.shop.sale.metadata; move it to measurements",
             id="a standard measurement as metadata",
         ),
         pytest.param(
             "[amount, took]",
             "[reason]",
-            "shop.yaml:18:20: standard metadata 'reason' among the measurements in "
+            "shop.yaml:18:20: standard metadata 'reason' is listed under measurements in "
             "events.shop.order.measurements; move it to metadata",
             id="standard metadata as a measurement",
         ),
         pytest.param(
             "metadata: [schema]",
             'metadata: ["schema!"]',
-            "shop.yaml:23:41: 'schema!' is not a field's name, perhaps with ? in "
+            "shop.yaml:23:41: 'schema!' is not a field name, optionally followed by ? in "
             "spans.shop.sale.metadata[0]; write it like order_id",
-            id="a field's name of another form",
+            id="a field name of another form",
         ),
         pytest.param(
             "metadata: [schema]",
@@ -302,14 +303,14 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
             "[amount, took]",
             "[schema]",
             "shop.yaml:18:20: measurement 'schema' is of type string in "
-            "events.shop.order.measurements; measure a number; other things belong in metadata",
+            "events.shop.order.measurements; measurements must be numeric, so move it to metadata",
             id="a measurement that is text",
         ),
         pytest.param(
             "shop.old:",
             "shop.sale.start:",
-            "shop.yaml:23:3: second event 'shop.sale.start' (first in line 20) in "
-            "spans.shop.sale; a span declares its start, stop and exception itself",
+            "shop.yaml:23:3: duplicate event 'shop.sale.start' (first declared on line 20) in "
+            "spans.shop.sale; a span implicitly declares its start, stop and exception events",
             id="an event that a span declares",
         ),
         pytest.param(
@@ -350,15 +351,13 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "{brief: A sale,",
             "{deprecated: {note: Sell otherwise},",
-            "shop.yaml:23:3: missing 'brief' in spans.shop.sale; add brief: what it is, in "
-            "one line",
+            "shop.yaml:23:3: missing 'brief' in spans.shop.sale; add brief: one-line description",
             id="a deprecated span without a brief",
         ),
         pytest.param(
             "brief: An order was placed",
             "deprecated: {note: Order otherwise}",
-            "shop.yaml:16:3: missing 'brief' in events.shop.order; add brief: what it is, in "
-            "one line",
+            "shop.yaml:16:3: missing 'brief' in events.shop.order; add brief: one-line description",
             id="a deprecated event without a brief",
         ),
         pytest.param(
@@ -371,8 +370,8 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "renamed_to: shop.order",
             "renamed_to: shop.old",
-            "shop.yaml:20:27: renamed in a circle (shop.old, shop.old) in "
-            "events.shop.old.deprecated.renamed_to; one event of these must be the present one",
+            "shop.yaml:20:27: circular rename (shop.old, shop.old) in "
+            "events.shop.old.deprecated.renamed_to; remove renamed_to from the current event",
             id="an old name that leads to itself",
         ),
         pytest.param(
@@ -380,24 +379,24 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
             "  shop.a: {deprecated: {renamed_to: shop.b}}\n"
             "  shop.b: {deprecated: {renamed_to: shop.a}}\n"
             "spans:",
-            "shop.yaml:22:25: renamed in a circle (shop.a, shop.b, shop.a) in "
-            "events.shop.a.deprecated.renamed_to; one event of these must be the present one\n"
-            "shop.yaml:23:25: renamed in a circle (shop.a, shop.b, shop.a) in "
-            "events.shop.b.deprecated.renamed_to; one event of these must be the present one",
+            "shop.yaml:22:25: circular rename (shop.a, shop.b, shop.a) in "
+            "events.shop.a.deprecated.renamed_to; remove renamed_to from the current event\n"
+            "shop.yaml:23:25: circular rename (shop.a, shop.b, shop.a) in "
+            "events.shop.b.deprecated.renamed_to; remove renamed_to from the current event",
             id="old names in a circle",
         ),
         pytest.param(
             "spans:",
             "  shop.a: {deprecated: {renamed_to: shop.old}}\nspans:",
-            "shop.yaml:22:25: 'shop.old' is an old name itself in "
-            "events.shop.a.deprecated.renamed_to; write renamed_to: shop.order",
+            "shop.yaml:22:25: 'shop.old' has also been renamed in "
+            "events.shop.a.deprecated.renamed_to; use renamed_to: shop.order",
             id="an old name that leads to an old name",
         ),
         pytest.param(
             "{deprecated: {renamed_to: shop.order}}",
             "{measurements: [amount], deprecated: {renamed_to: shop.order}}",
-            "shop.yaml:20:14: 'measurements' on an old name in "
-            "events.shop.old.measurements; remove it; an old name has everything from "
+            "shop.yaml:20:14: 'measurements' is not allowed on an alias in "
+            "events.shop.old.measurements; remove it; an alias inherits everything from "
             "shop.order",
             id="an old name with a shape of its own",
         ),
@@ -489,7 +488,7 @@ metrics:
             "metadata: method",
             "14:5: expected a list, found the text",
         ),
-        ("  order_id:", "  order-id:", "6:3: 'order-id' is not a field's name in fields.order-id"),
+        ("  order_id:", "  order-id:", "6:3: 'order-id' is not a field name in fields.order-id"),
         ("  method: {", "  colour: {", "14:26: unknown field 'method' in events.shop.order.placed"),
         (
             "  method: {",

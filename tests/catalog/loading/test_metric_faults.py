@@ -35,14 +35,14 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.sale",
-            "shop.yaml:25:50: unknown event 'shop.sale' in metrics.shop.m.event; say which "
-            "of shop.sale.start, shop.sale.stop, shop.sale.exception",
+            "shop.yaml:25:50: unknown event 'shop.sale' in metrics.shop.m.event; specify "
+            "one of shop.sale.start, shop.sale.stop, shop.sale.exception",
             id="a span for an event",
         ),
         pytest.param(
             "instrument: counter, event: shop.old",
-            "shop.yaml:25:50: event 'shop.old' is an old name in metrics.shop.m.event; write "
-            "shop.order",
+            "shop.yaml:25:50: event 'shop.old' has been renamed in metrics.shop.m.event; "
+            "use shop.order",
             id="an old name for an event",
         ),
         pytest.param(
@@ -64,7 +64,7 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: histogram, event: shop.order",
-            "shop.yaml:25:3: histogram without a measurement in metrics.shop.m; add "
+            "shop.yaml:25:3: histogram requires a measurement in metrics.shop.m; add "
             "measurement: NAME",
             id="a histogram of nothing",
         ),
@@ -82,25 +82,27 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: sum, event: shop.sale.stop, measurement: 3",
-            "shop.yaml:25:69: expected a field's name, found the number 3 in "
+            "shop.yaml:25:69: expected a field name, found the number 3 in "
             "metrics.shop.m.measurement; write it like order_id",
             id="a measurement of a faulty form",
         ),
         pytest.param(
             "instrument: sum, event: shop.order, measurement: amount, unit: s",
-            "shop.yaml:25:86: unit 's' cannot be made from 'By', the unit of 'amount' in "
-            "metrics.shop.m.unit; write one of By, KiBy, MiBy, GiBy, TiBy, kBy, MBy, GBy, TBy",
+            "shop.yaml:25:86: unit 's' cannot be converted from 'By', the unit of 'amount' in "
+            "metrics.shop.m.unit; use one of By, KiBy, MiBy, GiBy, TiBy, kBy, MBy, GBy, TBy",
             id="a unit of another kind",
         ),
         pytest.param(
             "instrument: sum, event: shop.order, measurement: took, unit: seconds",
-            "shop.yaml:25:84: 'seconds' is no UCUM code in metrics.shop.m.unit; did you mean 's'?",
+            "shop.yaml:25:84: 'seconds' is not a valid UCUM code in metrics.shop.m.unit; "
+            "did you mean 's'?",
             id="a metric's unit in words",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, unit: s",
-            "shop.yaml:25:69: unit 's' on a counter in metrics.shop.m.unit; a counter counts "
-            'events: write 1, or what it counts, such as "{request}"',
+            "shop.yaml:25:69: invalid unit 's' for a counter in metrics.shop.m.unit; a "
+            "counter counts "
+            'events, so use 1 or an annotation such as "{request}"',
             id="a counter's unit",
         ),
         pytest.param(
@@ -130,7 +132,7 @@ def faults(text: str) -> str:
         pytest.param(
             "instrument: counter, event: shop.other, tags: [schema]",
             "shop.yaml:25:76: event 'shop.other' has no metadata 'schema' in "
-            "metrics.shop.m.tags; write other, the field whose key that is",
+            "metrics.shop.m.tags; use the field name other instead of its key",
             id="a tag named by its key",
         ),
         pytest.param(
@@ -140,7 +142,7 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: [error.type]",
-            "shop.yaml:25:76: tag 'error.type' on an event with no result and no exception "
+            "shop.yaml:25:76: tag 'error.type' requires an event with a result or an exception "
             "in metrics.shop.m.tags; remove it, or add a field of type result",
             id="error.type where nothing fails",
         ),
@@ -151,20 +153,20 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: [order_id]",
-            "shop.yaml:25:76: tag 'order_id' has too many values in metrics.shop.m.tags; "
-            "remove it, or declare cardinality: low if its values are few",
+            "shop.yaml:25:76: tag 'order_id' has high cardinality in metrics.shop.m.tags; "
+            "remove it, or declare cardinality: low if it has few distinct values",
             id="a tag of many values",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: [card]",
-            "shop.yaml:25:76: tag 'card' is sensitive in metrics.shop.m.tags; remove it; it "
-            "may not leave the process",
+            "shop.yaml:25:76: tag 'card' is sensitive in metrics.shop.m.tags; remove it; "
+            "sensitive fields are never exported",
             id="a sensitive tag",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: [items]",
             "shop.yaml:25:76: tag 'items' is of type string[] in metrics.shop.m.tags; a tag "
-            "is text, a number, true or false",
+            "must be a string, a number or a boolean",
             id="a tag that is an array",
         ),
         pytest.param(
@@ -181,8 +183,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, buckets: [1, 3, 2]",
-            "shop.yaml:25:106: bucket 2 is not above 3 in metrics.shop.m.buckets; write "
-            "each bound above the one before",
+            "shop.yaml:25:106: bucket 2 is not above 3 in metrics.shop.m.buckets; list the "
+            "boundaries in increasing order",
             id="buckets that shrink",
         ),
         pytest.param(
@@ -193,20 +195,21 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, buckets: exponental",
-            "shop.yaml:25:90: unknown word for buckets 'exponental' in "
+            "shop.yaml:25:90: unknown bucket type 'exponental' in "
             "metrics.shop.m.buckets; did you mean 'exponential'?",
-            id="a word for buckets",
+            id="a bucket type",
         ),
         pytest.param(
             "instrument: sum, event: shop.order, measurement: took, buckets: [1, 2]",
-            "shop.yaml:25:84: 'buckets' on a sum in metrics.shop.m.buckets; remove it; only "
-            "a histogram has it",
+            "shop.yaml:25:84: 'buckets' is not allowed on a sum in metrics.shop.m.buckets; "
+            "remove it; it only applies to a histogram",
             id="buckets of a sum",
         ),
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, monotonic: true",
-            "shop.yaml:25:90: 'monotonic' on a histogram in metrics.shop.m.monotonic; remove "
-            "it; only a sum has it",
+            "shop.yaml:25:90: 'monotonic' is not allowed on a histogram in "
+            "metrics.shop.m.monotonic; remove "
+            "it; it only applies to a sum",
             id="a monotonic histogram",
         ),
         pytest.param(
@@ -222,20 +225,20 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, keep: {state: opne}",
-            "shop.yaml:25:76: the text 'opne' is not among the values of 'state' in "
+            "shop.yaml:25:76: the text 'opne' is not an allowed value of 'state' in "
             "metrics.shop.m.keep.state; did you mean 'open'?",
             id="a condition's value that is not declared",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, drop: {schema: [a, 3]}",
             "shop.yaml:25:76: the number 3 is not of type string in "
-            "metrics.shop.m.drop.schema; write a string",
+            "metrics.shop.m.drop.schema; use a value of type string",
             id="a condition's value of another type",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, drop: {items: a}",
             "shop.yaml:25:76: condition on 'items', which is of type string[] in "
-            "metrics.shop.m.drop.items; use a field that is text, a number, true or false",
+            "metrics.shop.m.drop.items; use a string, number or boolean field",
             id="a condition on an array",
         ),
         pytest.param(
@@ -246,40 +249,42 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: [schema], ended_by: shop.sale.stop",
-            "shop.yaml:25:85: 'ended_by' on a counter in metrics.shop.m.ended_by; remove it; only "
-            "a last_value has it",
+            "shop.yaml:25:85: 'ended_by' is not allowed on a counter in "
+            "metrics.shop.m.ended_by; remove it; it only applies to a last_value",
             id="a counter that ends",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, readings: true",
-            "shop.yaml:25:69: 'readings' on a counter in metrics.shop.m.readings; remove it; only "
-            "a last_value has it",
+            "shop.yaml:25:69: 'readings' is not allowed on a counter in "
+            "metrics.shop.m.readings; remove it; it only applies to a last_value",
             id="readings of a counter",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, workers: max",
-            "shop.yaml:25:69: 'workers' on a counter in metrics.shop.m.workers; remove it; only "
-            "a last_value has it",
+            "shop.yaml:25:69: 'workers' is not allowed on a counter in "
+            "metrics.shop.m.workers; remove it; it only applies to a last_value",
             id="workers of a counter",
         ),
         pytest.param(
             "instrument: last_value, event: shop.order, measurement: amount, tags: [schema], "
             "ended_by: shop.order",
-            "shop.yaml:25:109: event 'shop.order' both gives the value and ends it in "
+            "shop.yaml:25:109: event 'shop.order' is listed in both 'event' and 'ended_by' in "
             "metrics.shop.m.ended_by; name another event",
             id="a series that its own event ends",
         ),
         pytest.param(
             "instrument: last_value, event: shop.order, measurement: amount, tags: [schema], "
             "ended_by: shop.other",
-            "shop.yaml:25:109: event 'shop.other' carries no tag that says which series it ends in "
-            "metrics.shop.m.ended_by; let it carry one of schema",
+            "shop.yaml:25:109: event 'shop.other' carries none of the tags that identify "
+            "the series to remove in "
+            "metrics.shop.m.ended_by; add one of schema to its metadata",
             id="a series ended by an event without its tags",
         ),
         pytest.param(
             "instrument: last_value, event: shop.order, measurement: amount, "
             "ended_by: shop.sale.stop",
-            "shop.yaml:25:93: event 'shop.sale.stop' carries no tag that says which series it ends "
+            "shop.yaml:25:93: event 'shop.sale.stop' carries none of the tags that identify "
+            "the series to remove "
             "in metrics.shop.m.ended_by; add tags",
             id="a series without tags that ends",
         ),
@@ -291,20 +296,20 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, deprecated: {renamed_to: shop.m}",
-            "shop.yaml:25:82: renamed in a circle (shop.m, shop.m) in "
-            "metrics.shop.m.deprecated.renamed_to; one metric of these must be the present one",
+            "shop.yaml:25:82: circular rename (shop.m, shop.m) in "
+            "metrics.shop.m.deprecated.renamed_to; remove renamed_to from the current metric",
             id="a metric renamed to itself",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: {for: 5m}",
-            "shop.yaml:25:69: alert with no threshold in metrics.shop.m.alert; write above "
-            "or below",
+            "shop.yaml:25:69: alert with no threshold in metrics.shop.m.alert; set either "
+            "above or below",
             id="an alert without a threshold",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: {above: 1, below: 0}",
-            "shop.yaml:25:69: alert with two thresholds in metrics.shop.m.alert; write above "
-            "or below",
+            "shop.yaml:25:69: alert with two thresholds in metrics.shop.m.alert; set either "
+            "above or below",
             id="an alert with two thresholds",
         ),
         pytest.param(
@@ -321,7 +326,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: {above: 1, quantile: 0.5}",
-            "shop.yaml:25:87: quantile of a counter in metrics.shop.m.alert.quantile; only a "
+            "shop.yaml:25:87: 'quantile' is not allowed on a counter in "
+            "metrics.shop.m.alert.quantile; only a "
             "histogram has quantiles",
             id="a quantile of a counter",
         ),
@@ -335,13 +341,14 @@ def faults(text: str) -> str:
         pytest.param(
             "instrument: last_value, event: shop.order, measurement: took, alert: {above: 1, "
             "over: 5m}",
-            "shop.yaml:25:109: 'over' on a last_value in metrics.shop.m.alert.over; remove "
+            "shop.yaml:25:109: 'over' is not allowed on a last_value in "
+            "metrics.shop.m.alert.over; remove "
             "it; the last value is compared",
             id="a rate of a last value",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: {above: 1, over: 5 minutes}",
-            "shop.yaml:25:87: '5 minutes' is not a period in metrics.shop.m.alert.over; "
+            "shop.yaml:25:87: '5 minutes' is not a duration in metrics.shop.m.alert.over; "
             "write it like 30s, 5m or 1h30m",
             id="a period in words",
         ),

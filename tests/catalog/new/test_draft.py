@@ -60,7 +60,7 @@ def test_ten_events_are_named_that_no_catalog_can_declare():
     for number in range(12):
         noted.see(f"Shop sent {number}", {}, {})
 
-    assert len(noted.misnamed) == 10
+    assert len(noted.invalid_names) == 10
 
 
 class Method(enum.StrEnum):
@@ -231,8 +231,8 @@ def test_what_a_catalog_cannot_declare_is_named():
 
     (text,) = noted.catalogs().values()
 
-    assert "# Left out of the measurements: 'size'; emit it as metadata." in text
-    assert "# Left out of the metadata: 'orderId'; a key is of a-z, 0-9 and _" in text
+    assert "# Omitted from the measurements: 'size'; emit it as metadata." in text
+    assert "# Omitted from the metadata: 'orderId'; keys may only contain a-z, 0-9 and _" in text
     assert load_text(text).events["shop.a"].measurements == ()
 
 
@@ -248,8 +248,8 @@ def test_declared_events_are_left_out():
 
 
 def test_limits(monkeypatch):
-    monkeypatch.setattr(draft, "_EVENTS", 1)
-    monkeypatch.setattr(draft, "_MOST", 2)
+    monkeypatch.setattr(draft, "_MAX_EVENTS", 1)
+    monkeypatch.setattr(draft, "_MAX_ITEMS", 2)
 
     def emit(telemetry):
         for name in ("shop.a", "shop.b", "shop.a"):

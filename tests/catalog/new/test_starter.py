@@ -44,22 +44,22 @@ def test_the_starter_shows_every_kind_of_entry() -> None:
 @pytest.mark.parametrize(
     ("name", "words"),
     [
-        ("Shop", "'shop' would do"),
-        ("my-shop", "'my_shop' would do"),
-        ("my__shop", "'my_shop' would do"),
-        ("2shop", "'shop' would do"),
-        ("shop.events", "'shop_events' would do"),
-        ("../shop", "'shop' would do"),
-        ("", "a letter first"),
-        ("12", "a letter first"),
-        ("class", "a word of Python's; 'my_class' would do"),
-        ("http", "semantic conventions use http"),
-        ("otel", "semantic conventions use otel"),
-        ("modboss", "is installed; 'my_modboss' would do"),
+        ("Shop", "try 'shop'"),
+        ("my-shop", "try 'my_shop'"),
+        ("my__shop", "try 'my_shop'"),
+        ("2shop", "try 'shop'"),
+        ("shop.events", "try 'shop_events'"),
+        ("../shop", "try 'shop'"),
+        ("", "starting with a letter"),
+        ("12", "starting with a letter"),
+        ("class", "a Python keyword; try 'my_class'"),
+        ("http", "semantic conventions reserve http"),
+        ("otel", "semantic conventions reserve otel"),
+        ("modboss", "is already installed; try 'my_modboss'"),
     ],
 )
 def test_names_that_cannot_be_a_catalogs(name: str, words: str) -> None:
-    with pytest.raises(ValueError, match="cannot be a catalog's name") as caught:
+    with pytest.raises(ValueError, match="invalid catalog name") as caught:
         render(name)
 
     assert words in str(caught.value)
@@ -75,14 +75,14 @@ def test_it_is_written_into_a_new_file(tmp_path: Path) -> None:
 def test_an_existing_file_is_left_as_it_is(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text("mine", encoding="utf-8")
 
-    with pytest.raises(FileExistsError, match="left as it is"):
+    with pytest.raises(FileExistsError, match="already exists"):
         write("shop", tmp_path)
 
     assert (tmp_path / "shop.yaml").read_text(encoding="utf-8") == "mine"
 
 
 def test_a_bad_name_makes_no_folder(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="catalog's name"):
+    with pytest.raises(ValueError, match="invalid catalog name"):
         write("Shop", tmp_path / "catalogs")
 
     assert list(tmp_path.iterdir()) == []

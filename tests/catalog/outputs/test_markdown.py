@@ -79,16 +79,13 @@ def test_every_link_has_its_target(any_document: Document) -> None:
     "line",
     [
         "| `count` | `{order}` | int | `shop.count` | How many |",
-        (
-            "| `amount` (may be absent) | `EUR` | float | `shop.amount` "
-            "| What it costs. Such as `12` |"
-        ),
+        ("| `amount` (optional) | `EUR` | float | `shop.amount` | What it costs. Examples: `12` |"),
         (
             "| `order_id` | string | `shop.order_id` | high | public "
-            "| Number of the order. Such as `A-17` |"
+            "| Number of the order. Examples: `A-17` |"
         ),
-        "Becomes a log event of severity info. Stability: development.",
-        "Becomes a span named `shop.checkout`, of kind internal. Stability: development.",
+        "Exported as a log record with severity info. Stability: development.",
+        "Exported as a span named `shop.checkout`, of kind internal. Stability: development.",
         "| Instrument | sum (counter) |",
         "| Event | [`shop.order.placed`](#event-shop.order.placed) |",
         "| Measurement | `count` |",
@@ -102,7 +99,7 @@ def test_a_page_says(shop: Document, line: str) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "Becomes no log event. Stability: beta.",
+        "Not logged. Stability: beta.",
         "Deprecated. Gone",
         "Deprecated. Work no more",
         "Note: \\# A note (with a mark).",
@@ -116,7 +113,7 @@ def test_a_page_says(shop: Document, line: str) -> None:
         "| `secret_trace` | stacktrace | none | low | sensitive | Where it failed |",
         "| `level` | int | `all.level` | low | public | A level. One of `-1`, `0`, `1` |",
         "| `flag` | bool | `all.flag` | low | public | A flag. One of `true`, `false` |",
-        "| `kept` | map | `all.kept` | high | public | A map. Such as `[1, 2]` |",
+        "| `kept` | map | `all.kept` | high | public | A map. Examples: `[1, 2]` |",
         "| `dead` | string | `all.dead` | low | public | Of no use. Deprecated. Nobody reads it |",
         (
             "| `old_text` | string | `all.old_text` | low | public | An old text. Deprecated. "
@@ -124,16 +121,16 @@ def test_a_page_says(shop: Document, line: str) -> None:
         ),
         "| `all.older` | [`all.everything`](#event-all.everything) | A better name |",
         "| `all.silent` | [`all.quiet`](#event-all.quiet) |  |",
-        "| Only where | `class` is `a`, `b` |",
-        "| Not where | `class` is `c` |",
+        "| Include if | `class` is `a`, `b` |",
+        "| Exclude if | `class` is `c` |",
         "| Buckets | 0.1, 1 |",
         "| Buckets | exponential, base 2 |",
-        "| Series | at most 10 |",
-        "| Series end by | [`all.everything`](#event-all.everything) |",
-        "| Exported | every value, with its own time |",
+        "| Cardinality limit | 10 series |",
+        "| Series removed by | [`all.everything`](#event-all.everything) |",
+        "| Exported | every value, with its own timestamp |",
         "| Attributes | `server.address`, `error.type` |",
-        "| Alert | warning: growth over 5m above 0.5 |",
-        "| Alert | info: growth over 1h30m below 1 |",
+        "| Alert | warning: increase over 5m above 0.5 |",
+        "| Alert | info: increase over 1h30m below 1 |",
         "| Alert | warning: value above 268435456 for 5m |",
         "| Alert | warning: 0.99 quantile over 5m above 2.5 for 5m |",
         "| Alert | warning: mean over 5m above 1 for 5m |",

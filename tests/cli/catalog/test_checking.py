@@ -37,7 +37,7 @@ class TestCheck:
 
         assert result.exit_code == 0
         assert result.stdout == ""
-        assert result.stderr == "1 catalog: all is well\n"
+        assert result.stderr == "1 catalog: no problems found\n"
 
     def test_five_faults_are_told_at_once_each_with_its_place_and_mend(
         self, call: Call, edit: Edit
@@ -66,7 +66,7 @@ class TestCheck:
         result = call("catalog", "check", "shop.yaml", "shop-1.1.yaml")
 
         assert result.exit_code == 3
-        assert "shop-1.1.yaml: catalog 'shop' is in shop.yaml already" in result.stdout
+        assert "shop-1.1.yaml: catalog 'shop' is already declared in shop.yaml" in result.stdout
         assert call("catalog", "check", "shop.yaml", "./shop.yaml").exit_code == 0
 
     def test_findings_name_their_rule(self, call: Call, edit: Edit) -> None:
@@ -146,7 +146,7 @@ class TestCheck:
         result = call("catalog", "check")
 
         assert result.exit_code == 2
-        assert "name a catalog to check" in result.stderr
+        assert "specify a catalog to check" in result.stderr
 
     @pytest.mark.thorough
     def test_the_projects_catalogs_and_exceptions_are_the_default(
@@ -161,7 +161,7 @@ class TestCheck:
         result = call("catalog", "check", "--strict")
 
         assert result.exit_code == 0
-        assert result.stderr == "1 catalog: all is well\n"
+        assert result.stderr == "1 catalog: no problems found\n"
 
     def test_a_projects_catalogs_must_not_contradict_each_other(
         self, call: Call, edit: Edit, folder: Path
@@ -188,7 +188,7 @@ class TestCheck:
         assert fault["message"].startswith("unknown type 'strng'")
         assert fault["mend"] == "did you mean 'string' or 'string[]'?"
         [finding] = document["findings"]
-        assert finding["message"].startswith("attribute name 'Bad.Name' breaks")
+        assert finding["message"].startswith("attribute name 'Bad.Name' violates")
         assert {**finding, "message": ""} == {
             "level": "error",
             "rule": "attribute-name",
@@ -242,7 +242,7 @@ class TestDiff:
                 "2.0.0",
                 ["--strict"],
                 1,
-                "1 breaking; version 2.0.0 is right for them\n",
+                "1 breaking; version 2.0.0 covers these changes\n",
             ),
             (
                 ("events:\n", "events:\n  shop.x: {brief: X}\n"),
@@ -263,7 +263,7 @@ class TestDiff:
                 "1.0.1",
                 ["--strict"],
                 0,
-                "1 patch; version 1.0.1 is right for them\n",
+                "1 patch; version 1.0.1 covers these changes\n",
             ),
         ],
     )
@@ -341,8 +341,8 @@ class TestScan:
 
         assert result.exit_code == 1
         assert result.stdout == (
-            "src/shop.py:2:1: error: the event 'shop.order.placed' is in no catalog; declare it, "
-            "or name the catalog that does [unknown-event]\n"
+            "src/shop.py:2:1: error: the event 'shop.order.placed' is not declared in any "
+            "catalog; declare it, or specify the catalog that does [unknown-event]\n"
         )
         assert result.stderr == "1 file: 1 error\n"
 
@@ -351,7 +351,7 @@ class TestScan:
 
         assert result.exit_code == 0
         assert result.stdout == (
-            "shop.yaml:13:3: warning: nothing opens the span 'shop.payment' [unexecuted-event]\n"
+            "shop.yaml:13:3: warning: the span 'shop.payment' is never opened [unexecuted-event]\n"
         )
         assert call("catalog", "scan", "src", "--catalog", "shop.yaml", "--strict").exit_code == 1
 

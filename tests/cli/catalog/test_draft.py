@@ -103,7 +103,7 @@ def test_no_file_is_overwritten_and_declared_events_are_left_out(run, tmp_path):
         "[tool.heliograph]\ncatalogs = [{catalog='own.yaml'}, {catalog='later.yaml'}]"
     )
 
-    assert "shop.yaml exists and is left as it is" in run(*DRAFT, "first.py").stderr
+    assert "shop.yaml already exists" in run(*DRAFT, "first.py").stderr
     assert (tmp_path / "shop.yaml").read_text() == shop
     assert run(*DRAFT, "-o", "new", "first.py").stderr.startswith("Wrote new/shop.yaml\n")
     document = load_document(tmp_path / "new" / "shop.yaml")
@@ -147,17 +147,17 @@ def test_events_that_no_catalog_can_declare_are_named(run, tmp_path):
     said = run(*DRAFT, "odd.py").stderr
 
     assert "Wrote mail.yaml" in said
-    assert "Left out: mail.Sent, mail.user.17. A catalog can declare them if" in said
+    assert "Skipped: mail.Sent, mail.user.17. Each segment of an event name must" in said
 
 
 @pytest.mark.medium
 def test_a_program_without_events(run, tmp_path):
     (tmp_path / "nothing.py").write_text("")
 
-    assert "emitted no event that lacks a catalog" in run(*DRAFT, "nothing.py").stderr
+    assert "emitted no undeclared events" in run(*DRAFT, "nothing.py").stderr
 
 
-@pytest.mark.parametrize(("program", "words"), [((), "name a script"), (("first",), "write -m")])
+@pytest.mark.parametrize(("program", "words"), [((), "specify a script"), (("first",), "use -m")])
 def test_a_program_that_is_not_there(call, program, words):
     result = call("catalog", "draft", *program)
 

@@ -34,7 +34,7 @@ def test_a_table_for_people(call: Call, monkeypatch: pytest.MonkeyPatch) -> None
 
     assert "Event" in result.stdout
     assert "shop.order.placed" in result.stdout
-    assert result.stderr == "5 events of shop 1.0.0\n"
+    assert result.stderr == "5 events in shop 1.0.0\n"
 
 
 def test_deprecated_events_say_so(call: Call, folder: Path) -> None:

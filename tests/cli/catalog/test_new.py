@@ -40,7 +40,7 @@ def test_nothing_is_overwritten(call: Call, folder: Path) -> None:
     result = call("catalog", "new", "shop")
 
     assert result.exit_code == 4
-    assert "shop.yaml exists and is left as it is" in result.stderr
+    assert "shop.yaml already exists" in result.stderr
     assert (folder / "shop.yaml").read_text("utf-8") == before
 
 
@@ -49,7 +49,7 @@ def test_bad_names_are_wrong_usage(call: Call, name: str) -> None:
     result = call("catalog", "new", name)
 
     assert result.exit_code == 2
-    assert "cannot be a catalog's name" in result.stderr
+    assert "invalid catalog name" in result.stderr
 
 
 def test_a_folder_that_cannot_be_made(call: Call) -> None:

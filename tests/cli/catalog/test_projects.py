@@ -111,7 +111,7 @@ def test_two_projects_cannot_write_one_file(call: Call, repository: Path) -> Non
     result = call("catalog", "generate", "--below", ".")
 
     assert result.exit_code == 2
-    assert "which another project generates, too; change one of them" in result.stderr
+    assert "which another project also generates; change one of them" in result.stderr
 
 
 def test_their_catalogs_are_compared_with_each_other(call: Call, repository: Path) -> None:
@@ -215,7 +215,7 @@ def test_a_project_that_is_gone_is_a_change(call: Call, repository: Path) -> Non
     assert "orders: breaking: events.orders.sent: removed: its handlers are never called" in (
         changes(call, "HEAD")
     )
-    assert "orders: 2 breaking; the catalog is gone" in (
+    assert "orders: 2 breaking; the catalog was removed" in (
         call("catalog", "diff", "--below", ".", "--against", "HEAD").stderr
     )
 
@@ -237,7 +237,7 @@ def test_what_others_have_merged_since_is_no_change(call: Call, repository: Path
     result = call("catalog", "diff", "--below", ".", "--against", "theirs")
 
     assert (result.exit_code, result.stdout) == (0, "")
-    assert "where this branch left it" in result.stderr
+    assert "at the merge base" in result.stderr
     # A commit is compared as it is.
     assert len(changes(call, "theirs~0")) == 1
 
@@ -283,11 +283,14 @@ def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
-        (["generate"], "or name a folder with several projects: --below DIR"),
-        (["check", "--below", "common"], "no pyproject.toml with [tool.heliograph] in common"),
-        (["scan"], "name the folder of the source, such as src"),
-        (["diff"], "name two versions of a catalog, or none and --against COMMIT"),
-        (["diff", "--below", "."], "name two versions of a catalog, or none and --against"),
+        (["generate"], "or use --below DIR for a directory with several projects"),
+        (
+            ["check", "--below", "common"],
+            "no pyproject.toml with [tool.heliograph] found in common",
+        ),
+        (["scan"], "specify the source directory, such as src"),
+        (["diff"], "specify either OLD and NEW, or --against COMMIT"),
+        (["diff", "--below", "."], "specify either OLD and NEW, or --against"),
         (["diff", "--against", "origin/nowhere", "--below", "."], "run `git fetch origin nowhere`"),
     ],
 )
@@ -317,7 +320,7 @@ def test_a_version_that_went_down_is_named(call: Call, folder: Path) -> None:
     result = call("catalog", "diff", "--strict", "shop.yaml", "older.yaml")
 
     assert (result.exit_code, result.stdout) == (1, "")
-    assert result.stderr == "nothing changed, but 0.9.0 is before 1.0.0\n"
+    assert result.stderr == "nothing changed, but 0.9.0 is lower than 1.0.0\n"
 
 
 def test_a_shared_field_is_renamed_in_steps(call: Call, repository: Path) -> None:
@@ -333,7 +336,7 @@ def test_a_shared_field_is_renamed_in_steps(call: Call, repository: Path) -> Non
         "[field-deprecated]"
         for name in ("bills", "orders")
     ]
-    assert "all is well" in call("catalog", "check", "--below", ".").stderr
+    assert "no problems found" in call("catalog", "check", "--below", ".").stderr
 
 
 def test_a_finding_about_shared_fields_comes_once(call: Call, repository: Path) -> None:
@@ -358,5 +361,5 @@ def test_what_a_project_that_is_gone_has_left_is_named(call: Call, repository: P
 
     assert result.exit_code == 0
     assert result.stderr.splitlines()[:-1] == [
-        "all/orders.py was generated from a catalog that is gone; delete it"
+        "all/orders.py was generated from a catalog that no longer exists; delete it"
     ]

@@ -31,7 +31,7 @@ measurements
   items  int in {item}  shop.items  Items ordered
 
 metadata
-  order  string  shop.order.id  Order (such as A1)
+  order  string  shop.order.id  Order (for example A1)
 
 metrics
   shop.orders  counter in {order}  Orders
@@ -147,8 +147,8 @@ def test_what_a_field_is_like_is_said(call: Call, folder: Path) -> None:
         "A (high cardinality; one of x, y)",
         "C (sensitive)",
         "D (deprecated)",
-        "E (may be absent)",
-        "(such as a, b)",
+        "E (optional)",
+        "(for example a, b)",
     ):
         assert words in text
 

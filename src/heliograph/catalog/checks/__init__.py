@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Findings about catalogs: single ones, two versions of one, and one beside Python source."""
+"""Static checks: lint a catalog, diff two versions, and compare a catalog with Python source."""

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Find the events that Python source executes or attaches handlers to, without running it.
+"""Static analysis that finds where Python source emits events and attaches handlers.
 
-It recognizes the functions and classes of `heliograph` under any imported name (`execute`, `span`,
-`traced`, `Event`, `Span`), the methods of a `Telemetry`, measurements added to a `Poller`, and
-handles that one module defines and another uses, as it is with generated event modules. Names are
-followed through constants, attributes of `self` and of classes, concatenations, f-strings,
-conditional expressions and loops over literals, within and between the modules read. Unknown parts
-of a name are written as `*`.
+The analysis recognizes:
 
-The definition of a handle executes nothing; its use does, in any module. Handlers are found
-where `attach`, `attach_many`, `on` and `heliograph.stream.events` name events.
+*   `execute`, `span`, `traced`, `Event` and `Span`, under any imported name;
+*   the methods of a `Telemetry`, and measurements added to a `Poller`;
+*   handles that one module defines and another uses, as with generated event modules;
+*   handlers attached with `attach`, `attach_many`, `on` or `heliograph.stream.events`.
+
+Event names are resolved through constants, instance and class attributes, concatenation,
+f-strings, conditional expressions and loops over literals, across all scanned modules. Parts of a
+name that can't be resolved become `*`. Defining a handle doesn't count as emitting its event, but
+using the handle in any module does.
 """
 
 from __future__ import annotations
@@ -27,9 +29,11 @@ if TYPE_CHECKING:
 
     from heliograph.catalog.checks.python_modules import Binding
 
-_HOMES: Final = frozenset({"heliograph", "heliograph.telemetry"})
-_ATTACHING: Final = frozenset({"attach", "attach_many", "on"})
-_API: Final = frozenset({"execute", "span", "traced", "Event", "Span", "Telemetry", *_ATTACHING})
+_API_MODULES: Final = frozenset({"heliograph", "heliograph.telemetry"})
+_ATTACH_FUNCTIONS: Final = frozenset({"attach", "attach_many", "on"})
+_API: Final = frozenset(
+    {"execute", "span", "traced", "Event", "Span", "Telemetry", *_ATTACH_FUNCTIONS}
+)
 _STREAM: Final = ("heliograph.stream", "events")
 _POLLER: Final = ("heliograph.poller", "Poller")
 _METHODS: Final = {
@@ -38,11 +42,11 @@ _METHODS: Final = {
     "traced": "traced",
     "event": "Event",
     "spanning": "Span",
-    **{name: name for name in _ATTACHING},
+    **{name: name for name in _ATTACH_FUNCTIONS},
 }
-"""The function that each method of a dispatcher corresponds to."""
+"""Maps each dispatcher method to the equivalent module-level function or class."""
 
-# Our choices, far beyond real source.
+# Arbitrary limits that bound the analysis, well above what real code needs.
 _MAX_ALTERNATIVES: Final = 64
 _MAX_DEPTH: Final = 50
 
@@ -53,40 +57,37 @@ _Kind: TypeAlias = Literal["event", "span", "handler"]
 
 @dataclass(frozen=True, slots=True)
 class Execution:
-    """One place that executes an event, opens a span or attaches a handler to an event."""
+    """A call site that emits an event, opens a span or attaches a handler."""
 
     name: str
-    """The event's name or the span's prefix; `*` stands for what is not known."""
+    """The event name or span prefix, with `*` for the parts that couldn't be resolved."""
     kind: _Kind
     file: str
     line: int
     column: int
     used: bool = True
-    """False where a handle is defined: that place alone executes nothing."""
+    """False if the call site only defines a handle, which emits nothing."""
     certain: bool = True
-    """False where it depends on what is returned by a function that a poller calls."""
+    """False if the event name depends on the return value of a function that a poller calls."""
 
     @property
     def dynamic(self) -> bool:
-        """Whether the name is only known when the program runs."""
+        """Whether part of the name is only known at run time."""
         return "*" in self.name
 
 
 def executions(modules: Sequence[Module]) -> list[Execution]:
-    """Return every place in the modules that executes an event or opens a span, in order.
-
-    Handlers are among them, with the kind `handler`.
-    """
+    """Return all call sites that emit, open a span or attach a handler, sorted by location."""
     evaluator = _Evaluator(Project(modules))
     found = {each for module in modules for each in _ModuleReader(evaluator, module).run()}
     return sorted(found, key=lambda each: (each.file, each.line, each.column, each.name, each.kind))
 
 
-# --- what an expression can stand for ---
+# --- abstract values of expressions ---
 
 
 @dataclass(frozen=True, slots=True)
-class _KnownText:
+class _PossibleStrings:
     alternatives: frozenset[str]
 
 
@@ -98,9 +99,9 @@ class _Handle:
 
 @dataclass(frozen=True, slots=True)
 class _Api:
-    """A function or class of heliograph, or a method that is the counterpart of one.
+    """A heliograph function or class, or an equivalent method.
 
-    A poller's method `add` goes by the name of `poll`.
+    `Poller.add` has the name `poll`.
     """
 
     name: str
@@ -117,42 +118,42 @@ class _Poller:
 
 
 @dataclass(frozen=True, slots=True)
-class _Unread:
-    """A module, or something in one, that was imported but not read."""
+class _Unscanned:
+    """An imported module, or a member of one, whose source wasn't scanned."""
 
     name: str
     importer: Module
 
 
 _Value: TypeAlias = (
-    _KnownText | _Handle | _Api | _Dispatcher | _Poller | _Unread | Module | Scope | None
+    _PossibleStrings | _Handle | _Api | _Dispatcher | _Poller | _Unscanned | Module | Scope | None
 )
 
 _ANYTHING: Final = frozenset({"*"})
 
 
 def _alternatives(value: _Value) -> frozenset[str]:
-    return value.alternatives if isinstance(value, _KnownText) else _ANYTHING
+    return value.alternatives if isinstance(value, _PossibleStrings) else _ANYTHING
 
 
 def _any_of(values: Sequence[_Value]) -> _Value:
-    """Return what a name or an expression with several values stands for."""
-    if any(isinstance(value, _KnownText) for value in values):
+    """Merge the possible values of a name or an expression into one abstract value."""
+    if any(isinstance(value, _PossibleStrings) for value in values):
         joined = frozenset[str]().union(*map(_alternatives, values))
-        return _KnownText(joined if len(joined) <= _MAX_ALTERNATIVES else _ANYTHING)
+        return _PossibleStrings(joined if len(joined) <= _MAX_ALTERNATIVES else _ANYTHING)
     handles = [value for value in values if isinstance(value, _Handle)]
     if handles:
         return _Handle(handles[0].kind, frozenset[str]().union(*(each.names for each in handles)))
     return next((value for value in reversed(values) if value is not None), None)
 
 
-def _concatenated(parts: Sequence[frozenset[str]]) -> _KnownText:
+def _concatenated(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
     count = 1
     for part in parts:
         count *= len(part)
     if count > _MAX_ALTERNATIVES:
-        return _KnownText(_ANYTHING)
-    return _KnownText(frozenset("".join(each) for each in itertools.product(*parts)))
+        return _PossibleStrings(_ANYTHING)
+    return _PossibleStrings(frozenset("".join(each) for each in itertools.product(*parts)))
 
 
 class _Evaluator:
@@ -161,10 +162,10 @@ class _Evaluator:
     def __init__(self, project: Project) -> None:
         self._project = project
         self._depth = 0
-        self._known: dict[tuple[Scope, str], _Value] = {}
+        self._cache: dict[tuple[Scope, str], _Value] = {}
 
     def evaluate(self, node: ast.expr, scope: Scope) -> _Value:
-        """Return what an expression in a scope stands for, as far as that can be known."""
+        """Return the abstract value of an expression, or None if it is unknown."""
         if self._depth >= _MAX_DEPTH:
             return None
         self._depth += 1
@@ -176,14 +177,14 @@ class _Evaluator:
     def _evaluate(self, node: ast.expr, scope: Scope) -> _Value:
         match node:
             case ast.Constant(value=str() as text):
-                return _KnownText(frozenset({text}))
+                return _PossibleStrings(frozenset({text}))
             case ast.JoinedStr(values=parts):
                 return _concatenated([_alternatives(self.evaluate(each, scope)) for each in parts])
             case ast.FormattedValue(value=inner, format_spec=None, conversion=-1):
                 return self.evaluate(inner, scope)
             case ast.BinOp(left=left, op=ast.Add(), right=right):
                 sides = [self.evaluate(left, scope), self.evaluate(right, scope)]
-                known = any(isinstance(side, _KnownText) for side in sides)
+                known = any(isinstance(side, _PossibleStrings) for side in sides)
                 return _concatenated([*map(_alternatives, sides)]) if known else None
             case ast.IfExp(body=body, orelse=orelse):
                 return _any_of([self.evaluate(body, scope), self.evaluate(orelse, scope)])
@@ -191,10 +192,10 @@ class _Evaluator:
                 return self.evaluate(inner, scope)
             case ast.Subscript(value=inner):
                 value = self.evaluate(inner, scope)
-                # The subscript of a generic class says nothing of the name.
+                # The type arguments of a generic class don't affect the event name.
                 return value if isinstance(value, _Api) else None
             case ast.Name(id=name):
-                return self._named(name, scope)
+                return self._lookup(name, scope)
             case ast.Attribute():
                 return self._attribute(node, scope)
             case ast.Call():
@@ -203,7 +204,7 @@ class _Evaluator:
                 return None
 
     def first_argument(self, node: ast.Call, scope: Scope) -> frozenset[str]:
-        """Return the possible values of the name that a call gets."""
+        """Return the possible values of a call's event name argument."""
         given = _argument(node, 0, "name", "prefix", "event")
         return _ANYTHING if given is None else _alternatives(self.evaluate(given, scope))
 
@@ -219,7 +220,7 @@ class _Evaluator:
         return self._listed(ast.Tuple(node.args, ast.Load()), scope)
 
     def _listed(self, node: ast.expr, scope: Scope) -> frozenset[str]:
-        """Return what the items of a list can be, if it is written there or named in the module."""
+        """Return the possible items of a collection literal, or of a variable bound to one."""
         match node:
             case ast.Tuple(elts=items) | ast.List(elts=items) | ast.Set(elts=items):
                 names = [
@@ -256,13 +257,13 @@ class _Evaluator:
             case _Handle(kind="span", names=prefixes) if name in SPAN_EVENTS:
                 return _Handle("event", frozenset(f"{each}.{name}" for each in prefixes))
             case _Handle(names=names):
-                return _KnownText(names) if name in {"name", "prefix"} else None
+                return _PossibleStrings(names) if name in {"name", "prefix"} else None
             case _Dispatcher():
                 return _method(name)
             case _Poller():
                 return _Api("poll") if name == "add" else None
-            case _Unread(name=package, importer=importer):
-                return self._from_unread(package, name, importer)
+            case _Unscanned(name=package, importer=importer):
+                return self._from_unscanned(package, name, importer)
             case Module() as module:
                 return self._member(module, name)
             case Scope() as owner if name in owner.bindings:
@@ -271,15 +272,15 @@ class _Evaluator:
                 return self._attribute_of_unknown(node, scope)
 
     def _attribute_of_unknown(self, node: ast.Attribute, scope: Scope) -> _Value:
-        """Follow `self.x` through the class around, and methods of what is called a telemetry."""
+        """Resolve `self.x` in the enclosing class, or infer a dispatcher or poller by name."""
         match node.value:
             case ast.Name(id="self" | "cls"):
-                around = scope.enclosing_class()
-                if around is None:
+                enclosing = scope.enclosing_class()
+                if enclosing is None:
                     return None
-                if any(map(_is_telemetry, around.labels)) and node.attr in _METHODS:
+                if any(map(_is_telemetry, enclosing.labels)) and node.attr in _METHODS:
                     return _method(node.attr)
-                return self._bound(around, node.attr)
+                return self._bound(enclosing, node.attr)
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_telemetry(label):
                 return _method(node.attr)
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_poller(label):
@@ -287,43 +288,43 @@ class _Evaluator:
             case _:
                 return None
 
-    def _named(self, name: str, scope: Scope) -> _Value:
+    def _lookup(self, name: str, scope: Scope) -> _Value:
         current: Scope | None = scope
         while current is not None:
-            # The names of a class are not seen from its methods.
+            # A class scope is not visible from its methods.
             if current is scope or not current.is_class:
                 if name in current.bindings or name in current.annotations:
                     return self._bound(current, name)
-                value = self._from_stars(name, current)
+                value = self._from_star_imports(name, current)
                 if value is not None:
                     return value
             current = current.parent
         return None
 
-    def _from_stars(self, name: str, scope: Scope) -> _Value:
-        """Return what a name stands for that a module may have got by `from x import *`."""
+    def _from_star_imports(self, name: str, scope: Scope) -> _Value:
+        """Resolve a name through the scope's `from x import *` statements."""
         key = (scope, name)
-        if key not in self._known:
-            self._known[key] = None  # modules that import all from each other
+        if key not in self._cache:
+            self._cache[key] = None  # stops recursion on circular star imports
             for star in scope.stars:
                 value = self._imported(Import(star.module, star.level, name), scope.module)
-                if value is not None and not isinstance(value, _Unread):
-                    self._known[key] = value
-        return self._known[key]
+                if value is not None and not isinstance(value, _Unscanned):
+                    self._cache[key] = value
+        return self._cache[key]
 
     def _bound(self, scope: Scope, name: str) -> _Value:
-        """Return what a name that a scope binds stands for, worked out once."""
+        """Resolve a name that is bound in `scope`, and cache the result."""
         if name in {"Event", "Span"} and "_CATALOG" in scope.bindings:
-            return _Api(name)  # a standalone module has classes of its own for them
+            return _Api(name)  # a standalone module defines its own Event and Span
         key = (scope, name)
-        if key not in self._known:
-            self._known[key] = None  # what a name says of itself, such as `x = x + ".a"`
+        if key not in self._cache:
+            self._cache[key] = None  # stops recursion on self-references such as `x = x + ".a"`
             values = [self._value(each, scope) for each in scope.bindings.get(name, ())]
             value = _any_of(values)
             if value is None and name in scope.annotations:
                 value = self._annotated(scope.annotations[name], scope)
-            self._known[key] = value
-        return self._known[key]
+            self._cache[key] = value
+        return self._cache[key]
 
     def _value(self, binding: Binding, scope: Scope) -> _Value:
         match binding:
@@ -337,7 +338,7 @@ class _Evaluator:
                 return binding
 
     def _annotated(self, annotation: ast.expr, scope: Scope) -> _Value:
-        """Return a dispatcher or poller, if that is what the annotation mentions."""
+        """Return a dispatcher or a poller if the annotation mentions that type."""
         if isinstance(annotation, ast.Constant) and isinstance(annotation.value, str):
             try:
                 annotation = ast.parse(annotation.value, mode="eval").body
@@ -357,8 +358,8 @@ class _Evaluator:
             return self._module(imported.module, importer)
         if imported.level == 0:
             package = self._module(imported.module, importer)
-            if isinstance(package, _Unread):
-                return self._from_unread(package.name, name, importer)
+            if isinstance(package, _Unscanned):
+                return self._from_unscanned(package.name, name, importer)
             return self._member(package, name)
         found = self._project.find(imported.module, imported.level, importer)
         value = self._member(found, name) if found is not None else None
@@ -366,21 +367,21 @@ class _Evaluator:
             return value
         return self._project.find(f"{imported.module}.{name}", imported.level, importer)
 
-    def _module(self, name: str, importer: Module) -> Module | _Unread:
-        """Return a module by its name. Two of heliograph's own are known without being read."""
-        known = name in _HOMES or name == _POLLER[0]
+    def _module(self, name: str, importer: Module) -> Module | _Unscanned:
+        """Find a module by name. heliograph's API modules are recognized without being scanned."""
+        known = name in _API_MODULES or name == _POLLER[0]
         found = None if known else self._project.find(name, 0, importer)
-        return found or _Unread(name, importer)
+        return found or _Unscanned(name, importer)
 
-    def _from_unread(self, package: str, name: str, importer: Module) -> _Value:
-        if (package in _HOMES and name in _API) or (package, name) == _POLLER:
+    def _from_unscanned(self, package: str, name: str, importer: Module) -> _Value:
+        if (package in _API_MODULES and name in _API) or (package, name) == _POLLER:
             return _Api(name)
         if (package, name) == _STREAM:
             return _Api("stream")
         return self._module(f"{package}.{name}", importer)
 
     def _member(self, module: Module, name: str) -> _Value:
-        value = self._named(name, module.scope)
+        value = self._lookup(name, module.scope)
         return value if value is not None else self._project.submodule(module, name)
 
 
@@ -393,7 +394,7 @@ def _is_poller(label: str) -> bool:
 
 
 def _is_cast(node: ast.AST) -> bool:
-    """Return whether it is `cast(type, value)`, which is the value."""
+    """Return whether a node is `cast(type, value)`, which evaluates to `value`."""
     match node:
         case ast.Call(func=ast.Name(id="cast") | ast.Attribute(attr="cast"), args=[_, _]):
             return True
@@ -406,7 +407,7 @@ def _method(name: str) -> _Api | None:
 
 
 class _ModuleReader:
-    """Finds the executions of one module."""
+    """Finds the call sites in one module."""
 
     def __init__(self, evaluator: _Evaluator, module: Module) -> None:
         self._evaluator = evaluator
@@ -422,20 +423,21 @@ class _ModuleReader:
         elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
             value = self._evaluator.evaluate(node, scope)
             if isinstance(value, _Handle):
-                # A second name executes nothing; its uses are followed.
-                if not _is_only_named(parent) and not isinstance(parent, _ASSIGNMENTS):
+                # Assigning a handle to another name emits nothing. Uses of that name are resolved
+                # separately.
+                if not _uses_only_name(parent) and not isinstance(parent, _ASSIGNMENTS):
                     yield from self._executions(node, value.kind, value.names)
                 return
         inner = scope.children.get(node, scope)
         for name, child in _children(node):
-            # Decorators, defaults, bases and annotations belong to the scope around.
-            around = inner if name == "body" else scope
-            yield from self._visit(child, around, parent if _is_cast(node) else node)
+            # Decorators, defaults, bases and annotations belong to the enclosing scope.
+            enclosing = inner if name == "body" else scope
+            yield from self._visit(child, enclosing, parent if _is_cast(node) else node)
 
     def _call(self, node: ast.Call, scope: Scope, parent: ast.AST | None) -> Iterator[Execution]:
         match self._evaluator.evaluate(node.func, scope):
-            case _Api(name="Event" | "Span" as made):
-                kind: _Kind = "event" if made == "Event" else "span"
+            case _Api(name="Event" | "Span" as class_name):
+                kind: _Kind = "event" if class_name == "Event" else "span"
                 used = not isinstance(parent, _ASSIGNMENTS)
                 names = self._evaluator.first_argument(node, scope)
                 yield from self._executions(node, kind, names, used=used)
@@ -471,14 +473,14 @@ class _ModuleReader:
 
 
 def _argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | None:
-    """Return what a call is given, by position or by one of several keywords."""
+    """Return a call's argument by position or by any of the keywords."""
     if len(node.args) > position:
         return node.args[position]
     return next((each.value for each in node.keywords if each.arg in keywords), None)
 
 
-def _is_only_named(parent: ast.AST | None) -> bool:
-    """Return whether only the name of a handle is used, as when a handler is attached to it."""
+def _uses_only_name(parent: ast.AST | None) -> bool:
+    """Return whether only a handle's name is used, for example to attach a handler."""
     return isinstance(parent, ast.Attribute) and parent.attr in {"name", "prefix"}
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names of expected exceptions that can never match, such as a misspelt `TimeotError`."""
+"""Detect `expected` exception names that can never match, such as the typo `TimeotError`."""
 
 from __future__ import annotations
 
@@ -17,25 +17,26 @@ if TYPE_CHECKING:
 
     from heliograph.catalog.model import SpanSpec
 
-# They act when they are imported: one opens a browser, the other prints a poem.
-_JOKES: Final = frozenset({"antigravity", "this"})
+# Importing these has side effects: one opens a browser and the other prints a poem.
+_UNSAFE_TO_IMPORT: Final = frozenset({"antigravity", "this"})
 
 
 def unknown_exceptions(span: SpanSpec) -> Iterator[str]:
-    """Say which expected exceptions can't exist, each with the fix.
+    """Yield an error message, with a hint, for each expected exception that doesn't exist.
 
-    Only Python's own are judged: others may belong to a package that is not installed here.
+    Only built-in and standard library exceptions are checked, because others may belong to a
+    package that isn't installed here.
     """
     for name in span.expected:
         module, _, last = name.rpartition(".")
         if not module:
             if not _is_exception(getattr(builtins, name, None)):
-                names = _exceptions(vars(builtins).items())
-                fix = "write its module, too, as in json.JSONDecodeError"
-                yield f"{name!r} is no built-in exception; {did_you_mean(name, names, fix)}"
-        elif module.partition(".")[0] in sys.stdlib_module_names - _JOKES:
-            with suppress(ImportError):  # a class within another one, or a module of another system
-                known = _exceptions(vars(import_module(module)).items())
+                names = _exception_names(vars(builtins).items())
+                fix = "qualify it with its module, as in json.JSONDecodeError"
+                yield f"{name!r} is not a built-in exception; {did_you_mean(name, names, fix)}"
+        elif module.partition(".")[0] in sys.stdlib_module_names - _UNSAFE_TO_IMPORT:
+            with suppress(ImportError):  # a nested class, or a module for another platform
+                known = _exception_names(vars(import_module(module)).items())
                 if not _is_exception(find_loaded(name)):
                     fix = did_you_mean(last, known, "correct its name")
                     yield f"{module!r} has no exception {last!r}; {fix}"
@@ -45,5 +46,5 @@ def _is_exception(found: object) -> bool:
     return isinstance(found, type) and issubclass(found, BaseException)
 
 
-def _exceptions(names: Iterable[tuple[str, object]]) -> list[str]:
+def _exception_names(names: Iterable[tuple[str, object]]) -> list[str]:
     return [name for name, found in names if _is_exception(found)]

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Findings about a catalog that loads: it works, but will cause trouble.
+"""Lint rules for catalogs that are valid but likely to cause problems.
 
-It reports names that break OpenTelemetry's rules or clash with its semantic conventions, units in
-metric names, and unused fields. Each finding names its rule, so that you can ignore it on purpose:
-`lint(document, ignore=["attribute-namespace:server.rack"])`.
+The rules report, for example, names that violate OpenTelemetry's naming rules or conflict with its
+semantic conventions, units in metric names, and unused fields. Each finding names its rule so that
+it can be suppressed: `lint(document, ignore=["attribute-namespace:server.rack"])`.
 
-Source of the naming rules: OpenTelemetry specification 1.60, "Naming" and "Metrics semantic
-conventions"; the names taken are in `heliograph.catalog.semconv`.
+The naming rules come from "Naming" and "Metrics semantic conventions" in version 1.60 of the
+OpenTelemetry specification. `heliograph.catalog.semconv` lists the reserved names.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from heliograph.catalog.checks.alert_lint import lint_alert
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import STANDARD_MEASUREMENTS
-from heliograph.catalog.shared_attributes import disagreements
-from heliograph.catalog.span_names import problems_of_name
-from heliograph.catalog.units import conversion, meant
+from heliograph.catalog.shared_attributes import attribute_conflicts
+from heliograph.catalog.span_names import name_template_errors
+from heliograph.catalog.units import conversion, suggest_ucum_code
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -35,15 +35,15 @@ if TYPE_CHECKING:
 Level: TypeAlias = Literal["error", "warning", "info"]
 
 LEVELS: Final[tuple[Level, ...]] = ("error", "warning", "info")
-"""Gravest first."""
+"""Finding levels, most severe first."""
 
 TODO: Final = "TODO"
-"""The brief of an entry that has no description yet, as in a draft."""
+"""The placeholder brief that drafts use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """One rule."""
+    """A lint rule."""
 
     name: str
     level: Level
@@ -52,15 +52,15 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class LintFinding:
-    """One place where a catalog breaks a rule."""
+    """A violation of a lint rule."""
 
     level: Level
     rule: str
     """The rule's name, as in `RULES`."""
     subject: str
-    """The attribute, field, event or metric concerned; `rule:subject` ignores this finding."""
+    """The affected attribute, field, event or metric. `rule:subject` suppresses this finding."""
     message: str
-    """What is wrong, and the fix."""
+    """The problem and how to fix it."""
     where: Where | None = None
 
 
@@ -70,35 +70,47 @@ def _rules(*rules: Rule) -> Mapping[str, Rule]:
 
 RULES: Final = _rules(
     Rule("alert-never", "error", "An alert can never fire"),
-    Rule("alert-burst", "warning", "An alert misses growth that happens at once"),
+    Rule("alert-burst", "warning", "An alert misses a single burst"),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
-    Rule("alert-window", "warning", "An alert's window is too short for the default export"),
-    Rule("alert-success", "warning", "An alert that tells errors apart also counts successes"),
-    Rule("attribute-name", "error", "An attribute's name breaks OpenTelemetry's naming rules"),
+    Rule(
+        "alert-window", "warning", "An alert's window is too short for the default export interval"
+    ),
+    Rule(
+        "alert-success",
+        "warning",
+        "An alert on a metric tagged with error.type also counts successes",
+    ),
+    Rule("attribute-name", "error", "An attribute name violates OpenTelemetry's naming rules"),
     Rule("attribute-reserved", "error", "An attribute is in the reserved namespace otel.*"),
     Rule("attribute-collision", "error", "One attribute name has several meanings"),
     Rule("attribute-values", "warning", "Two catalogs list different values of one attribute"),
-    Rule("attribute-type", "error", "A semantic convention's attribute has another type there"),
+    Rule(
+        "attribute-type",
+        "error",
+        "An attribute's type differs from its type in the semantic conventions",
+    ),
     Rule(
         "attribute-namespace",
         "warning",
-        "An attribute that the semantic conventions do not know is in one of their namespaces",
+        "An attribute uses a semantic convention namespace that doesn't define it",
     ),
     Rule("attribute-deprecated", "warning", "The semantic conventions deprecated the attribute"),
     Rule("attribute-unqualified", "warning", "An attribute has no namespace"),
     Rule("attribute-foreign", "info", "An attribute is outside the catalog's own namespace"),
-    Rule("brief-todo", "warning", "A brief says TODO"),
-    Rule("event-pair", "warning", "Two events named .start and .stop that are not a span"),
-    Rule("field-cardinality", "warning", "A field with few values is declared of high cardinality"),
-    Rule("field-deprecated", "warning", "An event lacks what replaces one of its fields"),
+    Rule("brief-todo", "warning", "A brief is still TODO"),
+    Rule("event-pair", "warning", "A pair of .start and .stop events is not declared as a span"),
+    Rule("field-cardinality", "warning", "A field with few values is declared as high cardinality"),
+    Rule("field-deprecated", "warning", "An event has a deprecated field but not its replacement"),
     Rule("field-example", "info", "A string field has neither examples nor values"),
-    Rule("field-hidden", "warning", "A field hides a shared one of the same name"),
+    Rule("field-hidden", "warning", "A field shadows an imported field of the same name"),
     Rule("field-unused", "warning", "A field is declared and never used"),
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
-    Rule("metric-counter", "warning", "A counter names a measurement, which it does not add up"),
-    Rule("metric-name", "error", "A metric's name breaks OpenTelemetry's naming rules"),
+    Rule("metric-counter", "warning", "A counter has a measurement, which it ignores"),
+    Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
     Rule("metric-collision", "error", "Two metric names differ only in their delimiters"),
-    Rule("metric-tag", "warning", "A metric is split by a fraction, which has endless values"),
+    Rule(
+        "metric-tag", "warning", "A metric has a floating-point tag, whose cardinality is unbounded"
+    ),
     Rule(
         "metric-deprecated",
         "warning",
@@ -108,26 +120,30 @@ RULES: Final = _rules(
     Rule(
         "metric-namespace",
         "warning",
-        "A metric that the semantic conventions do not know is in one of their namespaces",
+        "A metric uses a semantic convention namespace that doesn't define it",
     ),
-    Rule("metric-plural", "warning", "An up-and-down count has a plural name"),
-    Rule("metric-total", "warning", "A metric's name says total"),
-    Rule("metric-unit", "warning", "A metric's unit is no base unit, or a plural in braces"),
+    Rule("metric-plural", "warning", "An up-down counter has a plural name"),
+    Rule("metric-total", "warning", "A metric name contains 'total'"),
+    Rule("metric-unit", "warning", "A metric's unit is not a base unit, or is a plural annotation"),
     Rule("metric-unit-in-name", "warning", "A metric's name repeats its unit"),
-    Rule("span-start", "warning", "A span's start declares measurements, which no span gives it"),
-    Rule("span-name", "error", "A span's name has a field that it can't have"),
+    Rule(
+        "span-start",
+        "warning",
+        "A span's start event declares measurements, which are never emitted",
+    ),
+    Rule("span-name", "error", "A span name template uses an unsuitable field"),
     Rule("span-expected", "error", "A span expects an exception that does not exist"),
-    Rule("unit-code", "error", "A unit is no UCUM code"),
-    Rule("stability", "warning", "An entry is more stable than its parts"),
+    Rule("unit-code", "error", "A unit is not a valid UCUM code"),
+    Rule("stability", "warning", "An entry is more stable than its fields"),
 )
-"""Every rule by its name."""
+"""All lint rules by name."""
 
-_Raw: TypeAlias = "tuple[str, str, str, Where | None]"
-"""Rule, subject, message, place."""
+_RawFinding: TypeAlias = "tuple[str, str, str, Where | None]"
+"""A finding as (rule, subject, message, location)."""
 
-# Lower case, a letter first, letters or digits last, no doubled delimiters.
+# Lowercase, starting with a letter, without repeated or trailing delimiters.
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:[._][a-z0-9]+)*")
-_METRIC_NAME_LIMIT: Final = 255  # OpenTelemetry API, instrument name syntax
+_MAX_METRIC_NAME_LENGTH: Final = 255  # OpenTelemetry API, instrument name syntax
 
 _UNIT_WORDS: Final = frozenset(
     re.findall(
@@ -155,7 +171,7 @@ _BASE_UNITS: Final = MappingProxyType(
         **dict.fromkeys(("mW", "kW"), "W"),
     }
 )
-"""The base units that exported values should have."""
+"""Maps units to the base unit in which they should be exported."""
 
 _STABILITIES: Final = ("development", "alpha", "beta", "release_candidate", "stable")
 """Least stable first."""
@@ -164,10 +180,12 @@ _STABILITIES: Final = ("development", "alpha", "beta", "release_candidate", "sta
 def lint(
     document: Document, ignore: Iterable[str] = (), others: Iterable[Document] = ()
 ) -> tuple[LintFinding, ...]:
-    """Return the findings about a catalog, in the order of the file.
+    """Lint a catalog and return the findings in file order.
 
-    `ignore` holds deliberate exceptions: a rule's name, or `rule:subject`. `others` are catalogs
-    that may use its fields.
+    Args:
+        document: The catalog to lint.
+        ignore: Findings to suppress, each as a rule name or `rule:subject`.
+        others: Other catalogs that may use this catalog's fields.
     """
     return _findings(
         ignore,
@@ -183,43 +201,43 @@ def lint(
 def lint_together(
     documents: Sequence[Document], ignore: Iterable[str] = (), known: Iterable[LintFinding] = ()
 ) -> tuple[LintFinding, ...]:
-    """Return the findings about what several catalogs say together, without those in `known`."""
+    """Return the conflicts between several catalogs, except those already listed in `known`."""
     fields = [field for each in documents for field in each.fields.values()]
     metrics = [metric for each in documents for metric in each.metrics.values()]
-    told = {(each.rule, each.subject) for each in known}
+    reported = {(each.rule, each.subject) for each in known}
     found = _findings(
         ignore,
         *_attribute_collisions(fields),
         *_different_values(fields),
         *_metric_collisions(metrics),
     )
-    return tuple(each for each in found if (each.rule, each.subject) not in told)
+    return tuple(each for each in found if (each.rule, each.subject) not in reported)
 
 
-def _findings(ignore: Iterable[str], *raw: _Raw) -> tuple[LintFinding, ...]:
+def _findings(ignore: Iterable[str], *raw: _RawFinding) -> tuple[LintFinding, ...]:
     ignored = frozenset(ignore)
-    refuse_unknown_rules(ignored, RULES)
+    check_rule_names(ignored, RULES)
     findings = [
         LintFinding(RULES[rule].level, rule, subject, message, where)
         for rule, subject, message, where in raw
         if ignored.isdisjoint((rule, f"{rule}:{subject}"))
     ]
-    return tuple(sorted(findings, key=_place))
+    return tuple(sorted(findings, key=_sort_key))
 
 
-def _place(finding: LintFinding) -> tuple[int, int, str, str]:
+def _sort_key(finding: LintFinding) -> tuple[int, int, str, str]:
     where = finding.where
     line, column = (where.line, where.column) if where is not None else (0, 0)
     return (line, column, finding.rule, finding.subject)
 
 
-def refuse_unknown_rules(ignored: Iterable[str], rules: Collection[str]) -> None:
-    """Raise a `ValueError` for an entry of `ignore` whose rule does not exist."""
+def check_rule_names(ignored: Iterable[str], rules: Collection[str]) -> None:
+    """Raise `ValueError` if an entry in `ignored` names an unknown rule."""
     for entry in sorted(ignored):
         name = entry.split(":", 1)[0]
         if name not in rules:
-            fix = did_you_mean(name, rules, otherwise=f"the rules are {', '.join(rules)}")
-            msg = f"cannot ignore {entry!r}: there is no rule {name!r}; {fix}"
+            fix = did_you_mean(name, rules, otherwise=f"available rules: {', '.join(rules)}")
+            msg = f"cannot ignore {entry!r}: unknown rule {name!r}; {fix}"
             raise ValueError(msg)
 
 
@@ -229,30 +247,30 @@ def _uses(document: Document) -> Iterator[tuple[EventSpec, Use]]:
             yield event, use
 
 
-def _lint_briefs(document: Document) -> Iterator[_Raw]:
-    """Yield one finding for all, so that a draft's other findings stay in sight."""
+def _lint_briefs(document: Document) -> Iterator[_RawFinding]:
+    """Report all TODO briefs as one finding, so that they don't bury a draft's other findings."""
     entries = (document.own_fields, document.events, document.spans, document.metrics)
     todo = [each for part in entries for each in part.values() if each.brief == TODO]
     if document.brief == TODO or todo:
         where = todo[0].where if todo else None
-        message = "a brief says TODO: say in one line what it is, here and wherever else it does"
+        message = "a brief is still TODO; replace every TODO with a one-line description"
         yield "brief-todo", document.name, message, where
 
 
 # --- attributes ---
 
 
-def _lint_attributes(document: Document) -> Iterator[_Raw]:
+def _lint_attributes(document: Document) -> Iterator[_RawFinding]:
     for field in document.own_fields.values():
         if field.attribute is not None and attribute_type(field) is not None:
             yield from _lint_attribute(document, field, field.attribute)
     yield from _attribute_collisions(document.fields.values())
     for event in document.events.values():
         if event.alias_of is None:
-            yield from _hidden_in_event(event)
+            yield from _collisions_in_event(event)
 
 
-def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator[_Raw]:
+def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator[_RawFinding]:
     conventions = semconv.load()
     where = field.where
     namespace, dot, _ = name.partition(".")
@@ -262,7 +280,7 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
     elif known is not None:
         replacement = conventions.deprecated_attributes.get(name)
         if replacement is not None:
-            fix = f"use {replacement}" if replacement else "nothing replaces it"
+            fix = f"use {replacement}" if replacement else "it has no replacement"
             message = f"the semantic conventions deprecated the attribute {name!r}; {fix}"
             yield "attribute-deprecated", name, message, where
         exported = attribute_type(field)
@@ -281,8 +299,8 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
         yield "attribute-reserved", name, message, where
     elif not dot:
         message = (
-            f"attribute {name!r} has no namespace: another library's {name!r} is the "
-            f"same attribute; name it '{document.name}.{name}'"
+            f"attribute {name!r} has no namespace, so it can collide with attributes of other "
+            f"libraries; name it '{document.name}.{name}'"
         )
         yield "attribute-unqualified", name, message, where
     elif namespace in conventions.namespaces:
@@ -291,7 +309,7 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
             f"which do not define it; name it '{document.name}.{field.key}'"
         )
         yield "attribute-namespace", name, message, where
-    elif namespace != document.name and document.events:  # without any, its fields are for others
+    elif namespace != document.name and document.events:  # shared-field catalogs are exempt
         message = f"attribute {name!r} is outside the catalog's own namespace {document.name}.*"
         yield "attribute-foreign", name, message, where
 
@@ -301,20 +319,20 @@ def _name_problem(what: str, name: str) -> str:
     fixed = re.sub(r"[^a-z0-9._]+", "_", fixed)
     fixed = re.sub(r"[._]*\.[._]*", ".", fixed)
     fixed = re.sub(r"_+", "_", fixed).strip("._").lstrip("0123456789._")
-    fix = f"; {fixed!r} would do" if fixed and _NAME.fullmatch(fixed) else ""
+    fix = f"; try {fixed!r}" if fixed and _NAME.fullmatch(fixed) else ""
     return (
-        f"{what} name {name!r} breaks OpenTelemetry's naming rules: lower-case words joined by "
-        f"single dots or underscores, a letter first, a letter or digit last{fix}"
+        f"{what} name {name!r} violates OpenTelemetry's naming rules: expected lowercase words "
+        f"joined by single dots or underscores, starting with a letter{fix}"
     )
 
 
-def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_Raw]:
-    """Find attribute names that clash with others.
+def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_RawFinding]:
+    """Find attribute names that collide.
 
-    Three ways: fields that contradict each other about one name; a name that is also a namespace;
-    two names that are one as soon as a backend replaces dots by underscores.
+    A collision is a name whose fields conflict, a name that is also the namespace of another, or
+    two names that become equal when a backend replaces dots with underscores.
     """
-    for _, field, message in disagreements(fields):
+    for _, field, message in attribute_conflicts(fields):
         yield "attribute-collision", str(field.attribute), message, field.where
     names: dict[str, FieldSpec] = {}
     for field in fields:
@@ -333,10 +351,11 @@ def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_Raw]:
             yield "attribute-collision", name, message, field.where
 
 
-def _different_values(fields: Iterable[FieldSpec]) -> Iterator[_Raw]:
-    """Find attributes whose closed sets of values differ between catalogs.
+def _different_values(fields: Iterable[FieldSpec]) -> Iterator[_RawFinding]:
+    """Find attributes whose allowed values differ between catalogs.
 
-    Within one catalog, two fields may well have different parts of an attribute's values.
+    Within one catalog, two fields may legitimately allow different subsets of an attribute's
+    values.
     """
     listed = [each for each in fields if each.values and attribute_type(each) is not None]
     first: dict[str | None, FieldSpec] = {}
@@ -344,8 +363,8 @@ def _different_values(fields: Iterable[FieldSpec]) -> Iterator[_Raw]:
         other = first.setdefault(field.attribute, field)
         if other.catalog != field.catalog and {*other.values} != {*field.values}:
             message = (
-                f"attribute {field.attribute!r} has other values in {other.catalog} than in "
-                f"{field.catalog}; declare the field once, and take it 'from' there"
+                f"attribute {field.attribute!r} has different values in {other.catalog} than in "
+                f"{field.catalog}; declare the field once and import it with 'from'"
             )
             yield "attribute-values", str(field.attribute), message, field.where
 
@@ -356,7 +375,7 @@ def _prefixes(name: str) -> Iterator[str]:
         yield ".".join(segments[:length])
 
 
-def _hidden_in_event(event: EventSpec) -> Iterator[_Raw]:
+def _collisions_in_event(event: EventSpec) -> Iterator[_RawFinding]:
     carriers: dict[str, Use] = {}
     for use in (*event.metadata, *event.measurements):
         name = use.field.attribute
@@ -366,7 +385,7 @@ def _hidden_in_event(event: EventSpec) -> Iterator[_Raw]:
         if first is not use:
             message = (
                 f"{event.name}: {first.key!r} and {use.key!r} are both exported as {name!r}, so "
-                f"that one hides the other; give one of them an attribute of its own"
+                f"one overwrites the other; give one of them a different attribute"
             )
             yield "attribute-collision", name, message, event.where
 
@@ -374,8 +393,8 @@ def _hidden_in_event(event: EventSpec) -> Iterator[_Raw]:
 # --- fields ---
 
 
-def _used(documents: Iterable[Document], catalog: str) -> set[str]:
-    """Return the fields of a catalog that entries of some catalogs use."""
+def _used_field_names(documents: Iterable[Document], catalog: str) -> set[str]:
+    """Return the names of the fields of `catalog` that any of the documents use."""
     fields: list[FieldSpec] = []
     for document in documents:
         fields += [use.field for _, use in _uses(document)]
@@ -385,39 +404,43 @@ def _used(documents: Iterable[Document], catalog: str) -> set[str]:
     return {field.name for field in fields if field.catalog in {catalog, ""}}
 
 
-def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[_Raw]:
-    used = _used((document, *others), document.name)
+def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[_RawFinding]:
+    used = _used_field_names((document, *others), document.name)
     measured = {use.field.name for event in document.events.values() for use in event.measurements}
     for name, field in document.own_fields.items():
-        # A catalog without events is there for others, which may lie elsewhere.
+        # A catalog without events only provides shared fields, whose users may be in other
+        # projects.
         if document.events and name not in used:
-            message = f"field {name!r} is used by no event; remove it, or list it where it occurs"
+            message = f"field {name!r} is not used by any event; remove it, or add it to an event"
             yield "field-unused", name, message, field.where
-            continue  # removing it settles the rest
+            continue  # other findings about an unused field are moot
         if field.hides is not None:
-            message = f"field {name!r} hides that of {field.hides}; remove this one, or rename it"
+            message = (
+                f"field {name!r} shadows the field imported from {field.hides}; remove or rename it"
+            )
             yield "field-hidden", name, message, field.where
         if field.high_cardinality and (field.type == "bool" or field.values):
             message = (
-                f"field {name!r} has {len(field.values) or 2} values and is declared of high "
-                f"cardinality, which keeps it out of every metric; remove 'cardinality: high'"
+                f"field {name!r} has {len(field.values) or 2} values but is declared as high "
+                f"cardinality, so it can't be a metric tag; remove 'cardinality: high'"
             )
             yield "field-cardinality", name, message, field.where
         if field.type in {"string", "string[]"} and not field.examples and not field.values:
             message = f"field {name!r} has neither examples nor values; add an example"
             yield "field-example", name, message, field.where
-        if field.unit is not None and (code := meant(field.unit)) is not None:
-            message = f'field {name!r}: {field.unit!r} is no UCUM code; write unit: "{code}"'
+        if field.unit is not None and (code := suggest_ucum_code(field.unit)) is not None:
+            message = f'field {name!r}: {field.unit!r} is not a valid UCUM code; use unit: "{code}"'
             yield "unit-code", name, message, field.where
         if name in measured and field.unit is None and field.type in {"int", "float", "number"}:
             message = f"measurement {name!r} has no unit; counts use '{{thing}}', ratios use '1'"
             yield "measurement-unit", name, message, field.where
 
 
-def _lint_deprecated_fields(document: Document) -> Iterator[_Raw]:
-    """Find what `heliograph collect` would report of each event.
+def _lint_deprecated_fields(document: Document) -> Iterator[_RawFinding]:
+    """Find uses of deprecated fields, which `heliograph collect` would report at run time.
 
-    An event that carries the old field and the new one lets its readers move.
+    An event that carries both the old field and its replacement is accepted, because that lets
+    consumers migrate.
     """
     lacking: dict[str, list[EventSpec]] = {}
     for event in document.events.values():
@@ -437,32 +460,35 @@ def _lint_deprecated_fields(document: Document) -> Iterator[_Raw]:
 # --- events ---
 
 
-def _lint_events(document: Document) -> Iterator[_Raw]:
+def _lint_events(document: Document) -> Iterator[_RawFinding]:
     for name, event in document.events.items():
         prefix, _, last = name.rpartition(".")
         stop = document.events.get(f"{prefix}.stop")
         if last == "start" and event.kind == "point" and stop is not None:
             message = (
-                f"events {name!r} and {stop.name!r} are an operation with a duration; "
+                f"events {name!r} and {stop.name!r} describe an operation with a duration; "
                 f"declare it once, as {prefix!r} under 'spans'"
             )
             yield "event-pair", name, message, event.where
     for span in document.spans.values():
         if span.deprecated is None:
-            for problem in problems_of_name(span):
-                message = f"span {span.name!r} is called {span.span_name!r}, but {problem}"
+            for problem in name_template_errors(span):
+                message = (
+                    f"span {span.name!r} has the name template {span.span_name!r}, but {problem}"
+                )
                 yield "span-name", span.name, message, span.where
             for problem in unknown_exceptions(span):
                 yield "span-expected", span.name, f"span {span.name!r}: {problem}", span.where
         for use in span.start.measurements:
             if use.required and use.key not in STANDARD_MEASUREMENTS:
                 message = (
-                    f"span {span.name!r} declares the measurement {use.key!r} of its start, but "
-                    f"a span measures at its end; list it under 'stop'"
+                    f"span {span.name!r} declares the measurement {use.key!r} on its start "
+                    "event, but "
+                    f"spans only emit measurements when they end; list it under 'stop'"
                 )
                 yield "span-start", span.name, message, span.where
     for event, use in _uses(document):
-        if event.alias_of is None and _promises_more(event.stability, use.field):
+        if event.alias_of is None and _is_more_stable(event.stability, use.field):
             message = (
                 f"event {event.name!r} is {event.stability}, but its field {use.field.name!r} is "
                 f"{use.field.stability}; raise the field's stability or lower the event's"
@@ -470,26 +496,26 @@ def _lint_events(document: Document) -> Iterator[_Raw]:
             yield "stability", event.name, message, event.where
 
 
-def _promises_more(stability: str, field: FieldSpec) -> bool:
+def _is_more_stable(stability: str, field: FieldSpec) -> bool:
     return _STABILITIES.index(stability) > _STABILITIES.index(field.stability)
 
 
 # --- metrics ---
 
 
-def _metric_collisions(metrics: Iterable[MetricSpec]) -> Iterator[_Raw]:
+def _metric_collisions(metrics: Iterable[MetricSpec]) -> Iterator[_RawFinding]:
     flat: dict[str, str] = {}
     for metric in metrics:
         other = flat.setdefault(metric.name.replace(".", "_"), metric.name)
         if other != metric.name:
             message = (
                 f"metrics {other!r} and {metric.name!r} differ only in their delimiters; "
-                f"Prometheus gives both one name"
+                f"they have the same name in Prometheus"
             )
             yield "metric-collision", metric.name, message, metric.where
 
 
-def _lint_metrics(document: Document) -> Iterator[_Raw]:
+def _lint_metrics(document: Document) -> Iterator[_RawFinding]:
     yield from _metric_collisions(document.metrics.values())
     for metric in document.metrics.values():
         yield from _lint_metric_name(document, metric)
@@ -497,28 +523,30 @@ def _lint_metrics(document: Document) -> Iterator[_Raw]:
         yield from _lint_metric_parts(document, metric)
 
 
-def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_Raw]:
+def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
     conventions = semconv.load()
     name, where = metric.name, metric.where
     if not _NAME.fullmatch(name):
         yield "metric-name", name, _name_problem("metric", name), where
         return
-    if len(name) > _METRIC_NAME_LIMIT:
-        message = f"a metric's name has at most {_METRIC_NAME_LIMIT} characters, not {len(name)}"
+    if len(name) > _MAX_METRIC_NAME_LENGTH:
+        message = (
+            f"a metric name may have at most {_MAX_METRIC_NAME_LENGTH} characters, got {len(name)}"
+        )
         yield "metric-name", name, message, where
     if name in conventions.metrics:
         replacement = conventions.deprecated_metrics.get(name)
         if replacement is not None:
-            fix = f"use {replacement}" if replacement else "nothing replaces it"
+            fix = f"use {replacement}" if replacement else "it has no replacement"
             message = f"the semantic conventions deprecated the metric {name!r}; {fix}"
             yield "metric-deprecated", name, message, where
-        # The conventions define this name, so its form is right.
+        # A name defined by the semantic conventions is exempt from the remaining rules.
         return
     namespace = name.split(".", 1)[0]
     if namespace in conventions.namespaces and namespace != document.name:
         message = (
             f"metric {name!r} extends the namespace {namespace}.* of the semantic conventions, "
-            f"which do not define it; begin its name with '{document.name}.'"
+            f"which do not define it; start its name with '{document.name}.'"
         )
         yield "metric-namespace", name, message, where
     words = re.split(r"[._]", name)
@@ -529,13 +557,13 @@ def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[_Raw]:
     if repeated:
         message = (
             f"metric {name!r} has a unit in its name ({', '.join(repeated)}); "
-            f"the unit is {metric.unit!r} and stands in 'unit' alone"
+            f"the unit is {metric.unit!r} and belongs only in 'unit'"
         )
         yield "metric-unit-in-name", name, message, where
     if metric.instrument == "sum" and not metric.monotonic and _is_plural(words[-1]):
         message = (
-            f"metric {name!r} goes up and down, so its name is not a plural; "
-            f"'{name.removesuffix('s')}.count' would do"
+            f"metric {name!r} is an up-down counter, so its name should not be plural; "
+            f"try '{name.removesuffix('s')}.count'"
         )
         yield "metric-plural", name, message, where
 
@@ -545,42 +573,45 @@ def _is_plural(word: str) -> bool:
     return word.endswith("s") and not word.endswith(singular) and word != "series"
 
 
-def _lint_metric_unit(metric: MetricSpec) -> Iterator[_Raw]:
+def _lint_metric_unit(metric: MetricSpec) -> Iterator[_RawFinding]:
     name, unit, where = metric.name, metric.unit, metric.where
     base = _BASE_UNITS.get(unit)
     if name.endswith(".duration") and (metric.instrument != "histogram" or unit != "s"):
         message = (
-            f"metric {name!r} is a {metric.instrument} in {unit!r}; durations are histograms in "
-            f"seconds: 'instrument: histogram', {_in_unit(metric, 's')}"
+            f"metric {name!r} is a {metric.instrument} in {unit!r}; durations should be "
+            "histograms in "
+            f"seconds: 'instrument: histogram', {_unit_hint(metric, 's')}"
         )
         yield "metric-duration", name, message, where
     elif base is not None:
-        fix = f"{_in_unit(metric, base)}, as backends expect it"
-        message = f"metric {name!r} is exported in {unit!r}; write {fix}"
+        fix = f"{_unit_hint(metric, base)}, which backends expect"
+        message = f"metric {name!r} is exported in {unit!r}; use {fix}"
         yield "metric-unit", name, message, where
     annotation = re.fullmatch(r"\{([^{}]+)\}", unit)
     if annotation is not None and _is_plural(annotation[1]):
         singular = annotation[1].removesuffix("s")
-        message = f"metric {name!r}: units in braces are singular; 'unit: \"{{{singular}}}\"'"
+        message = (
+            f"metric {name!r}: units in braces should be singular; use 'unit: \"{{{singular}}}\"'"
+        )
         yield "metric-unit", name, message, where
 
 
-def _in_unit(metric: MetricSpec, unit: str) -> str:
-    """Return how a metric gets a unit; by its own key only if the loader takes that."""
+def _unit_hint(metric: MetricSpec, unit: str) -> str:
+    """Suggest setting `unit` on the metric if the measurement converts, or else on the field."""
     measured = metric.measurement.unit if metric.measurement is not None else None
     if conversion(measured or "1", unit) is None:
-        return f"'unit: {unit}' at what it measures"
+        return f"'unit: {unit}' on the measurement's field"
     return f"'unit: \"{unit}\"'" if unit.isdigit() else f"'unit: {unit}'"
 
 
-def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[_Raw]:
+def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[_RawFinding]:
     name, where = metric.name, metric.where
     if metric.instrument == "counter" and metric.measurement is not None:
         own = metric.measurement.unit or "1"
         unit = "" if conversion(own, metric.unit) or metric.unit == "{event}" else " without 'unit'"
         message = (
-            f"metric {name!r} counts events, and does not add up {metric.measurement.name!r}; "
-            f"write 'instrument: sum'{unit} to add it up, or remove 'measurement'"
+            f"metric {name!r} counts events and does not sum {metric.measurement.name!r}; "
+            f"use 'instrument: sum'{unit} to sum it, or remove 'measurement'"
         )
         yield "metric-counter", name, message, where
     if metric.alert is not None:
@@ -589,18 +620,19 @@ def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[_Raw]
     for tag in metric.tags:
         if tag.type in {"float", "number"} and not tag.values:
             message = (
-                f"metric {name!r}: tag {tag.name!r} is of type {tag.type}, which makes a series of "
-                f"each of its values; list its values, or tag with something coarser"
+                f"metric {name!r}: tag {tag.name!r} is of type {tag.type}, which creates a "
+                "series for "
+                f"each of its values; list its values, or use a coarser tag"
             )
             yield "metric-tag", name, message, where
     if metric.deprecated is None:
         for event_name in metric.events:
             if document.events[event_name].deprecated is not None:
-                message = f"metric {name!r} is about {event_name!r}, which is deprecated"
+                message = f"metric {name!r} uses the event {event_name!r}, which is deprecated"
                 yield "metric-deprecated", name, message, where
     parts = (*metric.tags, *((metric.measurement,) if metric.measurement is not None else ()))
     for part in parts:
-        if _promises_more(metric.stability, part):
+        if _is_more_stable(metric.stability, part):
             message = (
                 f"metric {name!r} is {metric.stability}, but its field {part.name!r} is "
                 f"{part.stability}; raise the field's stability or lower the metric's"

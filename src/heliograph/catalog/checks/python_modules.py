@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A body of Python source as modules that import from each other, and the names bound in each.
+"""Symbol tables and import resolution for static analysis of Python source.
 
-Nothing is imported or run. `read` parses files, `Project` finds the file that an import means, and
-a `Scope` has the values that each name of a module, class or function is bound to.
+Nothing is imported or executed. `read` parses the files, `Project` resolves imports to modules,
+and a `Scope` records what each name in a module, class or function is bound to.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from heliograph._util.files.folders import files_below
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-_MAX_DEPTH: Final = 300  # walking needs two or three frames for each level
+_MAX_DEPTH: Final = 300  # traversal uses two or three stack frames per AST level
 
 
 @dataclass(frozen=True, slots=True)
 class Unreadable:
-    """A file that is no Python source."""
+    """A file that can't be read or parsed as Python."""
 
     file: str
     line: int
@@ -50,21 +50,21 @@ class Scope:
     parent: Scope | None = None
     is_class: bool = False
     labels: tuple[str, ...] = ()
-    """What a class and its bases are called."""
+    """The names of a class and its base classes."""
     bindings: dict[str, list[Binding]] = field(default_factory=dict)
-    """Everything each name is bound to somewhere in the scope."""
+    """All the values that each name is bound to anywhere in the scope."""
     annotations: dict[str, ast.expr] = field(default_factory=dict)
     stars: list[Import] = field(default_factory=list)
-    """The modules all of whose names are imported."""
+    """The scope's `from x import *` statements."""
     children: dict[ast.AST, Scope] = field(default_factory=dict)
     """The scopes of the classes and functions in this one."""
 
     def bind(self, name: str, value: Binding) -> None:
-        """Add one thing that a name stands for."""
+        """Add a possible value for a name."""
         self.bindings.setdefault(name, []).append(value)
 
     def enclosing_class(self) -> Scope | None:
-        """Return the class that this scope is, or is a method of."""
+        """Return the nearest class scope, which may be this scope."""
         scope: Scope | None = self
         while scope is not None and not scope.is_class:
             scope = scope.parent
@@ -73,9 +73,9 @@ class Scope:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Local:
-    """An expression that has its meaning in another scope than the one that binds the name.
+    """An expression that is evaluated in a different scope than the one it is bound in.
 
-    `self.x = y` binds `x` in the class, but `y` is a name of the method.
+    For example, `self.x = y` binds `x` in the class, but `y` is resolved in the method.
     """
 
     value: ast.expr
@@ -83,14 +83,14 @@ class Local:
 
 
 Binding: TypeAlias = ast.expr | Import | Local | Scope | None
-"""An expression, an import, a class, or None for what cannot be followed."""
+"""An expression, an import, a class, or None for a value that can't be resolved."""
 
 
 class Module:
-    """One file: its tree, its scope and the names it can be imported by."""
+    """A parsed file with its top-level scope and the names it can be imported by."""
 
     def __init__(self, file: str, path: Path, root: Path, tree: ast.Module) -> None:
-        """Bind the names of a parsed file; `root` is the folder that was asked for."""
+        """Build the scopes of a parsed file. `root` is the directory being scanned."""
         self.file = file
         self.path = path
         self.tree = tree
@@ -110,7 +110,7 @@ class Module:
 
 
 class Project:
-    """Modules, found by the imports that mean them."""
+    """An index of the scanned modules, for resolving imports."""
 
     def __init__(self, modules: Iterable[Module]) -> None:
         self._by_name: dict[str, list[Module]] = {}
@@ -121,21 +121,23 @@ class Project:
                 self._by_name.setdefault(name, []).append(module)
 
     def find(self, name: str, level: int, importer: Module) -> Module | None:
-        """Return the module that an import means, or None if it was not read.
+        """Resolve an import to a module, or return None if that module wasn't scanned.
 
-        The name is empty in `from . import x`; `level` is its number of leading dots.
+        `level` is the number of leading dots. `name` is empty for `from . import x`.
         """
         if level:
-            folders = importer.path.parents
-            folder = folders[min(level, len(folders)) - 1]
-            return self._at(folder.joinpath(*filter(None, name.split("."))))
+            parents = importer.path.parents
+            parent = parents[min(level, len(parents)) - 1]
+            return self._at(parent.joinpath(*filter(None, name.split("."))))
         candidates = self._by_name.get(name, ())
         return max(
-            candidates, key=lambda module: _in_common(module.path, importer.path), default=None
+            candidates,
+            key=lambda module: _common_prefix_length(module.path, importer.path),
+            default=None,
         )
 
     def submodule(self, package: Module, name: str) -> Module | None:
-        """Return a module of a package, or None if there is none or it was not read."""
+        """Return a package's submodule, or None if it doesn't exist or wasn't scanned."""
         if package.path.stem != "__init__":
             return None
         return self._at(package.path.parent / name)
@@ -145,8 +147,8 @@ class Project:
         return module or self._by_path.get(stem / "__init__.py")
 
 
-def _in_common(one: Path, other: Path) -> int:
-    """Count the leading folders that two paths share: the nearest namesake is meant."""
+def _common_prefix_length(one: Path, other: Path) -> int:
+    """Count the leading path components in common, to pick the nearest module with a name."""
     pairs = zip(one.parts, other.parts, strict=False)
     return sum(1 for _ in itertools.takewhile(lambda pair: pair[0] == pair[1], pairs))
 
@@ -155,9 +157,10 @@ def _in_common(one: Path, other: Path) -> int:
 
 
 def read(paths: Iterable[str | Path]) -> tuple[list[Module], list[Unreadable]]:
-    """Parse files and folders, and say which files hold no Python source.
+    """Parse files and directories, returning the modules and the files that failed to parse.
 
-    Hidden folders, virtual environments and folders of installed or built packages are left out.
+    Hidden directories, virtual environments and directories of installed or built packages are
+    skipped.
     """
     modules: list[Module] = []
     unreadable: list[Unreadable] = []
@@ -169,14 +172,14 @@ def read(paths: Iterable[str | Path]) -> tuple[list[Module], list[Unreadable]]:
         seen.add(resolved)
         try:
             tree = ast.parse(path.read_bytes(), filename=str(path))
-            _refuse_depth(tree)
+            _check_depth(tree)
             modules.append(Module(str(path), resolved, root.resolve(), tree))
         except SyntaxError as error:
             place = (error.lineno or 1, error.offset or 1)
             unreadable.append(Unreadable(str(path), *place, error.msg))
-        except (ValueError, OSError) as error:  # a null byte, or a file that may not be read
+        except (ValueError, OSError) as error:  # a null byte, or an unreadable file
             unreadable.append(Unreadable(str(path), 1, 1, str(error)))
-        except RecursionError:  # each version of Python has its own words for these two
+        except RecursionError:  # this message and the next vary by Python version
             unreadable.append(Unreadable(str(path), 1, 1, "nested too deeply"))
         except MemoryError:
             message = "too large or too deeply nested to be read"
@@ -184,8 +187,8 @@ def read(paths: Iterable[str | Path]) -> tuple[list[Module], list[Unreadable]]:
     return modules, unreadable
 
 
-def _refuse_depth(tree: ast.AST) -> None:
-    """Refuse a tree that is too deep to walk: that would exhaust the stack."""
+def _check_depth(tree: ast.AST) -> None:
+    """Reject a tree that is deep enough to overflow the stack when traversed."""
     level: list[ast.AST] = [tree]
     for _ in range(_MAX_DEPTH):
         level = [child for node in level for child in ast.iter_child_nodes(node)]
@@ -196,7 +199,7 @@ def _refuse_depth(tree: ast.AST) -> None:
 
 
 def _files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path]]:
-    """Yield each file, after the folder that its module's name may count from."""
+    """Yield (root, file) pairs, where `root` is a possible base for the file's module name."""
     for path in map(Path, paths):
         if path.is_dir():
             for file in files_below(path, ".py"):
@@ -204,7 +207,7 @@ def _files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path]]:
         elif path.exists():
             yield path.parent, path
         else:
-            msg = f"no such file or folder: {path}"
+            msg = f"no such file or directory: {path}"
             raise FileNotFoundError(msg)
 
 
@@ -212,12 +215,12 @@ def _files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path]]:
 
 
 class _Binder(ast.NodeVisitor):
-    """Fills a scope, and makes and fills one for each class and function in it."""
+    """Records the bindings of a scope, creating child scopes for classes and functions."""
 
     def __init__(self, scope: Scope, self_name: str | None) -> None:
         self._scope = scope
         self._self_name = self_name
-        """What the method around calls its instance."""
+        """The name of the enclosing method's first parameter, usually `self`."""
 
     def visit_Assign(self, node: ast.Assign) -> None:
         for target in node.targets:
@@ -304,7 +307,7 @@ class _Binder(ast.NodeVisitor):
         _Binder(self._enter(node, node.args), self._self_name).visit(node.body)
 
     def _enter(self, node: ast.AST, arguments: ast.arguments) -> Scope:
-        """Return the scope of a function, its parameters bound to the unknown."""
+        """Create a function's scope, with its parameters bound to unknown values."""
         inner = Scope(self._scope.module, self._scope)
         self._scope.children[node] = inner
         for argument in ast.walk(arguments):
@@ -317,7 +320,7 @@ class _Binder(ast.NodeVisitor):
         return inner
 
     def _bind_each(self, target: ast.expr, iterable: ast.expr) -> None:
-        """Bind the target of a loop over a literal to each element, of others to the unknown."""
+        """Bind a loop variable to each element of a literal, or else to an unknown value."""
         if isinstance(iterable, ast.Tuple | ast.List | ast.Set):
             for element in iterable.elts:
                 self._bind(target, element)
@@ -329,9 +332,9 @@ class _Binder(ast.NodeVisitor):
             case ast.Name(id=name):
                 self._scope.bind(name, value)
             case ast.Attribute(value=ast.Name(id=owner), attr=name) if owner == self._self_name:
-                around = self._scope.enclosing_class()
-                assert around is not None  # only a method has a name for its instance
-                around.bind(name, value and Local(value, self._scope))
+                enclosing = self._scope.enclosing_class()
+                assert enclosing is not None  # `_self_name` is only set inside methods
+                enclosing.bind(name, value and Local(value, self._scope))
             case ast.Tuple(elts=targets) | ast.List(elts=targets):
                 values: list[ast.expr | None] = [None] * len(targets)
                 if isinstance(value, ast.Tuple | ast.List) and len(value.elts) == len(targets):
@@ -341,4 +344,4 @@ class _Binder(ast.NodeVisitor):
             case ast.Starred(value=starred):
                 self._bind(starred, None)
             case _:
-                pass  # an item, or an attribute of something else: not followed
+                pass  # subscripts and attributes of other objects are not tracked

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compare Python source with catalogs: find events that only one of them has, or only handlers.
+"""Compare Python source with catalogs to find undeclared events, unused events and dead handlers.
 
-`events_in_source` finds the events in the source. This module compares them with the catalogs.
+`events_in_source` performs the static analysis, and this module turns its results into findings.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from heliograph._util.files.problems import Where, did_you_mean
 from heliograph.catalog.checks import python_modules as _sources
 from heliograph.catalog.checks.events_in_source import executions
-from heliograph.catalog.checks.lint import LEVELS, LintFinding, refuse_unknown_rules
+from heliograph.catalog.checks.lint import LEVELS, LintFinding, check_rule_names
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import Deprecation, Document
 
 SCAN_RULES: Final[dict[str, tuple[Level, str]]] = {
-    "unreadable-source": ("error", "A file is not Python, or not readable"),
-    "unknown-event": ("error", "An event is executed that no catalog declares"),
-    "unknown-span": ("error", "A span is opened that no catalog declares"),
-    "unexecuted-handler": ("error", "A handler is attached to an event that nothing executes"),
-    "deprecated-event": ("warning", "An event or span is executed that its catalog deprecates"),
-    "unexecuted-event": ("warning", "A catalogued event or span that nothing executes"),
-    "dynamic-event": ("info", "A name is only known when the program runs"),
+    "unreadable-source": ("error", "A file is unreadable or is not valid Python"),
+    "unknown-event": ("error", "An emitted event is not declared in any catalog"),
+    "unknown-span": ("error", "An opened span is not declared in any catalog"),
+    "unexecuted-handler": ("error", "A handler is attached to an event that is never emitted"),
+    "deprecated-event": ("warning", "A deprecated event or span is emitted"),
+    "unexecuted-event": ("warning", "A declared event or span is never emitted"),
+    "dynamic-event": ("info", "A name is only known at run time"),
 }
-"""Level and meaning of each rule of a scan."""
+"""The level and description of each scan rule."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Scan:
     files: tuple[str, ...]
     executions: tuple[Execution, ...]
     findings: tuple[LintFinding, ...]
-    """Gravest first, then by place."""
+    """Sorted by level, most severe first, and then by location."""
 
 
 def scan(
@@ -51,23 +51,27 @@ def scan(
     complete: Collection[str] | None = None,
     ignore: Iterable[str] = (),
 ) -> Scan:
-    """Find where Python source and catalogs disagree. The source is read, never run.
+    """Find mismatches between Python source and catalogs, without running the source.
 
-    `complete` names the catalogs whose every event the source should execute. None means those of
-    which it executes at least one. `ignore` is as for `lint`.
+    Args:
+        sources: The files and directories to scan.
+        documents: The catalogs that declare the events.
+        complete: Names of the catalogs whose events must all be emitted by the source. None
+            selects the catalogs from which the source emits at least one event.
+        ignore: Findings to suppress, as for `lint`.
     """
     ignored = frozenset(ignore)
-    refuse_unknown_rules(ignored, SCAN_RULES)
+    check_rule_names(ignored, SCAN_RULES)
     modules, unreadable = _sources.read(sources)
     everything = executions(modules)
     found = tuple(each for each in everything if each.kind != "handler")
     known = _DeclaredNames(documents)
     findings = [
-        _finding("unreadable-source", each.file, f"{each.file}: {each.reason}", _at(each))
+        _finding("unreadable-source", each.file, f"{each.file}: {each.reason}", _location(each))
         for each in unreadable
     ]
     for execution in found:
-        findings.extend(known.judge(execution))
+        findings.extend(known.check(execution))
     findings.extend(known.unexecuted(found, complete))
     findings.extend(known.unexecuted_handlers(everything))
     kept = [
@@ -76,11 +80,11 @@ def scan(
     return Scan(
         files=tuple(module.file for module in modules),
         executions=found,
-        findings=tuple(sorted(kept, key=_rank)),
+        findings=tuple(sorted(kept, key=_sort_key)),
     )
 
 
-def _at(place: Execution | _sources.Unreadable) -> Where:
+def _location(place: Execution | _sources.Unreadable) -> Where:
     return Where(place.file, place.line, place.column, "")
 
 
@@ -88,13 +92,13 @@ def _finding(rule: str, subject: str, message: str, where: Where | None) -> Lint
     return LintFinding(SCAN_RULES[rule][0], rule, subject, message, where)
 
 
-def _rank(finding: LintFinding) -> tuple[int, str, int, int, str]:
+def _sort_key(finding: LintFinding) -> tuple[int, str, int, int, str]:
     where = finding.where or Where("", 0, 0, "")
     return (LEVELS.index(finding.level), where.file, where.line, where.column, finding.subject)
 
 
 class _DeclaredNames:
-    """What the catalogs declare, by name."""
+    """An index of the events and spans that the catalogs declare."""
 
     def __init__(self, documents: Iterable[Document]) -> None:
         self._documents = list(documents)
@@ -103,7 +107,7 @@ class _DeclaredNames:
         }
         self._spans = {name: span for each in self._documents for name, span in each.spans.items()}
 
-    def judge(self, execution: Execution) -> Iterator[LintFinding]:
+    def check(self, execution: Execution) -> Iterator[LintFinding]:
         name = execution.name
         what = execution.kind
         declared = self._events if what == "event" else self._spans
@@ -111,63 +115,67 @@ class _DeclaredNames:
             if not execution.used:
                 return
             if any(_matcher(name).fullmatch(each) for each in declared):
-                message = f"the {what} {name!r} is only known when the program runs"
-                yield _finding("dynamic-event", name, message, _at(execution))
+                message = f"the {what} {name!r} is only known at run time"
+                yield _finding("dynamic-event", name, message, _location(execution))
                 return
         entry = declared.get(name)
         if entry is None:
             if not execution.certain:
                 return
-            yield _finding(f"unknown-{what}", name, self._unknown(execution), _at(execution))
+            yield _finding(
+                f"unknown-{what}", name, self._undeclared_message(execution), _location(execution)
+            )
         elif entry.deprecated is not None:
-            message = f"the {what} {name!r} is deprecated{_fix(entry.deprecated)}"
-            yield _finding("deprecated-event", name, message, _at(execution))
+            message = f"the {what} {name!r} is deprecated{_deprecation_hint(entry.deprecated)}"
+            yield _finding("deprecated-event", name, message, _location(execution))
 
-    def _unknown(self, execution: Execution) -> str:
+    def _undeclared_message(self, execution: Execution) -> str:
         name, what = execution.name, execution.kind
-        verb = "matches nothing in any" if execution.dynamic else "is in no"
+        verb = "matches nothing in any" if execution.dynamic else "is not declared in any"
         if what == "event" and name in self._spans:
-            fix = "a span has that name: open it, or execute its start, stop or exception"
+            fix = "that name is a span: open it, or emit its start, stop or exception event"
         elif what == "span" and name in self._events:
-            fix = "a point event has that name: execute it, or declare it under 'spans'"
+            fix = "that name is a point event: emit it, or declare it under 'spans'"
         else:
             names = self._events if what == "event" else self._spans
-            fix = did_you_mean(name, names, otherwise="declare it, or name the catalog that does")
+            fix = did_you_mean(
+                name, names, otherwise="declare it, or specify the catalog that does"
+            )
         return f"the {what} {name!r} {verb} catalog; {fix}"
 
     def unexecuted(
         self, found: Iterable[Execution], complete: Collection[str] | None
     ) -> Iterator[LintFinding]:
-        """Yield the entries that nothing executes, spans as one each."""
+        """Yield a finding for each declared event or span that is never emitted."""
         used = [execution for execution in found if execution.used]
         executed = set(self._executed(used))
         for document in self._documents:
             expected = set(document.events)
             if complete is None:
-                asked = not expected.isdisjoint(executed)
+                must_be_complete = not expected.isdisjoint(executed)
             else:
-                asked = document.name in complete
-            if not asked:
+                must_be_complete = document.name in complete
+            if not must_be_complete:
                 continue
             for span in document.spans.values():
                 names = {event.name for event in span.events}
                 expected -= names
                 if names.isdisjoint(executed) and span.deprecated is None:
-                    message = f"nothing opens the span {span.name!r}"
+                    message = f"the span {span.name!r} is never opened"
                     yield _finding("unexecuted-event", span.name, message, span.where)
             for name in expected - executed:
                 event = document.events[name]
                 if event.deprecated is None:
-                    message = f"nothing executes the event {name!r}"
+                    message = f"the event {name!r} is never emitted"
                     yield _finding("unexecuted-event", name, message, event.where)
 
     def unexecuted_handlers(self, found: Iterable[Execution]) -> Iterator[LintFinding]:
-        """Yield the handlers of events that neither a catalog nor the source has."""
+        """Yield a finding for each handler whose event is neither declared nor emitted."""
         handlers = [each for each in found if each.kind == "handler" and not each.dynamic]
         used = [each for each in found if each.kind != "handler" and each.used]
-        executed = {name for each in used for name in _names(each)}
+        executed = {name for each in used for name in _event_names(each)}
         patterns = [_matcher(name) for name in executed if "*" in name and name.strip("*.")]
-        anything = any(not name.strip("*.") for name in executed)
+        has_wildcard = any(not name.strip("*.") for name in executed)
         for handler in handlers:
             name = handler.name
             event = self._events.get(name)
@@ -176,22 +184,22 @@ class _DeclaredNames:
             if any(pattern.fullmatch(name) for pattern in patterns):
                 continue
             if event is not None:
-                fix = f"it is called {event.alias_of!r} now"
+                fix = f"it was renamed to {event.alias_of!r}"
             else:
                 present = [each for each, spec in self._events.items() if spec.alias_of is None]
                 fix = did_you_mean(name, [*present, *executed])
-            if anything and not fix:
-                continue  # it may be executed under a name that is only known at run time
-            message = f"nothing executes the event {name!r}, to which a handler is attached"
+            if has_wildcard and not fix:
+                continue  # the event may be emitted under a dynamic name
+            message = f"a handler is attached to the event {name!r}, which is never emitted"
             yield _finding(
-                "unexecuted-handler", name, f"{message}{fix and f'; {fix}'}", _at(handler)
+                "unexecuted-handler", name, f"{message}{fix and f'; {fix}'}", _location(handler)
             )
 
     def _executed(self, used: Iterable[Execution]) -> Iterator[str]:
         for execution in used:
-            names = _names(execution)
+            names = _event_names(execution)
             if execution.dynamic:
-                # Any of these events may be executed here.
+                # A dynamic name counts as emitting every event that it could match.
                 known = bool(execution.name.strip("*."))
                 matchers = [_matcher(name) for name in names if known]
                 yield from (
@@ -203,8 +211,8 @@ class _DeclaredNames:
                 yield from names
 
 
-def _names(execution: Execution) -> list[str]:
-    """Return the events that an execution is, a span's three."""
+def _event_names(execution: Execution) -> list[str]:
+    """Return the event names that a call site emits, which is three names for a span."""
     if execution.kind == "event":
         return [execution.name]
     return [f"{execution.name}.{last}" for last in ("start", "stop", "exception")]
@@ -214,5 +222,5 @@ def _matcher(pattern: str) -> re.Pattern[str]:
     return re.compile(".*".join(map(re.escape, pattern.split("*"))))
 
 
-def _fix(deprecated: Deprecation) -> str:
+def _deprecation_hint(deprecated: Deprecation) -> str:
     return f"; use {deprecated.renamed_to!r}" if deprecated.renamed_to else f": {deprecated.note}"

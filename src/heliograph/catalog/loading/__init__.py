@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From a catalog's file to a `Document`, or to the list of all its problems."""
+"""Parsing and validation of catalog files."""

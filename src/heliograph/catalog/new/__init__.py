@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""New catalogs: a small example, or a draft from the events that a program emits."""
+"""Scaffolding for new catalogs: a starter template, or a draft inferred from emitted events."""

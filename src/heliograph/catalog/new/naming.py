@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a drafted catalog calls things.
+"""Naming rules for drafted catalogs.
 
-The export of events that no catalog declares uses these names, too. So a draft renames nothing in
-the collector.
+Undeclared events are exported under the same names, so adopting a draft doesn't rename anything in
+the backend.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ VERSION: Final = "0.1.0"
 """The version of a drafted catalog."""
 
 NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
-"""What a key must be, and each segment of an event's name."""
+"""The syntax of a field key, and of each segment of an event name."""
 
 
 def catalog_name(first: str, taken: Container[str] | None = None) -> str:
-    """Return the name of the catalog for events whose names have this first part.
+    """Return the catalog name for events whose first name segment is `first`.
 
-    `taken` is as for `starter.refuse`.
+    `taken` is as for `starter.validate_name`.
     """
     name = clean(first)
     try:
-        starter.refuse(name, taken)
-    except ValueError:  # the name is taken
+        starter.validate_name(name, taken)
+    except ValueError:  # the name is reserved or already in use
         return f"my_{name}"
     return name
 
 
 def duration_metric(catalog: str, span: str) -> str:
-    """Return the name of the histogram of a span's duration."""
+    """Return the name of a span's duration histogram."""
     return clean(".".join([catalog, *span.split(".")[1:], "duration"]))
 
 
@@ -48,15 +48,15 @@ def holds_secret(key: str) -> bool:
 
 
 def clean(name: str) -> str:
-    """Return a name as OpenTelemetry wants it: without a doubled or last underscore."""
+    """Remove repeated and trailing underscores, which OpenTelemetry's naming rules forbid."""
     return re.sub(r"_+(?=[._]|$)", "", name)
 
 
 def candidates(name: str) -> Iterator[str]:
-    """Return the name, then the same with a number behind it, for one that is not taken."""
+    """Yield `name`, `name2`, `name3` and so on."""
     return chain([name], (f"{name}{number}" for number in count(2)))
 
 
-def free(name: str, taken: Container[str]) -> str:
-    """Return the name, with a number behind it if it is taken."""
+def unique_name(name: str, taken: Container[str]) -> str:
+    """Return `name`, with a numeric suffix if necessary to make it unique."""
     return next(each for each in candidates(name) if each not in taken)

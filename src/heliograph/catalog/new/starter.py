@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The catalog that `heliograph catalog new` writes: a small example with comments."""
+"""The commented starter template that `heliograph catalog new` writes."""
 
 from __future__ import annotations
 
@@ -18,72 +18,72 @@ if TYPE_CHECKING:
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9]*(?:_[a-z0-9]+)*")
 
-_TEXT: Final = Template("""\
-# The catalog of $name: its events, what they carry, and the metrics made from them.
+_TEMPLATE: Final = Template("""\
+# The $name catalog: its events, their fields, and the metrics derived from them.
 #
-#   heliograph catalog check $name.yaml              find errors
+#   heliograph catalog check $name.yaml              validate this file
 #   heliograph catalog show $name.checkout.stop $name.yaml
 #   heliograph catalog python $name.yaml --output $name/events.py
 #
-# Keep what fits and replace the rest. Then run `check` again: it names the line of each error and
-# suggests a fix.
+# Replace the examples with your own entries, then run `check` again. It reports the line of each
+# error and suggests a fix.
 catalog: $name
 version: 0.1.0
-brief: What $name does, event by event
+brief: Events emitted by $name
 
-# How stable the entries are, unless one says otherwise: development, alpha, beta,
-# release_candidate or stable. `heliograph catalog diff OLD NEW` finds changes that break users.
+# The default stability of the entries: development, alpha, beta, release_candidate or stable.
+# `heliograph catalog diff OLD NEW` detects breaking changes.
 stability: development
 
-# Everything events carry is declared here once and used by name below. Measurements are numbers
-# with a unit in UCUM: s, ns, By (bytes), "{order}" for things counted. Metadata is all the rest.
+# Declare each field once here, and refer to it by name below. Measurements are numbers with a UCUM
+# unit, such as s, ns, By (bytes), or "{order}" for a count. All other fields are metadata.
 fields:
-  count: {type: int, unit: "{order}", brief: Orders concerned, examples: [1]}
-  lines: {type: int, unit: "{line}", brief: Lines of the order, examples: [3]}
-  waiting: {type: int, unit: "{order}", brief: Orders that wait to be packed, examples: [17]}
+  count: {type: int, unit: "{order}", brief: Number of orders, examples: [1]}
+  lines: {type: int, unit: "{line}", brief: Number of order lines, examples: [3]}
+  waiting: {type: int, unit: "{order}", brief: Orders waiting to be packed, examples: [17]}
 
-  # A field is exported as the OpenTelemetry attribute `$name.<key>`, unless it names another one.
-  # An id has countless values: spans and log events carry it, metrics must not be split by it.
+  # By default, a field is exported as the OpenTelemetry attribute `$name.<key>`.
+  # An ID has high cardinality: spans and log records may carry it, but it can't be a metric tag.
   order_id:
     type: string
-    brief: Id of the order
+    brief: Order ID
     attribute: $name.order.id
     cardinality: high
     examples: [A-1047]
-  # The few values of a closed set make good tags for metrics.
-  method: {type: string, brief: How the customer pays, values: [card, invoice]}
-  # Sensitive: handlers in this process see it, nothing is ever exported.
-  customer: {type: string, brief: Name of the customer, sensitivity: sensitive, examples: [Ada]}
-  # Ok(value) or Error(reason): how an operation ended. Metrics get `error.type` from it.
-  result: {type: result, brief: "How the checkout ended, as Ok or Error"}
+  # A field with a small, fixed set of values makes a good metric tag.
+  method: {type: string, brief: Payment method, values: [card, invoice]}
+  # Handlers in this process see a sensitive field, but it is redacted from exports.
+  customer: {type: string, brief: Customer name, sensitivity: sensitive, examples: [Ada]}
+  # An operation's outcome, Ok(value) or Error(reason). Metrics derive `error.type` from it.
+  result: {type: result, brief: "Outcome of the checkout, as Ok or Error"}
 
-# Things that happen at one moment.
+# Point-in-time events.
 events:
   $name.order.placed:
     brief: A customer placed an order
     measurements: [count, lines]
-    metadata: [order_id, method, "customer?"]      # a question mark: may be absent
+    metadata: [order_id, method, "customer?"]      # ? marks an optional field
 
-  # The former name of this event. Handlers that select it through the catalog get the new one.
+  # A renamed event. Handlers that select the old name through the catalog receive the new event.
   $name.order.created: {deprecated: {renamed_to: $name.order.placed}}
 
-  # Reported every few seconds by a poller: a value for a metric, not worth a line in a log.
+  # A poller emits this every few seconds. It feeds a metric but is too frequent to log.
   $name.queue.depth:
-    brief: Orders waiting at this moment
+    brief: Current number of waiting orders
     measurements: [waiting]
     severity: debug
     log: false
 
-# Things that take time. One entry declares three events: $name.checkout.start, .stop and
-# .exception. Their times, the duration and the exception need no mention.
+# Operations with a duration. Each span declares three events: $name.checkout.start, .stop and
+# .exception. The timestamps, the duration and the exception fields are added automatically.
 spans:
   $name.checkout:
     brief: An order is checked and paid
     kind: internal                                 # or client, server, producer, consumer
-    metadata: [order_id, method]                   # carried by all three
+    metadata: [order_id, method]                   # carried by all three events
     stop: {measurements: [lines], metadata: [result]}
 
-# Numbers kept about events. Names have no unit and no "total" in them; the exporters know both.
+# Values aggregated from events. Omit the unit and "total" from names, because exporters add them.
 metrics:
   $name.orders:
     brief: Orders placed
@@ -97,7 +97,7 @@ metrics:
     event: $name.queue.depth
     measurement: waiting
   $name.checkout.duration:
-    brief: Time a checkout takes
+    brief: Checkout duration
     instrument: histogram
     event: $name.checkout.stop
     measurement: duration
@@ -110,62 +110,65 @@ metrics:
       quantile: 0.95
       over: 5m
       for: 10m
-      summary: One checkout in twenty takes longer than a second
+      summary: The p95 checkout latency is above one second
 """)
 
 
 def render(name: str) -> str:
-    """Write a commented starter catalog. Raises what `refuse` does."""
-    refuse(name)
-    return _TEXT.substitute(name=name)
+    """Return the starter catalog's YAML. An invalid name raises `ValueError`."""
+    validate_name(name)
+    return _TEMPLATE.substitute(name=name)
 
 
 def write(name: str, folder: str | os.PathLike[str] = ".") -> Path:
-    """Write a starter catalog into a new file, `NAME.yaml`; the folder is made as needed.
+    """Write the starter catalog to `NAME.yaml`, creating the directory if necessary.
 
-    A file that exists is left as it is, and raises a `FileExistsError`.
+    Raises:
+        FileExistsError: The file already exists. It is never overwritten.
+        ValueError: The name is invalid.
     """
     return write_new(name, render(name), folder)
 
 
 def write_new(name: str, text: str, folder: str | os.PathLike[str] = ".") -> Path:
-    """Write a catalog's text into a new file, and raise as `write` does."""
+    """Write `text` to a new file `NAME.yaml`, raising `FileExistsError` if it exists."""
     path = Path(folder) / f"{name}.yaml"
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
         with path.open("x", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError as error:
-        msg = f"{path} exists and is left as it is; remove it, or choose another name or folder"
+        msg = f"{path} already exists; remove it, or choose another name or directory"
         raise FileExistsError(msg) from error
     return path
 
 
-def refuse(name: str, taken: Container[str] | None = None) -> None:
-    """Raise a `ValueError` that says why a name cannot be a catalog's, if it cannot.
+def validate_name(name: str, taken: Container[str] | None = None) -> None:
+    """Raise `ValueError` if `name` can't be used for a new catalog.
 
-    `taken` are the names of installed catalogs. To find them takes 40 ms if it is None.
+    `taken` holds the names of the installed catalogs. If it is None they are looked up, which
+    takes about 40 ms.
     """
     if not _NAME.fullmatch(name):
         fixed = re.sub(r"[^a-z0-9]+", "_", name.lower()).strip("_").lstrip("0123456789_")
-        fix = f"; {fixed!r} would do" if fixed else ""
+        fix = f"; try {fixed!r}" if fixed else ""
         msg = (
-            f"{name!r} cannot be a catalog's name: lower-case letters, digits and single "
-            f"underscores, a letter first{fix}"
+            f"invalid catalog name {name!r}: expected lowercase letters, digits and single "
+            f"underscores, starting with a letter{fix}"
         )
         raise ValueError(msg)
     if keyword.iskeyword(name):
-        msg = f"{name!r} cannot be a catalog's name: it is a word of Python's; 'my_{name}' would do"
+        msg = f"invalid catalog name {name!r}: it is a Python keyword; try 'my_{name}'"
         raise ValueError(msg)
     if name in semconv.load().namespaces:
         msg = (
-            f"{name!r} cannot be a catalog's name: OpenTelemetry's semantic conventions use "
-            f"{name}.* for something of their own; 'my_{name}' would do"
+            f"invalid catalog name {name!r}: OpenTelemetry's semantic conventions reserve "
+            f"{name}.*; try 'my_{name}'"
         )
         raise ValueError(msg)
     if name in (installed() if taken is None else taken):
         msg = (
-            f"{name!r} cannot be a catalog's name: a catalog of that name is installed; "
-            f"'my_{name}' would do"
+            f"invalid catalog name {name!r}: a catalog with that name is already installed; "
+            f"try 'my_{name}'"
         )
         raise ValueError(msg)

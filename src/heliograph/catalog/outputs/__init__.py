@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that are generated from a catalog.
+"""Code and file generation from catalogs.
 
-Each module here has one pure function `render`, which turns a document into text. `write` writes
-the texts into files. `drift` finds files that are out of date, for `--check`.
+Each generator module has a pure function `render` that converts a document to text. `write` saves
+the results, and `drift` finds outdated files for `--check`.
 """
 
 from __future__ import annotations
@@ -20,34 +20,36 @@ if TYPE_CHECKING:
 
 __all__ = ["Drift", "drift", "to_yaml", "visible", "write"]
 
-# Control characters, halves of surrogate pairs, and what turns the direction of a text around.
-_UNSEEN: Final = re.compile("[\x00-\x08\x0e-\x1f\x7f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-# Numbers by YAML 1.2, which PyYAML, knowing 1.1, would leave without quotation marks.
+# Control characters, bidirectional overrides and lone surrogates.
+_UNSAFE_CHARACTERS: Final = re.compile(
+    "[\x00-\x08\x0e-\x1f\x7f\u202a-\u202e\u2066-\u2069\ud800-\udfff]"
+)
+# Strings that YAML 1.2 reads as numbers. PyYAML implements YAML 1.1 and wouldn't quote them all.
 _NUMBER: Final = re.compile(r"[-+]?(\.\d+|\d+(\.\d*)?)([eE][-+]?\d+)?|0o[0-7]+|0x[0-9a-fA-F]+")
 
 
 def visible(text: str) -> str:
-    """Return a text from a catalog without characters that act on a terminal, a file or its reader.
+    """Sanitize catalog text by replacing characters that could affect a terminal or hide content.
 
-    They are shown as their pictures, those without one as U+FFFD.
+    Control characters become their Unicode control pictures, and the others become U+FFFD.
     """
 
     def picture(match: re.Match[str]) -> str:
         code = ord(match[0])
         return chr(0x2400 + code) if code < 0x20 else "\u2421" if code == 0x7F else "\ufffd"
 
-    return _UNSEEN.sub(picture, text)
+    return _UNSAFE_CHARACTERS.sub(picture, text)
 
 
 @dataclass(frozen=True, slots=True)
 class Drift:
-    """A file that does not hold what its catalog says."""
+    """A generated file that is missing or out of date."""
 
     path: Path
     missing: bool
-    """Whether there is no such file."""
+    """Whether the file doesn't exist."""
     diff: str
-    """What writing it again would change, as a unified diff of at most `lines` lines."""
+    """A unified diff of what regenerating would change, possibly truncated."""
 
     def __str__(self) -> str:
         state = "is missing" if self.missing else "is out of date"
@@ -55,17 +57,17 @@ class Drift:
 
 
 def write(files: Mapping[Path, str]) -> list[Path]:
-    """Write generated texts, in UTF-8; folders are made as needed.
+    """Write generated files in UTF-8, creating directories as needed.
 
     Returns:
-        The files that changed; those that were up to date are not touched.
+        The files that changed. Files that are up to date are not touched.
 
     Raises:
         OSError: A file cannot be read or written.
     """
     changed = []
     for path, text in files.items():
-        if _read(path) != _lines(text.encode()):
+        if _read(path) != _normalize_newlines(text.encode()):
             path.parent.mkdir(parents=True, exist_ok=True)
             write_bytes(path, text.encode())
             changed.append(path)
@@ -73,26 +75,26 @@ def write(files: Mapping[Path, str]) -> list[Path]:
 
 
 def drift(files: Mapping[Path, str], *, lines: int = 40) -> list[Drift]:
-    """Tell which files differ from what they should hold.
+    """Return the files whose contents differ from the generated text.
 
     Args:
-        files: What each file should hold.
-        lines: The longest diff to show of each; the rest is cut.
+        files: The expected contents by path.
+        lines: Maximum number of diff lines per file. Longer diffs are truncated.
 
     Raises:
         OSError: A file exists and cannot be read.
     """
     found = []
     for path, text in files.items():
-        held = _read(path)
-        if held == _lines(text.encode()):
+        actual = _read(path)
+        if actual == _normalize_newlines(text.encode()):
             continue
-        if held is None:
+        if actual is None:
             found.append(Drift(path, missing=True, diff=""))
             continue
         diff = list(
             difflib.unified_diff(
-                held.decode(errors="replace").splitlines(),
+                actual.decode(errors="replace").splitlines(),
                 text.splitlines(),
                 str(path),
                 f"{path} as generated",
@@ -108,15 +110,15 @@ def drift(files: Mapping[Path, str], *, lines: int = 40) -> list[Drift]:
 
 def _read(path: Path) -> bytes | None:
     try:
-        return _lines(path.read_bytes())
+        return _normalize_newlines(path.read_bytes())
     except FileNotFoundError:
         return None
 
 
 def to_yaml(data: Mapping[str, Any], *comments: str) -> str:
-    """Plain data as YAML, in the order given, under comment lines.
+    """Serialize plain data as YAML in its original key order, below a comment header.
 
-    Lists of scalars stand on one line, texts of several lines as blocks.
+    Lists of scalars use flow style, and multiline strings use block style.
 
     Raises:
         ImportError: PyYAML is not installed.
@@ -124,7 +126,7 @@ def to_yaml(data: Mapping[str, Any], *comments: str) -> str:
     import yaml
 
     class Dumper(yaml.SafeDumper):
-        """With representers of its own."""
+        """A subclass, so that the custom representers don't affect `SafeDumper`."""
 
     def represent_list(dumper: yaml.SafeDumper, items: list[Any]) -> yaml.Node:
         flow = not any(isinstance(item, list | dict) for item in items)
@@ -140,6 +142,6 @@ def to_yaml(data: Mapping[str, Any], *comments: str) -> str:
     return "".join(f"# {comment}\n" for comment in comments) + body
 
 
-def _lines(text: bytes) -> bytes:
-    """Return the text with Unix's line ends: git may have written Windows' into the folder."""
+def _normalize_newlines(text: bytes) -> bytes:
+    """Convert CRLF to LF, because Git may check files out with Windows line endings."""
     return text.replace(b"\r\n", b"\n")

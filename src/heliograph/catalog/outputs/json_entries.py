@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Parts of catalogs as plain data, with the keys that docs/reference/cli.md lists."""
+"""JSON serialization of catalog entries for `--json`, as documented in docs/reference/cli.md."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ def _attributes(of: object, *names: str) -> dict[str, Any]:
 
 
 def catalog(document: Document) -> dict[str, Any]:
-    """Return a catalog without its entries."""
+    """Serialize a catalog's header, without its entries."""
     return _attributes(document, "name", "version", "brief", "file", "stability", "schema_url")
 
 
 def event(spec: EventSpec) -> dict[str, Any]:
-    """Return an event and what it carries."""
+    """Serialize an event and its fields."""
     return {
         **_attributes(spec, "name", "catalog", "kind", "span", "brief"),
         "measurements": [use(each) for each in spec.measurements],
@@ -43,7 +43,7 @@ def event(spec: EventSpec) -> dict[str, Any]:
 
 
 def use(spec: Use) -> dict[str, Any]:
-    """Return a field, and whether it is always there."""
+    """Serialize a field as an event uses it, including whether it is required."""
     field = spec.field
     return {
         "key": spec.key,
@@ -57,7 +57,7 @@ def use(spec: Use) -> dict[str, Any]:
 
 
 def span(spec: SpanSpec) -> dict[str, Any]:
-    """Return a span, with the names of its events."""
+    """Serialize a span, referring to its events by name."""
     return {
         **_attributes(spec, "name", "catalog", "kind"),
         "span_name": spec.span_name or spec.name,
@@ -68,7 +68,7 @@ def span(spec: SpanSpec) -> dict[str, Any]:
 
 
 def metric(spec: MetricSpec) -> dict[str, Any]:
-    """Return a metric, with the names of its events, its measurement and its tags."""
+    """Serialize a metric, referring to its events, measurement and tags by name."""
     return {
         **_attributes(spec, "name", "catalog", "brief", "instrument", "unit", "events"),
         "measurement": None if spec.measurement is None else spec.measurement.key,
@@ -78,26 +78,26 @@ def metric(spec: MetricSpec) -> dict[str, Any]:
 
 
 def fault(found: FileProblem) -> dict[str, Any]:
-    """Return a problem of a catalog that does not load."""
+    """Serialize a validation error."""
     return {**_where(found.where), **_attributes(found, "path", "message", "mend")}
 
 
 def finding(found: LintFinding) -> dict[str, Any]:
-    """Return a finding about a catalog that loads."""
+    """Serialize a lint or scan finding."""
     return {**_attributes(found, "level", "rule", "subject", "message"), **_where(found.where)}
 
 
 def change(found: CatalogChange) -> dict[str, Any]:
-    """Return a difference between two versions."""
+    """Serialize a difference between two versions."""
     return _attributes(found, "impact", "path", "reason")
 
 
 def execution(found: Execution) -> dict[str, Any]:
-    """Return a place in the source that executes an event or opens a span."""
-    place = ("file", "line", "column")
-    return _attributes(found, "name", "kind", "dynamic", "used", "certain", *place)
+    """Serialize a call site that emits an event or opens a span."""
+    location_keys = ("file", "line", "column")
+    return _attributes(found, "name", "kind", "dynamic", "used", "certain", *location_keys)
 
 
 def _where(where: Where | None) -> dict[str, Any]:
-    place = ("file", "line", "column")
-    return dict.fromkeys(place) if where is None else _attributes(where, *place)
+    location_keys = ("file", "line", "column")
+    return dict.fromkeys(location_keys) if where is None else _attributes(where, *location_keys)

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The reference page of a catalog, in Markdown for Sphinx with MyST.
+"""Generate a catalog's reference page in Markdown, for Sphinx with MyST.
 
-Every event, span and metric has a target to link to, which stays the same as long as its name does:
-`event-shop.order.placed`, `span-shop.checkout`, `metric-shop.checkout.duration`; the page itself is
-`catalog-shop`. Texts from the catalog appear as they were written: what Markdown would read as
-markup is escaped, code in backticks excepted.
+Every event, span and metric has a stable link target derived from its name, such as
+`event-shop.order.placed`, `span-shop.checkout` or `metric-shop.checkout.duration`. The page itself
+is `catalog-shop`. Text from the catalog is escaped so that it appears literally, except that code
+in backticks is rendered as code.
 """
 
 from __future__ import annotations
@@ -40,11 +40,12 @@ if TYPE_CHECKING:
     )
 
 _MARKUP: Final = re.compile(r"([\\*\[\]<>|&~{}$^`]|(?<![^\W_])_|_(?![^\W_]))")
-# What starts a block when it stands first in a line.
+# Characters that begin a Markdown block at the start of a line.
 _BLOCK: Final = re.compile(r"^(\s*)(\d+(?=[.)])|[-+#=:%(@\"'.])")
 
 
-# What the value of a field without a name of its own becomes; of a sensitive one the first only.
+# The standard attributes derived from these field types. A sensitive field exports only the first,
+# or none in the case of a stack trace.
 _DERIVED: Final = MappingProxyType(
     {
         "result": (ERROR_TYPE,),
@@ -55,17 +56,17 @@ _DERIVED: Final = MappingProxyType(
 
 
 def render(document: Document) -> str:
-    """Return the page of a catalog."""
+    """Return a catalog's reference page."""
     text = "\n".join(_page(document)).rstrip("\n")
     return re.sub(r"\n{3,}", "\n\n", text) + "\n"
 
 
 def escaped(text: str, *, in_table: bool = False) -> str:
-    """Return a text from a catalog as one line of Markdown that reads the same; code stays code."""
+    """Escape catalog text as a single line of Markdown, preserving code spans."""
     parts = re.split(r"(`[^`]+`)", visible(" ".join(text.split())))
     parts[::2] = [_MARKUP.sub(r"\\\1", part) for part in parts[::2]]
     if in_table:
-        # A bar must be escaped even in code, or it would end the cell.
+        # A pipe ends a table cell even inside a code span.
         parts[1::2] = [part.replace("|", "\\|") for part in parts[1::2]]
     line = "".join(parts)
     block = _BLOCK.match(line)
@@ -93,14 +94,16 @@ def _page(document: Document) -> Iterator[str]:
     yield ""
     bound = [Use(field, required=False) for field in document.fields.values() if field.context]
     yield from _metadata(
-        "Programs may bind these to a context, and all events then have them", bound
+        "Applications can bind these fields to a context, which adds them to every event", bound
     )
     if not events:
         fields = map(Use, document.own_fields.values())
-        yield from _metadata("The events of other catalogs may have these", fields)
+        yield from _metadata("Other catalogs can import these fields", fields)
     if spans:
         yield from ("## Spans", "")
-        yield "Each is three events: its name with `.start`, `.stop` and `.exception`."
+        yield (
+            "Each span declares three events, with the suffixes `.start`, `.stop` and `.exception`."
+        )
         yield ""
         for span in spans:
             yield from _span(span)
@@ -119,9 +122,12 @@ def _span(span: SpanSpec) -> Iterator[str]:
     yield from _heading("span", span.name)
     yield from (_sentence(span.brief), "")
     name = _code(span.span_name or span.name, in_table=False)
-    yield f"Becomes a span named {name}, of kind {span.kind}. {_stability(span.stability)}"
+    yield f"Exported as a span named {name}, of kind {span.kind}. {_stability(span.stability)}"
     if span.expected:
-        yield f"No failure: {', '.join(_code(name, in_table=False) for name in span.expected)}."
+        yield (
+            "Expected exceptions: "
+            f"{', '.join(_code(name, in_table=False) for name in span.expected)}."
+        )
     yield from _notes(span.note, span.deprecated)
     yield ""
     common = [use for use in span.start.metadata if all(use in e.metadata for e in span.events)]
@@ -131,25 +137,28 @@ def _span(span: SpanSpec) -> Iterator[str]:
         yield from _target(f"event-{event.name}")
         yield from (f"**`{event.name}`**", "")
         uses = [use for use in event.metadata if use not in common]
-        # A failure may carry all that a stop does; its fields are described there.
-        known = [
+        # The exception event inherits the stop event's fields, which are documented there.
+        inherited = [
             use
             for use in (*event.measurements, *uses)
             if event is span.exception and not use.required and use.field.name in fields
         ]
-        measured = [use for use in event.measurements if use not in known]
+        measured = [use for use in event.measurements if use not in inherited]
         yield from _measurements("Measurements", measured)
-        yield from _metadata("Metadata besides", [use for use in uses if use not in known])
-        if known:
-            keys = ", ".join(_code(use.key) for use in known)
-            yield from (f"Also what was known before the failure: {keys}.", "")
+        yield from _metadata("Additional metadata", [use for use in uses if use not in inherited])
+        if inherited:
+            keys = ", ".join(_code(use.key) for use in inherited)
+            yield from (
+                f"Also includes these fields if they were set before the failure: {keys}.",
+                "",
+            )
 
 
 def _event(event: EventSpec) -> Iterator[str]:
     yield from _heading("event", event.name)
     yield from (_sentence(event.brief), "")
-    log = f"a log event of severity {event.severity}" if event.log else "no log event"
-    yield f"Becomes {log}. {_stability(event.stability)}"
+    log = f"Exported as a log record with severity {event.severity}" if event.log else "Not logged"
+    yield f"{log}. {_stability(event.stability)}"
     yield from _notes(event.note, event.deprecated)
     yield ""
     yield from _measurements("Measurements", event.measurements)
@@ -168,7 +177,7 @@ def _metric(metric: MetricSpec, document: Document) -> Iterator[str]:
     if metric.measurement is not None:
         rows.append(("Measurement", _code(metric.measurement.key)))
     rows.append(("Attributes", tags or "none"))
-    for title, conditions in (("Only where", metric.keep), ("Not where", metric.drop)):
+    for title, conditions in (("Include if", metric.keep), ("Exclude if", metric.drop)):
         for condition in conditions:
             values = ", ".join(_code(value) for value in condition.values)
             rows.append((title, f"{_code(condition.field.key)} is {values}"))
@@ -176,13 +185,15 @@ def _metric(metric: MetricSpec, document: Document) -> Iterator[str]:
         rows.append(("Buckets", "exponential, base 2"))
     elif metric.buckets:
         rows.append(("Buckets", ", ".join(f"{bound:g}" for bound in metric.buckets)))
-    rows.append(("Series", f"at most {metric.cardinality_limit}"))
+    rows.append(("Cardinality limit", f"{metric.cardinality_limit} series"))
     if metric.ended_by:
-        rows.append(("Series end by", ", ".join(_link(name, document) for name in metric.ended_by)))
+        rows.append(
+            ("Series removed by", ", ".join(_link(name, document) for name in metric.ended_by))
+        )
     if metric.readings:
-        rows.append(("Exported", "every value, with its own time"))
+        rows.append(("Exported", "every value, with its own timestamp"))
     if metric.workers != "last":
-        rows.append(("Of several workers", _COMBINED[metric.workers]))
+        rows.append(("Worker aggregation", _WORKER_AGGREGATIONS[metric.workers]))
     if metric.alert is not None:
         rows.append(("Alert", _alert(metric, metric.alert)))
     rows.append(("Stability", metric.stability.replace("_", " ")))
@@ -191,11 +202,11 @@ def _metric(metric: MetricSpec, document: Document) -> Iterator[str]:
     yield ""
 
 
-_COMBINED: Final = {
-    "sum": "the sum",
-    "max": "the greatest value",
-    "min": "the least value",
-    "each": "each value, with the attribute `worker`",
+_WORKER_AGGREGATIONS: Final = {
+    "sum": "sum",
+    "max": "maximum",
+    "min": "minimum",
+    "each": "one series per worker, with the attribute `worker`",
 }
 
 
@@ -206,7 +217,7 @@ def _alert(metric: MetricSpec, alert: Alert) -> str:
     elif metric.instrument == "summary":
         what = "mean"
     elif otel_instrument(metric) == "counter":
-        what = "growth"
+        what = "increase"
     window = "" if what == "value" else f" over {alert.over}"
     side = "above" if alert.above else "below"
     text = f"{alert.severity}: {what}{window} {side} {alert.threshold:.12g}"
@@ -230,7 +241,12 @@ def _old_names(document: Document) -> Iterator[str]:
         if event.alias_of is not None
     ]
     if old:
-        yield from ("## Old names", "", "They select the events that replace them.", "")
+        yield from (
+            "## Old names",
+            "",
+            "Selecting an old name selects the event that replaced it.",
+            "",
+        )
         yield from _table(("Old name", "Name", "Note"), old)
 
 
@@ -244,13 +260,13 @@ def _measurements(title: str, uses: Iterable[Use]) -> Iterator[str]:
             _code(use.field.unit) if use.field.unit is not None else "",
             use.field.type,
             _attribute(use.field),
-            _meaning(use.field),
+            _description(use.field),
         )
         for use in uses
     ]
     if rows:
         yield from (f"{title}:", "")
-        yield from _table(("Key", "Unit", "Type", "Attribute", "Meaning"), rows)
+        yield from _table(("Key", "Unit", "Type", "Attribute", "Description"), rows)
 
 
 def _metadata(title: str, uses: Iterable[Use]) -> Iterator[str]:
@@ -263,18 +279,18 @@ def _metadata(title: str, uses: Iterable[Use]) -> Iterator[str]:
             _attribute(use.field),
             "high" if use.field.high_cardinality else "low",
             "sensitive" if use.field.sensitive else "public",
-            _meaning(use.field),
+            _description(use.field),
         )
         for use in uses
     ]
     if rows:
         yield from (f"{title}:", "")
-        header = ("Key", "Type", "Attribute", "Cardinality", "Sensitivity", "Meaning")
+        header = ("Key", "Type", "Attribute", "Cardinality", "Sensitivity", "Description")
         yield from _table(header, rows)
 
 
 def _key(use: Use) -> str:
-    return _code(use.key) if use.required else f"{_code(use.key)} (may be absent)"
+    return _code(use.key) if use.required else f"{_code(use.key)} (optional)"
 
 
 def _attribute(field: FieldSpec) -> str:
@@ -286,12 +302,12 @@ def _attribute(field: FieldSpec) -> str:
     return ", ".join(_code(name) for name in names) or "none"
 
 
-def _meaning(field: FieldSpec) -> str:
+def _description(field: FieldSpec) -> str:
     parts = [escaped(field.brief, in_table=True)]
     if field.values:
         parts.append(f"One of {', '.join(_code(value) for value in field.values)}")
     elif field.examples:
-        parts.append(f"Such as {', '.join(_code(_example(value)) for value in field.examples)}")
+        parts.append(f"Examples: {', '.join(_code(_example(value)) for value in field.examples)}")
     if field.note is not None:
         parts.append(escaped(field.note, in_table=True))
     if field.deprecated is not None:
@@ -312,7 +328,7 @@ def _heading(kind: str, name: str) -> Iterator[str]:
 
 
 def _target(label: str) -> Iterator[str]:
-    """Yield what a link leads to: an anchor where Markdown is shown as it is, a label for MyST."""
+    """Yield a link target, as an HTML anchor for plain Markdown and as a label for MyST."""
     yield from (f'<a id="{label}"></a>', "", f"({label})=", "")
 
 
@@ -325,7 +341,7 @@ def _table(header: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator
 
 
 def _code(value: object, *, in_table: bool = True) -> str:
-    """Return a value as code; longer fences where it holds backticks itself."""
+    """Format a value as a code span, with a longer fence if it contains backticks."""
     text = str(value).lower() if isinstance(value, bool) else " ".join(str(value).split())
     text = visible(text)
     if in_table:
@@ -336,7 +352,7 @@ def _code(value: object, *, in_table: bool = True) -> str:
 
 
 def _link(event: str, document: Document) -> str:
-    """Return a link to an event of this page, or its name if it is another's."""
+    """Return a link to an event on this page, or just the name of another catalog's event."""
     return f"[`{event}`](#event-{event})" if event in document.events else _code(event)
 
 
@@ -357,8 +373,8 @@ def _notes(note: str | None, deprecated: Deprecation | None) -> Iterator[str]:
 
 
 def _deprecated(deprecated: Deprecation) -> str:
-    heir = f" Use `{deprecated.renamed_to}`." if deprecated.renamed_to is not None else ""
-    return f"Deprecated.{heir} {escaped(_note_of(deprecated), in_table=True)}".rstrip()
+    replacement = f" Use `{deprecated.renamed_to}`." if deprecated.renamed_to is not None else ""
+    return f"Deprecated.{replacement} {escaped(_note_of(deprecated), in_table=True)}".rstrip()
 
 
 def _note_of(deprecated: Deprecation | None) -> str:

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A catalog as an OpenTelemetry Weaver registry, format `definition/2`.
+"""Generate an OpenTelemetry Weaver registry (format `definition/2`) from a catalog.
 
-The registry says what leaves the process and nothing else, by the rules of
-`heliograph.catalog.exported`: attributes without sensitive ones, point events that are
-logged, spans, metrics. What the format has no place for (measurements' units, bucket bounds, types
-of values) stands under `annotations.heliograph`.
+The registry describes exactly what is exported, following `heliograph.catalog.exported`:
+non-sensitive attributes, logged point events, spans and metrics. Information that the format can't
+represent, such as measurement units, bucket boundaries and value types, is stored under
+`annotations.heliograph`.
 
-Attributes that OpenTelemetry's semantic conventions define, `error.type` above all, are referred to
-and not defined again; the manifest then names the conventions as a dependency.
+Attributes that the semantic conventions define, such as `error.type`, are referenced rather than
+redefined. The manifest then lists the conventions as a dependency.
 
-Source of the format: open-telemetry/weaver, schemas/semconv.schema.v2.json and
-schemas/semconv-syntax.v2.md.
+The format is documented in schemas/semconv.schema.v2.json and schemas/semconv-syntax.v2.md in
+open-telemetry/weaver.
 """
 
 from __future__ import annotations
@@ -55,17 +55,17 @@ MANIFEST: Final = "manifest.yaml"
 
 
 def render(document: Document) -> dict[str, str]:
-    """Write a catalog's registry: the text of each file by its name within the registry's folder.
+    """Return the contents of a catalog's registry files, by file name.
 
-    The files are the manifest, and one each for attributes, events, spans and metrics, where there
-    are any.
+    There is a manifest, and one file each for attributes, events, spans and metrics unless that
+    file would be empty.
     """
     writer = _Registry(document)
     events = writer.events()
     spans = [writer.span(span) for span in document.spans.values()]
     metrics = [writer.metric(metric) for metric in document.metrics.values()]
     sections = {
-        "attributes": writer.attributes(),  # after the others, which say which there are
+        "attributes": writer.attributes(),  # must come after the signals, which collect them
         "events": events,
         "spans": spans,
         "metrics": metrics,
@@ -83,21 +83,21 @@ def render(document: Document) -> dict[str, str]:
 
 
 def schema_url(document: Document) -> str:
-    """Return the address that names a registry; made up under `.invalid` if there is none."""
+    """Return the registry's schema URL, or a placeholder under `.invalid` if there is none."""
     if document.schema_url is not None:
         return document.schema_url
     return f"https://{document.name.replace('_', '-')}.invalid/schemas/{document.version}"
 
 
 class _Registry:
-    """One registry in the making: collects attributes as the signals refer to them."""
+    """Builds a registry, collecting attributes as the signals reference them."""
 
     def __init__(self, document: Document) -> None:
         self._document = document
         self._conventions = semconv.load()
         self._declared: dict[str, dict[str, FieldSpec]] = {}
-        self._marks: set[str] = set()
-        self._foreign = False
+        self._bridge_attributes: set[str] = set()
+        self._uses_conventions = False
 
     def manifest(self) -> dict[str, Any]:
         manifest: dict[str, Any] = {
@@ -105,7 +105,7 @@ class _Registry:
             "schema_url": schema_url(self._document),
             "stability": self._document.stability,
         }
-        if self._foreign:
+        if self._uses_conventions:
             source, version = self._conventions.source, self._conventions.version
             manifest["dependencies"] = [
                 {
@@ -119,7 +119,7 @@ class _Registry:
 
     def events(self) -> list[dict[str, Any]]:
         logged = {event.name: event for event in log_events(self._document)}
-        # An old name is never sent; it is here for readers of old data.
+        # Aliases are never exported, but are listed for consumers of historical data.
         old = [event for event in self._document.events.values() if event.alias_of in logged]
         return [self._event(event) for event in (*logged.values(), *old)]
 
@@ -190,10 +190,10 @@ class _Registry:
         for attribute in attributes:
             ref: dict[str, Any] = {"ref": attribute.name}
             field = attribute.field
-            if attribute.name in _MARKS:
-                self._marks.add(attribute.name)
+            if attribute.name in _BRIDGE_ATTRIBUTES:
+                self._bridge_attributes.add(attribute.name)
             elif field is None or self._conventions.attribute_type(attribute.name) is not None:
-                self._foreign = True
+                self._uses_conventions = True
                 if field is not None:
                     ref["brief"] = field.brief
             else:
@@ -211,9 +211,10 @@ class _Registry:
         return {"attributes": refs} if refs else {}
 
     def attributes(self) -> list[dict[str, Any]]:
-        """Return the attributes that a signal refers to and that the conventions lack, by name.
+        """Return the referenced attributes that the conventions don't define, sorted by name.
 
-        A catalog without events has its fields for other catalogs, so there it is all of them.
+        A catalog without events only provides shared fields, so all of its attributes are
+        included.
         """
         if not self._document.events:
             for field in self._document.own_fields.values():
@@ -221,18 +222,21 @@ class _Registry:
                 if kind is not None and field.attribute is not None:
                     self._refs([Attribute(field.attribute, kind, "recommended", field)])
         own = [self._attribute(name, tuple(each.values())) for name, each in self._declared.items()]
-        marks = [{"key": name, **_MARKS[name], "stability": "development"} for name in self._marks]
+        marks = [
+            {"key": name, **_BRIDGE_ATTRIBUTES[name], "stability": "development"}
+            for name in self._bridge_attributes
+        ]
         return sorted([*own, *marks], key=lambda entry: str(entry["key"]))
 
     def _attribute(self, name: str, fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
-        """Make one definition for all fields that are exported under one name."""
+        """Build one attribute definition for all the fields that are exported under a name."""
         first = fields[0]
         kinds = {attribute_type(field) for field in fields}
-        # Two fields that disagree (which `check` reports) leave only what is true of both.
+        # Fall back to `any` if the fields' types conflict, which `check` reports.
         kind = attribute_type(first) if len(kinds) == 1 else "any"
         entry: dict[str, Any] = {
             "key": name,
-            "type": _members(fields) if kind in _ENUMERABLE and _closed(fields) else kind,
+            "type": _members(fields) if kind in _ENUMERABLE and _all_enumerated(fields) else kind,
             "brief": first.brief,
             "stability": first.stability,
         }
@@ -242,7 +246,7 @@ class _Registry:
             _example(value, kind)
             for field in fields
             for value in field.examples
-            # The format has no list of examples that are partly lists themselves.
+            # The format doesn't allow examples that mix scalars and lists.
             if kind != "any" or not isinstance(value, tuple)
         ]
         if examples:
@@ -259,39 +263,43 @@ class _Registry:
         return entry
 
     def _deprecated_field(self, field: FieldSpec) -> dict[str, Any] | None:
-        heir = None
+        replacement = None
         if field.deprecated is not None and field.deprecated.renamed_to is not None:
             target = self._document.fields.get(field.deprecated.renamed_to)
-            heir = target.attribute if target is not None else None
-        return _deprecated(field.deprecated, heir if heir != field.attribute else None)
+            replacement = target.attribute if target is not None else None
+        return _deprecated(
+            field.deprecated, replacement if replacement != field.attribute else None
+        )
 
 
-# What the bridge itself says of a span or a log event. Every registry defines it, so that each can
-# be used by itself.
-_MARKS: Final[Mapping[str, Mapping[str, Any]]] = MappingProxyType(
+# Attributes that the bridge adds to spans and log records. Each registry defines those it uses, so
+# that it is self-contained.
+_BRIDGE_ATTRIBUTES: Final[Mapping[str, Mapping[str, Any]]] = MappingProxyType(
     {
         TRUNCATED: {
             "type": "string[]",
-            "brief": "Names of the attributes whose values were cut",
+            "brief": "Names of the attributes whose values were truncated",
             "examples": [["shop.order.note"]],
         },
         ORPHAN: {
             "type": "boolean",
-            "brief": "Whether the span was ended because its operation's end never came",
+            "brief": (
+                "Whether the span was force-ended because its stop or exception event never arrived"
+            ),
         },
     }
 )
 
-# What Weaver can enumerate, see "Enums" in its syntax.
+# The types that Weaver allows in enums. See "Enums" in its syntax documentation.
 _ENUMERABLE: Final = frozenset({"string", "int", "boolean"})
 
 
-def _closed(fields: tuple[FieldSpec, ...]) -> bool:
+def _all_enumerated(fields: tuple[FieldSpec, ...]) -> bool:
     return all(field.values for field in fields)
 
 
 def _members(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
-    """Return an enumeration of all the values that the fields may have."""
+    """Return an enum definition with the allowed values of all the fields."""
     members: dict[str, dict[str, Any]] = {}
     for field in fields:
         for value in field.values:
@@ -309,7 +317,7 @@ def _members(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
 
 
 def _example(value: object, kind: str | None) -> object:
-    """Return an example as the exported attribute would have it."""
+    """Convert an example to the type of the exported attribute."""
     if kind is not None and kind.endswith("[]"):
         items = value if isinstance(value, tuple) else (value,)
         return [_example(item, kind.removesuffix("[]")) for item in items]

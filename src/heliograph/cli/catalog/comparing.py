@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog diff`."""
+"""`heliograph catalog diff`: find breaking changes between two versions of a catalog."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.catalog.earlier_files import earlier_files
-from heliograph.cli.catalog.printed_findings import print_finding, strict_option
+from heliograph.cli.catalog.findings import print_finding, strict_option
+from heliograph.cli.catalog.git_checkout import checkout_catalogs
 from heliograph.cli.catalog.projects import below_option, chosen_projects
 from heliograph.cli.completion import complete_catalog
 from heliograph.cli.exit_codes import ExitCode
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from heliograph.catalog.checks.diff import Diff
     from heliograph.catalog.model import Document
     from heliograph.catalog.project_settings import Project
-    from heliograph.cli.catalog.earlier_files import Earlier
+    from heliograph.cli.catalog.git_checkout import Checkout
     from heliograph.cli.output import Output
 
 _EPILOG: Final = """\b
@@ -38,11 +38,11 @@ Examples:
 @click.option(
     "--against",
     metavar="COMMIT",
-    help="Compare the project's catalogs with those of a tag or another commit of git; of a branch,"
-    " with those where this one left it.",
+    help="Compare the project's catalogs with a Git tag, commit or branch. For a branch, the merge "
+    "base with HEAD is used.",
 )
 @below_option
-@strict_option("Exit with 1 too if NEW's version does not announce the changes.")
+@strict_option("Also exit with 1 if NEW's version bump is too small for the changes.")
 @json_option
 @click.pass_context
 def diff(
@@ -54,22 +54,23 @@ def diff(
     strict: bool,
     output: Output,
 ) -> None:
-    """Compare two versions of a catalog: changes are breaking, additive or a patch.
+    """Compare two versions of a catalog and classify changes as breaking, additive or patch.
 
-    Prints the version number that the changes need, and whether NEW has it or a later one. Exits
-    with 1 if a change is breaking. An empty file stands for a catalog that is not there yet.
+    Reports whether NEW's version is a large enough bump for the changes, and suggests a version if
+    not. Exits with 1 if a change is breaking. An empty file represents a catalog that doesn't
+    exist.
     """
     notes: list[str] = []
     if against is not None and old is None:
-        results, notes = _since(chosen_projects(ctx, below), below, against)
+        results, notes = _diff_against(chosen_projects(ctx, below), below, against)
     elif against is None and below is None and old is not None and new is not None:
-        results = [("", _of_files(ctx, old, new))]
+        results = [("", _diff_files(ctx, old, new))]
     else:
-        msg = "name two versions of a catalog, or none and --against COMMIT, perhaps with --below"
+        msg = "specify either OLD and NEW, or --against COMMIT (optionally with --below)"
         raise click.UsageError(msg, ctx)
     if output.json:
-        found = [{"catalog": name, **_object(result)} for name, result in results]
-        output.document({"catalogs": found} if against is not None else _object(results[0][1]))
+        found = [{"catalog": name, **_to_json(result)} for name, result in results]
+        output.document({"catalogs": found} if against is not None else _to_json(results[0][1]))
     else:
         for name, result in results:
             _print(output, name, result)
@@ -86,10 +87,10 @@ def _print(output: Output, name: str, result: Diff) -> None:
     for change in result.changes:
         print_finding(output, place, change.impact, f"{change.path}: {change.reason}")
     if not name or result.changes or not result.version_fits:
-        output.note(f"{place}{_verdict(result)}")
+        output.note(f"{place}{_summary(result)}")
 
 
-def _object(result: Diff) -> dict[str, Any]:
+def _to_json(result: Diff) -> dict[str, Any]:
     from heliograph.catalog.outputs import json_entries as entries
 
     return {
@@ -102,42 +103,42 @@ def _object(result: Diff) -> dict[str, Any]:
     }
 
 
-def _verdict(result: Diff) -> str:
+def _summary(result: Diff) -> str:
     from heliograph.catalog.checks import diff as differ
 
     if result.impact is None:
         if result.version_fits:
             return "nothing changed"
-        return f"nothing changed, but {result.new_version} is before {result.old_version}"
+        return f"nothing changed, but {result.new_version} is lower than {result.old_version}"
     counts = ", ".join(
         f"{count} {impact}"
         for impact in ("breaking", "additive", "patch")
         if (count := sum(1 for change in result.changes if change.impact == impact))
     )
     if result.new_version == differ.NONE:
-        return f"{counts}; the catalog is gone"
+        return f"{counts}; the catalog was removed"
     if result.version_fits:
-        return f"{counts}; version {result.new_version} is right for them"
+        return f"{counts}; version {result.new_version} covers these changes"
     return (
-        f"{counts}; version {result.new_version} does not say so, "
-        f"{result.suggested_version} would after {result.old_version}"
+        f"{counts}; version {result.new_version} does not cover these changes, "
+        f"expected at least {result.suggested_version} after {result.old_version}"
     )
 
 
 # --- two files ---
 
 
-def _of_files(ctx: click.Context, old: str, new: str) -> Diff:
+def _diff_files(ctx: click.Context, old: str, new: str) -> Diff:
     from heliograph.catalog.checks import diff as differ
 
-    before, after = _single(old, beside=new), _single(new, beside=old)
+    before, after = _load_version(old, beside=new), _load_version(new, beside=old)
     if before is None and after is None:
         raise click.UsageError(f"{old} and {new} are both empty", ctx)
     return differ.compare(before, after)
 
 
-def _single(given: str, beside: str) -> Document | None:
-    """Return a catalog; None for an empty file, as `git show` gives for one that is not there."""
+def _load_version(given: str, beside: str) -> Document | None:
+    """Load a catalog. Return None for an empty file, which `git show` yields for a missing one."""
     from heliograph._util.files.reading_and_writing import read_bytes
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.find import is_path
@@ -145,8 +146,9 @@ def _single(given: str, beside: str) -> Document | None:
 
     if not is_path(given) or (Path(given).is_file() and Path(given).stat().st_size):
         return project.load_one(given)
-    project.refuse_missing([given])
-    # A pipe can be read only once, and lies in no folder with other catalogs.
+    project.require_readable([given])
+    # A pipe can only be read once and has no directory, so resolve its imports next to the other
+    # file.
     text = read_bytes(given)
     return load_text(text, given, beside=beside) if text.strip() else None
 
@@ -154,58 +156,64 @@ def _single(given: str, beside: str) -> Document | None:
 # --- an earlier commit ---
 
 
-def _since(
+def _diff_against(
     projects: Sequence[Project], below: Path | None, commit: str
 ) -> tuple[list[tuple[str, Diff]], list[str]]:
-    """Compare the catalogs of projects with those that they had at a commit, by their names.
+    """Compare the projects' catalogs with their versions at a commit, matching them by name.
 
-    Returns what has changed in each, and what else there is to say.
+    Returns the diff of each catalog, and additional notes for the user.
     """
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.checks import diff as differ
 
     files = {each.catalog.resolve(): each.catalog for one in projects for each in one.catalogs}
     now = dict(zip(files, project.load_all(files.values()), strict=True))
-    with earlier_files(commit, below or Path.cwd()) as earlier:
-        before, faulty = _load_earlier(earlier, _settings(earlier, projects, below), files)
-        present = {each.name: each for file, each in now.items() if earlier.at(file) not in faulty}
-    notes = [f"not compared: {earlier.named(problem)}" for problem in faulty.values()]
+    with checkout_catalogs(commit, below or Path.cwd()) as checkout:
+        before, invalid = _load_earlier(
+            checkout, _earlier_projects(checkout, projects, below), files
+        )
+        present = {
+            each.name: each for file, each in now.items() if checkout.map_path(file) not in invalid
+        }
+    notes = [f"not compared: {checkout.with_git_paths(problem)}" for problem in invalid.values()]
     results = [
         (name, differ.compare(before.get(name), present.get(name)))
         for name in dict.fromkeys([*present, *before])
     ]
-    left = f" as of {earlier.since}, where this branch left it" if earlier.since else ""
-    notes.append(f"{plural(len(results), 'catalog')} compared with {commit}{left}")
+    merge_base = f" at the merge base {checkout.merge_base}" if checkout.merge_base else ""
+    notes.append(f"{plural(len(results), 'catalog')} compared with {commit}{merge_base}")
     return results, notes
 
 
-def _settings(earlier: Earlier, projects: Iterable[Project], below: Path | None) -> list[Project]:
-    """Return the projects that there were at a commit, also those that are gone."""
+def _earlier_projects(
+    checkout: Checkout, projects: Iterable[Project], below: Path | None
+) -> list[Project]:
+    """Return the projects that existed at the commit, including those removed since."""
     from heliograph.catalog import project_settings as project
 
     if below is not None:
-        folder = earlier.at(below)
+        folder = checkout.map_path(below)
         return project.find_below(folder) if folder.is_dir() else []
-    found = [project.read_project(earlier.at(each.file)) for each in projects]
+    found = [project.read_project(checkout.map_path(each.file)) for each in projects]
     return [each for each in found if each is not None]
 
 
 def _load_earlier(
-    earlier: Earlier, projects: Iterable[Project], files: Iterable[Path]
+    checkout: Checkout, projects: Iterable[Project], files: Iterable[Path]
 ) -> tuple[dict[str, Document], dict[Path, str]]:
-    """Return the catalogs of a commit by their names, and what is wrong with the others."""
+    """Return a commit's valid catalogs by name, and the errors of its invalid ones by path."""
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.loading.loader import load_document
 
     known = {each.catalog.resolve() for one in projects for each in one.catalogs}
-    found, faulty = {}, {}
-    for path in sorted({*known, *map(earlier.at, files)}):
+    found, invalid = {}, {}
+    for path in sorted({*known, *map(checkout.map_path, files)}):
         if path.exists():
             try:
                 document = load_document(path)
             except CatalogError as error:
-                # The commit that corrects it has to pass.
-                faulty[path] = str(error)
+                # Don't fail, or else the commit that fixes the catalog couldn't pass this check.
+                invalid[path] = str(error)
             else:
                 found[document.name] = document
-    return found, faulty
+    return found, invalid

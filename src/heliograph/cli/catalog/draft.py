@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog draft`."""
+"""`heliograph catalog draft`: run an application and infer catalogs from its events."""
 
 from __future__ import annotations
 
@@ -33,36 +33,37 @@ Examples:
 @click.argument("program", metavar="PROGRAM [ARGS]...", nargs=-1, type=click.UNPROCESSED)
 @click.option("-m", "module", is_flag=True, help="PROGRAM is a module, as for `python -m`.")
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Folder to write NAME.yaml into."
+    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for NAME.yaml."
 )
 @json_option
 @click.pass_context
 def draft(
     ctx: click.Context, program: tuple[str, ...], module: bool, folder: str, output: Output
 ) -> None:
-    """Run a Python program, and write catalogs of the events that no catalog declares.
+    """Run a Python program and draft catalogs for its undeclared events.
 
-    The events of shop.* go into shop.yaml, when the program ends. An existing file is never
-    overwritten. Meanwhile, heliograph exports nothing. Events of child processes are not seen.
+    When the program exits, events named shop.* are written to shop.yaml. An existing file is never
+    overwritten. Export is disabled during the run, and events from child processes are not
+    recorded.
     """
     if not program:
-        msg = "name a script, or a module after -m"
+        msg = "specify a script, or a module with -m"
         raise click.UsageError(msg, ctx)
     if not module and not Path(program[0]).exists():
-        msg = f"there is no file {program[0]!r}; write -m before the name of a module"
+        msg = f"file {program[0]!r} not found; use -m to run a module"
         raise click.UsageError(msg, ctx)
     _observe(Path(folder).absolute(), output)
-    # pytest warns of a plugin that is imported already, unless the plugin's text has this word.
+    # pytest warns about a plugin that is already imported, unless its docstring has this marker.
     sys.modules["heliograph"].__doc__ = "PYTEST_DONT_REWRITE"
-    # The program can then name a catalog that is still to be written.
+    # With export disabled, the program can refer to a catalog that doesn't exist yet.
     os.environ["OTEL_SDK_DISABLED"] = "true"
-    # The signal's own way to end the process would leave no time to write.
+    # The default SIGTERM action would skip the exit hook that writes the drafts.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     ctx.exit(_run(program, module=module))
 
 
 def _observe(folder: Path, output: Output) -> None:
-    """Note the events until the very end of the process, and write the catalogs then."""
+    """Record events, and write the drafts as the last step of process shutdown."""
     from heliograph import observe
     from heliograph._util.at_exit import at_last
     from heliograph.catalog.catalog import Catalog
@@ -80,36 +81,37 @@ def _observe(folder: Path, output: Output) -> None:
         **{os.path.relpath(each.file, folder): each for each in own},
         **{each.name: each for each in installed},
     }
-    noted = Draft(
+    recorder = Draft(
         Catalog([*own, *installed]).events,
         shared={name: each for name, each in shared.items() if not each.events},
     )
-    observation, process, here = observe(noted.see), os.getpid(), Path.cwd()
+    observation, process, here = observe(recorder.see), os.getpid(), Path.cwd()
 
     def write() -> None:
-        if os.getpid() != process:  # a fork of the program
+        if os.getpid() != process:  # running in a forked child
             return
         observation.close()
         declared: set[str] = set()
-        for name in noted.catalogs():
+        for name in recorder.catalogs():
             with suppress(CatalogError):  # there may be no such file
                 declared.update(load_document(here / f"{name}.yaml").events)
         nothing = (
-            "heliograph: the program emitted no event that lacks a catalog; to see which "
-            "events have one, run: heliograph catalog list"
+            "heliograph: the program emitted no undeclared events; to list the declared "
+            "events, run: heliograph catalog list"
         )
-        write_drafts(noted.catalogs(declared), folder, output, nothing)
-        if noted.misnamed:
+        write_drafts(recorder.catalogs(declared), folder, output, nothing)
+        if recorder.invalid_names:
             output.note(
-                f"Left out: {', '.join(noted.misnamed)}. A catalog can declare them if each part "
-                "of the name is of a-z, 0-9 and _, and begins with a letter."
+                f"Skipped: {', '.join(recorder.invalid_names)}. Each segment of an event name "
+                "must start "
+                "with a letter and contain only a-z, 0-9 and _."
             )
 
     at_last.append(write)
 
 
 def write_drafts(drafts: Mapping[str, str], folder: Path, output: Output, nothing: str) -> None:
-    """Write drafted catalogs into new files, and say which; or why there is none."""
+    """Write drafts to new files and report their paths. Print `nothing` if there are no drafts."""
     from heliograph.catalog.new import starter
     from heliograph.catalog.project_settings import shorten
 
@@ -132,7 +134,7 @@ def write_drafts(drafts: Mapping[str, str], folder: Path, output: Output, nothin
 def _run(program: tuple[str, ...], *, module: bool) -> int:
     """Run a program as `python` does, and return its exit code."""
     name = program[0] if module else str(Path(program[0]).absolute())
-    sys.argv = [name, *program[1:]]  # `runpy` puts the module's file in the first place
+    sys.argv = [name, *program[1:]]  # `runpy` replaces argv[0] with the module's path
     if not sys.flags.safe_path:
         sys.path[0] = str(Path.cwd() if module else Path(name).resolve().parent)
     try:
@@ -145,15 +147,15 @@ def _run(program: tuple[str, ...], *, module: bool) -> int:
             return end.code or 0
         click.echo(end.code, err=True)
         return 1
-    except BaseException as error:  # noqa: BLE001 - what the program raises is shown as it is
-        frames = _own_frames(error.__traceback__)
+    except BaseException as error:  # noqa: BLE001 - print the program's exception as Python would
+        frames = _program_frames(error.__traceback__)
         sys.excepthook(type(error), error.with_traceback(frames), frames)
         return 130 if isinstance(error, KeyboardInterrupt) else 1
     return 0
 
 
-def _own_frames(frames: TracebackType | None) -> TracebackType | None:
-    """Return the program's frames, without those of `runpy` and of this module."""
+def _program_frames(frames: TracebackType | None) -> TracebackType | None:
+    """Strip the leading frames of `runpy` and this module from a traceback."""
     while frames is not None and frames.tb_frame.f_code.co_filename in {
         __file__,
         "<frozen runpy>",

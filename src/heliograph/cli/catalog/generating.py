@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The commands of `heliograph catalog` that generate files, such as `python` and `grafana`.
+"""The `heliograph catalog` commands that generate files, such as `python` and `grafana`.
 
-Each makes a mapping of files to texts, which is printed, written, or compared with the existing
-files.
+Each command builds a mapping of paths to contents, and then prints it, writes it, or compares it
+with the files on disk.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ if TYPE_CHECKING:
 def _render(
     kind: str, document: Document, target: Path, licence: str | None, project: str
 ) -> dict[Path, str]:
-    """Return the files of one kind that a catalog makes.
+    """Render one kind of output for a catalog, and return the contents by path.
 
-    `project` names the one that generates them, if the catalog is another one's.
+    `project` is the name of the generating project if the catalog belongs to another project.
     """
     if kind == "python":
-        from heliograph.catalog.outputs import python as maker
+        from heliograph.catalog.outputs import python as typed_module
 
-        return {target: maker.render(document, licence=licence)}
+        return {target: typed_module.render(document, licence=licence)}
     if kind == "standalone":
         from heliograph.catalog.outputs import standalone as module
 
@@ -52,9 +52,9 @@ def _render(
 
         return {target: dashboards.render(document, project)}
     if kind == "vmui":
-        from heliograph.catalog.outputs import vmui as own_page
+        from heliograph.catalog.outputs import vmui as vmui_dashboards
 
-        return {target: own_page.render(document, project)}
+        return {target: vmui_dashboards.render(document, project)}
     if kind == "alerts":
         from heliograph.catalog.outputs import alerts as rules
 
@@ -86,7 +86,7 @@ def _output_option(metavar: str, text: str) -> Callable[[_Command], _Command]:
     )
 
 
-def _kind(
+def _generator_command(
     kind: str, suffix: str, about: str, *options: Callable[[_Command], _Command]
 ) -> click.Command:
     """Return the command that generates one kind of output from one catalog."""
@@ -102,29 +102,29 @@ def _kind(
     ) -> None:
         from heliograph.catalog import project_settings as project
 
-        made = "standalone" if standalone else kind
+        output_kind = "standalone" if standalone else kind
         if catalog is None:
             if target is not None:
-                msg = "--output needs a CATALOG"
+                msg = "--output requires a CATALOG"
                 raise click.UsageError(msg, ctx)
-            settings = _settings(ctx, "or name a CATALOG")
-            files = _of_project(settings, (made,))
+            settings = _require_project(ctx, "or specify a CATALOG")
+            files = _render_project(settings, (output_kind,))
             if not files:
-                msg = f"name a CATALOG; {settings.file} sets no {made!r} for any"
+                msg = f"specify a CATALOG; no catalog in {settings.file} sets {output_kind!r}"
                 raise click.UsageError(msg, ctx)
         else:
             if check and target is None:
-                msg = "--check needs --output: the file to compare with"
+                msg = "--check requires --output, the file to compare with"
                 raise click.UsageError(msg, ctx)
             document = project.load_one(catalog)
-            files = _made(ctx, made, document, target or Path(), licence)
+            files = _render_or_fail(ctx, output_kind, document, target or Path(), licence)
         _finish(ctx, output, files, check=check, printing=catalog is not None and target is None)
 
     metavar = "DIR" if kind == "weaver" else "FILE"
     run.__doc__ = f"""{about}
 
-    Prints it, or writes it with --output. Without a CATALOG, the project's pyproject.toml says
-    from which catalogs to generate into which files.
+    Prints the result, or writes it with --output. Without a CATALOG, the catalogs and output
+    paths come from the project's pyproject.toml.
     """
     example = f"heliograph catalog {kind} shop.yaml --output {suffix}"
     epilog = f"\b\nExamples:\n  {example}\n  {example} --check\n"
@@ -133,7 +133,7 @@ def _kind(
         json_option,
         _check_option,
         *options,
-        _output_option(metavar, f"The {'folder' if kind == 'weaver' else 'file'} to write."),
+        _output_option(metavar, f"The {'directory' if kind == 'weaver' else 'file'} to write."),
         click.argument("catalog", required=False, shell_complete=complete_catalog),
     )
     for decorate in decorators:
@@ -141,7 +141,7 @@ def _kind(
     return click.command(name=kind, epilog=epilog)(command)
 
 
-def _made(
+def _render_or_fail(
     ctx: click.Context,
     kind: str,
     document: Document,
@@ -152,37 +152,41 @@ def _made(
     try:
         return _render(kind, document, target, licence, project)
     except ValueError as error:
-        # The catalog is valid, but two of its names would be the same in the output.
+        # The catalog is valid, but two of its names collide in the generated output.
         output_of(ctx).fail(ctx, ExitCode.INVALID, f"{document.file}: {error}")
 
 
 _LICENCE: Final = click.option(
-    "--licence", metavar="SPDX", help="Licence identifier for the first line of the module."
+    "--licence", metavar="SPDX", help="License identifier for the first line of the module."
 )
 
 _STANDALONE: Final = click.option(
     "--standalone",
     is_flag=True,
-    help="Let the module need nothing but Python: for a library whose users may have heliograph, "
+    help="Generate a module without dependencies, for a library whose users may have heliograph, "
     "OpenTelemetry or neither.",
 )
 
-python: click.Command = _kind(
+python: click.Command = _generator_command(
     "python",
     "src/shop/events.py",
     "Generate a Python module: a typed handle for each event and span.",
     _LICENCE,
     _STANDALONE,
 )
-markdown: click.Command = _kind(
+markdown: click.Command = _generator_command(
     "markdown", "docs/events.md", "Generate a reference page in Markdown."
 )
-weaver: click.Command = _kind("weaver", "registry", "Generate a registry for OpenTelemetry Weaver.")
-grafana: click.Command = _kind("grafana", "dashboards/shop.json", "Generate a Grafana dashboard.")
-vmui: click.Command = _kind(
-    "vmui", "vmui/shop.json", "Generate a dashboard for vmui, VictoriaMetrics' own page."
+weaver: click.Command = _generator_command(
+    "weaver", "registry", "Generate a registry for OpenTelemetry Weaver."
 )
-alerts: click.Command = _kind(
+grafana: click.Command = _generator_command(
+    "grafana", "dashboards/shop.json", "Generate a Grafana dashboard."
+)
+vmui: click.Command = _generator_command(
+    "vmui", "vmui/shop.json", "Generate a dashboard for vmui, the VictoriaMetrics web UI."
+)
+alerts: click.Command = _generator_command(
     "alerts", "alerts/shop.yaml", "Generate a file of Prometheus alert rules."
 )
 
@@ -198,21 +202,21 @@ Examples:
 @json_option
 @click.pass_context
 def schema(ctx: click.Context, target: Path | None, check: bool, output: Output) -> None:
-    """Print the JSON Schema of the catalog format, or write it.
+    """Print or write the JSON Schema of the catalog format.
 
-    Editors complete and check a catalog whose first line is
-    `# yaml-language-server: $schema=./catalog.schema.json`.
+    Editors use it for completion and validation if a catalog's first line is `#
+    yaml-language-server: $schema=./catalog.schema.json`.
     """
     if check and target is None:
-        msg = "--check needs --output: the file to compare with"
+        msg = "--check requires --output, the file to compare with"
         raise click.UsageError(msg, ctx)
     files = {target or Path(): _schema()}
     _finish(ctx, output, files, check=check, printing=target is None)
 
 
-_MARK: Final = b"Generated by `heliograph catalog "
-# A dashboard has the mark after the catalog's description.
-_HEAD: Final = 4096
+_GENERATED_MARKER: Final = b"Generated by `heliograph catalog "
+# Large enough for a dashboard, in which the marker follows the catalog's description.
+_HEAD_SIZE_BYTES: Final = 4096
 
 _GENERATE_EPILOG: Final = """\b
   [[tool.heliograph.catalogs]]
@@ -234,34 +238,34 @@ Examples:
 @json_option
 @click.pass_context
 def generate(ctx: click.Context, check: bool, below: Path | None, output: Output) -> None:
-    """Generate all files that the project's pyproject.toml names, as in this example."""
+    """Generate all files listed in the project's pyproject.toml, as in this example."""
     from heliograph.catalog.project_settings import KINDS
 
-    otherwise = "or name a folder with several projects: --below DIR"
-    projects = chosen_projects(ctx, below) or [_settings(ctx, otherwise)]
+    otherwise = "or use --below DIR for a directory with several projects"
+    projects = chosen_projects(ctx, below) or [_require_project(ctx, otherwise)]
     files: dict[Path, str] = {}
     taken: dict[Path, str] = {}
     for settings in projects:
-        made = _of_project(settings, KINDS)
+        rendered = _render_project(settings, KINDS)
         if settings.schema is not None:
-            made[settings.schema] = _schema()
-        for path, text in made.items():
+            rendered[settings.schema] = _schema()
+        for path, text in rendered.items():
             if taken.setdefault(path.resolve(), text) != text:
-                msg = f"{settings.file} names {path}, which another project generates, too"
+                msg = f"{settings.file} lists {path}, which another project also generates"
                 raise click.UsageError(f"{msg}; change one of them", ctx)
-        files |= made
+        files |= rendered
     if not files:
-        msg = f"{projects[0].file} names no files to generate; add python = FILE to a catalog"
+        msg = f"{projects[0].file} lists no files to generate; add python = FILE to a catalog"
         raise click.UsageError(msg, ctx)
-    for left in _left_over(files, below or projects[0].file.parent):
-        output.note(f"{left} was generated from a catalog that is gone; delete it")
+    for stale in _stale_files(files, below or projects[0].file.parent):
+        output.note(f"{stale} was generated from a catalog that no longer exists; delete it")
     _finish(ctx, output, files, check=check, printing=False)
 
 
-def _left_over(files: Iterable[Path], below: Path) -> Iterator[str]:
-    """Yield the generated files that lie beside these, below a folder, and are none of them.
+def _stale_files(files: Iterable[Path], below: Path) -> Iterator[str]:
+    """Yield stale generated files that share a directory with `files` and are inside `below`.
 
-    Prometheus would go on with the alerts of a service that has left.
+    Without a warning, Prometheus would keep evaluating the alerts of a service that was removed.
     """
     from heliograph.catalog.project_settings import shorten
 
@@ -269,30 +273,32 @@ def _left_over(files: Iterable[Path], below: Path) -> Iterator[str]:
     for folder in sorted({path.parent for path in known}):
         if folder.is_relative_to(below.resolve()) and folder.is_dir():
             for path in sorted({*folder.iterdir()} - known):
-                if path.suffix in {".py", ".md", ".json", ".yaml"} and _MARK in _head(path):
+                if path.suffix in {".py", ".md", ".json", ".yaml"} and _GENERATED_MARKER in _head(
+                    path
+                ):
                     yield shorten(path)
 
 
 def _head(path: Path) -> bytes:
-    """Return how a file begins; nothing if there is none, or if it is a device or a pipe."""
+    """Return the start of a regular file, or no bytes for a missing file, a device or a pipe."""
     if not path.is_file():
         return b""
     with path.open("rb") as file:
-        return file.read(_HEAD)
+        return file.read(_HEAD_SIZE_BYTES)
 
 
-def _settings(ctx: click.Context, otherwise: str) -> Project:
+def _require_project(ctx: click.Context, otherwise: str) -> Project:
     from heliograph.catalog import project_settings as project
 
     settings = project.find()
     if settings is None:
         fix = f"add one as `heliograph catalog generate --help` shows, {otherwise}"
-        msg = "there is no pyproject.toml with [tool.heliograph] in this folder or above it"
+        msg = "no pyproject.toml with [tool.heliograph] found in this directory or its parents"
         raise click.UsageError(f"{msg}; {fix}", ctx)
     return settings
 
 
-def _of_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
+def _render_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
     from heliograph.catalog import project_settings as project
 
     documents = project.load_all([each.catalog for each in settings.catalogs])
@@ -301,7 +307,7 @@ def _of_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
         project_name = "" if settings.owns(each.catalog) else settings.name
         for kind in kinds:
             if kind in each.outputs:
-                made = _made(
+                rendered = _render_or_fail(
                     click.get_current_context(),
                     kind,
                     document,
@@ -309,10 +315,13 @@ def _of_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
                     each.licence,
                     project_name,
                 )
-                if twice := files.keys() & made.keys():
-                    msg = f"{settings.file} names {min(twice)} for two files; change one of them"
+                if duplicates := files.keys() & rendered.keys():
+                    msg = (
+                        f"{settings.file} uses {min(duplicates)} for two outputs; change one of "
+                        "them"
+                    )
                     raise click.UsageError(msg)
-                files.update(made)
+                files.update(rendered)
     return files
 
 
@@ -332,7 +341,7 @@ def _finish(
     elif check:
         ctx.exit(_compare(output, files))
     else:
-        _refuse_others(ctx, files)
+        _check_safe_to_overwrite(ctx, files)
         _write(output, files)
 
 
@@ -347,7 +356,8 @@ def _print(output: Output, files: Mapping[Path, str]) -> None:
     for path, text in files.items():
         if len(files) > 1:
             output.line(f"# --- {path} ---")
-        # Print the text with colour on a terminal; in a pipe, print what a file would have.
+        # `color=True` stops click from stripping escape sequences, so piped output matches the
+        # file.
         click.echo(text, nl=not text.endswith("\n"), color=True)
 
 
@@ -380,14 +390,19 @@ def _state(missing: bool) -> str:
     return "missing" if missing else "out of date"
 
 
-def _refuse_others(ctx: click.Context, files: Mapping[Path, str]) -> None:
-    """Fail if a file exists that was not generated: a mistyped path would cost its content."""
+def _check_safe_to_overwrite(ctx: click.Context, files: Mapping[Path, str]) -> None:
+    """Fail rather than overwrite a file that wasn't generated, in case the path is mistyped."""
     for path, text in files.items():
         head = _head(path)
-        # The JSON Schema and what is for vmui have no mark.
-        generated = _MARK in head or (_MARK not in text.encode() and head[:1] == b"{")
+        # The JSON Schema and vmui dashboards have no marker.
+        generated = _GENERATED_MARKER in head or (
+            _GENERATED_MARKER not in text.encode() and head[:1] == b"{"
+        )
         if head and not generated:
-            msg = f"{path} exists, and was not generated; name another file, or move this one away"
+            msg = (
+                f"{path} already exists and is not a generated file; choose another path, or "
+                "move the file"
+            )
             raise click.UsageError(msg, ctx)
 
 

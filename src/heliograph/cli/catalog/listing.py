@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog list`."""
+"""`heliograph catalog list`: list the declared events."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ Examples:
 @click.argument("catalogs", metavar="[CATALOG]...", nargs=-1, shell_complete=complete_catalog)
 @json_option
 def list_events(catalogs: tuple[str, ...], output: Output) -> None:
-    """List every event by its full name.
+    """List all events by full name.
 
-    In a pipe: name, kind, brief, separated by tabs.
+    When piped, each line has the name, kind and brief, separated by tabs.
     """
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.outputs import json_entries as entries
@@ -46,7 +46,7 @@ def list_events(catalogs: tuple[str, ...], output: Output) -> None:
     output.table(("Event", "Kind", "Brief"), rows)
     if output.rich:
         names = ", ".join(f"{each.name} {each.version}" for each in found.documents)
-        output.note(f"{plural(len(rows), 'event')} of {names or 'no catalog'}")
+        output.note(f"{plural(len(rows), 'event')} in {names or 'no catalog'}")
 
 
 def _brief(event: EventSpec) -> str:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog new`."""
+"""`heliograph catalog new`: create a catalog from the starter template."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ Examples:
 @click.command(epilog=_EPILOG)
 @click.argument("name")
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Folder to write NAME.yaml into."
+    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for NAME.yaml."
 )
 @json_option
 @click.pass_context
 def new(ctx: click.Context, name: str, folder: str, output: Output) -> None:
-    """Write a commented starter catalog into NAME.yaml.
+    """Create a commented starter catalog in NAME.yaml.
 
     An existing file is never overwritten.
     """

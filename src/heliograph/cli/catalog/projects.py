@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The projects that a command is about: the one around this folder, or all below another one."""
+"""Project selection: the project enclosing the working directory, or all under `--below`."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ def below_option(command: Callable[..., Any]) -> Callable[..., Any]:
         "--below",
         metavar="DIR",
         type=click.Path(exists=True, file_okay=False, path_type=Path),
-        help="Use all projects in this folder and below it.",
+        help="Use all projects in this directory and its subdirectories.",
     )
     return option(command)
 
 
 def chosen_projects(ctx: click.Context, below: Path | None) -> Sequence[Project]:
-    """Return the projects below a folder, or else the one around the working directory, if any."""
+    """Return the projects under `below`, or else the one enclosing the working directory."""
     from heliograph.catalog import project_settings
 
     if below is None:
-        around = project_settings.find()
-        return [around] if around is not None else []
+        enclosing = project_settings.find()
+        return [enclosing] if enclosing is not None else []
     found = project_settings.find_below(below)
     if not found:
-        msg = f"there is no pyproject.toml with [tool.heliograph] in {below} or below it"
+        msg = f"no pyproject.toml with [tool.heliograph] found in {below} or its subdirectories"
         raise click.UsageError(msg, ctx)
     return found

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph catalog show`."""
+"""`heliograph catalog show`: describe an event or span, with example code."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import EventSpec, MetricSpec, SpanSpec, Use
     from heliograph.cli.output import Output
 
-_LEAST: Final = 20  # columns of a folded text; a narrower terminal breaks the lines itself
+_MIN_WRAP_WIDTH: Final = 20  # in columns; a narrower terminal wraps the lines itself
 
 _EPILOG = """\b
 Examples:
@@ -32,14 +32,14 @@ Examples:
 
 
 @dataclass(frozen=True, slots=True)
-class _Shown:
-    """The event or span to show, and everything that belongs to it."""
+class _Selection:
+    """The event or span to show, with its related entries."""
 
     asked: str
     name: str
-    """Its present name, if `asked` is a former one."""
+    """The current name, which differs from `asked` if that is an alias."""
     events: tuple[EventSpec, ...]
-    """The event, or the three of a span."""
+    """The event, or the three events of a span."""
     span: SpanSpec | None
     metrics: tuple[MetricSpec, ...]
     whole_span: bool
@@ -51,10 +51,10 @@ class _Shown:
 @json_option
 @click.pass_context
 def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Output) -> None:
-    """Show everything about one event or span.
+    """Show the details of an event or span.
 
-    That is its fields, its span, its metrics and its attributes, with code that executes it and
-    code that handles it. An old name leads to the new one. Exits with 1 if there is no such event.
+    The output lists its fields, span, metrics and attributes, with example code to emit and handle
+    it. An old name resolves to the current one. Exits with 1 if there is no such event.
     """
     from heliograph._util.files.problems import did_you_mean, shorten
     from heliograph.catalog import project_settings as project
@@ -82,7 +82,7 @@ def _names(catalog: Catalog) -> str:
     return ", ".join(document.name for document in catalog.documents) or "no catalog"
 
 
-def _find(catalog: Catalog, asked: str) -> _Shown | None:
+def _find(catalog: Catalog, asked: str) -> _Selection | None:
     span = catalog.spans.get(asked)
     if span is not None and span.deprecated is not None and span.deprecated.renamed_to is not None:
         span = catalog.spans[span.deprecated.renamed_to]
@@ -94,7 +94,7 @@ def _find(catalog: Catalog, asked: str) -> _Shown | None:
     else:
         return None
     names = {each.name for each in events}
-    return _Shown(
+    return _Selection(
         asked=asked,
         name=span.name if span is not None else events[0].name,
         events=events,
@@ -104,7 +104,7 @@ def _find(catalog: Catalog, asked: str) -> _Shown | None:
     )
 
 
-def _document(catalog: Catalog, found: _Shown) -> dict[str, Any]:
+def _document(catalog: Catalog, found: _Selection) -> dict[str, Any]:
     from heliograph.catalog.outputs import json_entries as entries
 
     aliases = [old for old, new in catalog.aliases.items() if new == found.name]
@@ -116,8 +116,8 @@ def _document(catalog: Catalog, found: _Shown) -> dict[str, Any]:
         "span": None if found.span is None else entries.span(found.span),
         "metrics": [entries.metric(each) for each in found.metrics],
         "examples": {
-            "execute": "\n".join(_executing(found)),
-            "attach": "\n".join(_attaching(catalog, found)),
+            "execute": "\n".join(_emit_example(found)),
+            "attach": "\n".join(_attach_example(catalog, found)),
         },
     }
 
@@ -126,57 +126,57 @@ def _document(catalog: Catalog, found: _Shown) -> dict[str, Any]:
 
 
 def _styled(line: str, text: Any) -> Any:
-    """Headings stand out; what is indented is data."""
+    """Make headings, which are the unindented lines, bold."""
     return text(line, style="" if line.startswith(" ") else "bold")
 
 
-def _lines(catalog: Catalog, found: _Shown) -> Iterator[str]:
+def _lines(catalog: Catalog, found: _Selection) -> Iterator[str]:
     if found.asked != found.name:
         yield f"{found.asked} is an old name of {found.name}"
         yield ""
     about = found.span if found.whole_span and found.span is not None else found.events[0]
     yield found.name
     yield f"  {about.brief}"
-    yield from _facts(catalog, found)
+    yield from _properties(catalog, found)
     for event in found.events:
         prefix = f"{event.kind}: " if found.whole_span else ""
-        yield from _carried(f"{prefix}measurements", event.measurements)
-        yield from _carried(f"{prefix}metadata", event.metadata)
+        yield from _field_table(f"{prefix}measurements", event.measurements)
+        yield from _field_table(f"{prefix}metadata", event.metadata)
     if found.metrics:
         yield ""
         yield "metrics"
         yield from _columns((f"{each.name}", _metric(each), each.brief) for each in found.metrics)
     yield ""
     yield "execute"
-    yield from (f"  {line}".rstrip() for line in _executing(found))
+    yield from (f"  {line}".rstrip() for line in _emit_example(found))
     yield ""
     yield "listen"
-    yield from (f"  {line}".rstrip() for line in _attaching(catalog, found))
+    yield from (f"  {line}".rstrip() for line in _attach_example(catalog, found))
 
 
-def _facts(catalog: Catalog, found: _Shown) -> Iterator[str]:
+def _properties(catalog: Catalog, found: _Selection) -> Iterator[str]:
     event, span = found.events[0], found.span
     about = span if found.whole_span and span is not None else event
     [document] = [each for each in catalog.documents if each.name == event.catalog]
-    facts = [("catalog", f"{document.name} {document.version}, {document.file}")]
+    properties = [("catalog", f"{document.name} {document.version}, {document.file}")]
     if span is not None:
         others = ", ".join(each.name for each in span.events)
-        facts.append(("span", f"{span.name}, kind {span.kind}: {others}"))
+        properties.append(("span", f"{span.name}, kind {span.kind}: {others}"))
     else:
         logged = f"severity {event.severity}" if event.log else "none"
-        facts.append(("log event", logged))
-    facts.append(("stability", about.stability))
+        properties.append(("log event", logged))
+    properties.append(("stability", about.stability))
     if about.deprecated is not None:
-        facts.append(("deprecated", about.deprecated.note or "yes"))
+        properties.append(("deprecated", about.deprecated.note or "yes"))
     aliases = [old for old, new in catalog.aliases.items() if new == found.name]
     if aliases:
-        facts.append(("old names", ", ".join(aliases)))
+        properties.append(("old names", ", ".join(aliases)))
     if about.note:
-        facts.append(("note", about.note))
-    yield from _columns(facts)
+        properties.append(("note", about.note))
+    yield from _columns(properties)
 
 
-def _carried(title: str, uses: Iterable[Use]) -> Iterator[str]:
+def _field_table(title: str, uses: Iterable[Use]) -> Iterator[str]:
     rows = [_use(use) for use in uses]
     if rows:
         yield ""
@@ -188,12 +188,12 @@ def _use(use: Use) -> tuple[str, ...]:
     field = use.field
     kind = f"{field.type} in {field.unit}" if field.unit else field.type
     remarks = [
-        *([] if use.required else ["may be absent"]),
+        *([] if use.required else ["optional"]),
         *(["sensitive"] if field.sensitive else []),
         *([f"bound to a context: {field.context}"] if field.context else []),
         *(["high cardinality"] if field.high_cardinality else []),
         *([f"one of {', '.join(map(str, field.values))}"] if field.values else []),
-        *([f"such as {_plain(field.examples[0])}"] if field.examples else []),
+        *([f"for example {_plain(field.examples[0])}"] if field.examples else []),
         *(["deprecated"] if field.deprecated is not None else []),
     ]
     brief = f"{field.brief} ({'; '.join(remarks)})" if remarks else field.brief
@@ -212,14 +212,14 @@ def _metric(metric: MetricSpec) -> str:
 
 
 def _columns(rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
-    """Rows with their cells, but the last, aligned. In a terminal, the last cell is folded."""
+    """Format rows in aligned columns. In a terminal, the last column is wrapped."""
     table = list(rows)
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     indent = " " * (2 + sum(width + 2 for width in widths[:-1]))
-    room = get_terminal_size().columns - len(indent) if sys.stdout.isatty() else sys.maxsize
+    available = get_terminal_size().columns - len(indent) if sys.stdout.isatty() else sys.maxsize
     for row in table:
         cells = [cell.ljust(width) for cell, width in zip(row[:-1], widths, strict=False)]
-        lines = wrap(row[-1], max(room, _LEAST)) or [""]
+        lines = wrap(row[-1], max(available, _MIN_WRAP_WIDTH)) or [""]
         yield f"  {'  '.join([*cells, lines[0]]).rstrip()}"
         yield from (f"{indent}{line}" for line in lines[1:])
 
@@ -227,8 +227,8 @@ def _columns(rows: Iterable[tuple[str, ...]]) -> Iterator[str]:
 # --- examples ---
 
 
-def _executing(found: _Shown) -> list[str]:
-    """Code that executes the event, with one value for each required key."""
+def _emit_example(found: _Selection) -> list[str]:
+    """Return example code that emits the event, with a value for each required key."""
     event, span = found.events[0], found.span
     if span is None:
         given = [
@@ -237,11 +237,11 @@ def _executing(found: _Shown) -> list[str]:
         ]
         return [f'heliograph.execute("{event.name}", {", ".join(given)})']
     standard = {"telemetry_span_context"}
-    told = [use for use in span.start.metadata if use.key not in standard]
-    metadata = f", {_values(told)}" if told else ""
+    start_fields = [use for use in span.start.metadata if use.key not in standard]
+    metadata = f", {_values(start_fields)}" if start_fields else ""
     lines = [f'with heliograph.span("{span.name}"{metadata}) as span:']
     implied = {"duration", "monotonic_time"}
-    known = standard | {use.key for use in told}
+    known = standard | {use.key for use in start_fields}
     lines += [
         f'    span.measurements["{use.key}"] = {_value(use)}'
         for use in span.stop.measurements
@@ -255,7 +255,7 @@ def _executing(found: _Shown) -> list[str]:
     return lines if len(lines) > 1 else [*lines, "    ..."]
 
 
-def _attaching(catalog: Catalog, found: _Shown) -> list[str]:
+def _attach_example(catalog: Catalog, found: _Selection) -> list[str]:
     from heliograph.catalog.find import installed
     from heliograph.catalog.outputs.python_layout import literal
 

@@ -16,7 +16,7 @@ from heliograph import Event
 
 
 class Nothing(TypedDict):
-    """What an event without measurements, or without metadata, carries."""
+    """The measurements or metadata of an event that has none."""
 
 
 class PowerMeasurements(TypedDict):

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Snapshots of streams whose printed text leaves out sensitive values.
+"""Redaction of sensitive values from the `repr` of stream snapshots.
 
-The snapshots have the values, for use in the process.
+The snapshots still contain the values, for use within the process.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import EventSpec
 
 
-class Discreet(dict[str, Any]):
-    """Measurements or metadata whose `repr` leaves some keys out, and the text of exceptions."""
+class RedactedReprDict(dict[str, Any]):
+    """A dict whose `repr` omits the keys in `without`, and exception messages unless `messages`."""
 
     without: frozenset[str] = frozenset()
     messages: bool = True
@@ -29,33 +29,34 @@ class Discreet(dict[str, Any]):
         return repr(pairs(dict(self), without=self.without, messages=False))
 
 
-def discreet(
+def build_repr_redactor(
     events: Mapping[str, EventSpec], sensitive: frozenset[str] = frozenset()
 ) -> Callable[[str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]]:
-    """Make a function of an event's name, measurements and metadata that returns the latter two.
+    """Build a function that wraps an event's measurements and metadata for a redacted `repr`.
 
-    They are `Discreet` if the event's catalog withholds anything; otherwise they are unchanged.
-    `sensitive` are the keys of fields that a program may have bound to a context.
+    The function takes the event name and both dicts. It returns each dict unchanged if there is
+    nothing to redact. `sensitive` holds the keys of sensitive fields that the application may have
+    bound to a context.
     """
     known: dict[str, tuple[frozenset[str], frozenset[str]]] = {}
 
-    def guard(
+    def redact(
         event: str, measurements: dict[str, Any], metadata: dict[str, Any]
     ) -> tuple[dict[str, Any], dict[str, Any]]:
         keys = known.get(event)
         if keys is None:
             keys = known[event] = withheld(events[event])
         messages = not class_only(events, event, metadata)
-        return _guarded(measurements, keys[0], messages), _guarded(
+        return _wrap(measurements, keys[0], messages), _wrap(
             metadata, keys[1] | sensitive, messages
         )
 
-    return guard
+    return redact
 
 
-def _guarded(values: dict[str, Any], without: frozenset[str], messages: bool) -> dict[str, Any]:
+def _wrap(values: dict[str, Any], without: frozenset[str], messages: bool) -> dict[str, Any]:
     if messages and without.isdisjoint(values):
         return values
-    made = Discreet(values)
-    made.without, made.messages = without, messages
-    return made
+    wrapped = RedactedReprDict(values)
+    wrapped.without, wrapped.messages = without, messages
+    return wrapped

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Lines with a place, a level and a message."""
+"""Print findings as `location: level: message` lines."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ _STYLES: Final = {
 
 
 def strict_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Return the option `--strict` with its help."""
+    """Return a `--strict` option with the given help text."""
     return click.option("--strict", is_flag=True, help=text)
 
 
 def print_finding(output: Output, place: str, word: str, message: str) -> None:
-    """Print one line; in a terminal, the level has its colour."""
+    """Print one finding. In a terminal, its level is colored."""
     if not output.rich:
         output.line(f"{place}{word}: {message}")
         return

@@ -1,0 +1,131 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Check out the catalogs of an earlier Git commit into a temporary directory."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Final
+
+import click
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_SUFFIXES: Final = (".yaml", ".yml", "pyproject.toml")
+
+# Git tree entry modes.
+_SYMLINK_MODE: Final = "120000"
+_SUBMODULE_MODE: Final = "160000"
+
+
+@dataclass(frozen=True, slots=True)
+class Checkout:
+    """A temporary checkout of a repository's catalogs at an earlier commit."""
+
+    root: Path
+    """The root of the current working tree."""
+    folder: Path
+    """The checkout, which contains the commit's YAML and pyproject.toml files."""
+    commit: str
+    """The commit as the user specified it."""
+    merge_base: str = ""
+    """The abbreviated merge base, if the specified branch has advanced beyond it."""
+
+    def map_path(self, path: Path) -> Path:
+        """Map a path into the checkout. A path outside the repository maps to itself."""
+        path = path.resolve()
+        if path.is_relative_to(self.root):
+            path = self.folder / path.relative_to(self.root)
+        return path.resolve()
+
+    def with_git_paths(self, text: str) -> str:
+        """Rewrite the checkout's paths in a message to Git's notation, as in `main:shop.yaml`."""
+        above = str(self.folder).removesuffix(str(self.root))
+        return text.replace(f"{self.folder}/", f"{self.commit}:").replace(above, "")
+
+
+@contextmanager
+def checkout_catalogs(commit: str, folder: Path) -> Iterator[Checkout]:
+    """Yield a temporary checkout, at `commit`, of the repository that contains `folder`.
+
+    For a branch, the merge base with HEAD is used, so that changes merged into that branch since
+    then aren't attributed to the current one.
+    """
+    root = Path(os.fsdecode(_git(folder, "rev-parse", "--show-toplevel")[:-1])).resolve()
+    tip = _git(
+        *(root, "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"),
+        problem=f"commit {commit!r} not found in {root}; if it is a remote branch, run "
+        f"`git fetch origin {commit.removeprefix('origin/')}` and use FETCH_HEAD",
+    )
+    base = _merge_base(root, commit) or tip
+    with TemporaryDirectory(prefix="heliograph-") as temporary:
+        # Mirror the repository's parent directories, so that an import such as `../common.yaml`
+        # still resolves to the file outside the repository.
+        checkout = Path(temporary).resolve() / root.relative_to(root.anchor)
+        checkout.mkdir(parents=True)
+        for mirror, original in zip(checkout.parents, root.parents, strict=False):
+            with suppress(OSError):  # an unreadable directory
+                for each in original.iterdir():
+                    if not (mirror / each.name).exists():
+                        (mirror / each.name).symlink_to(each)
+        _write(root, base.decode().strip(), checkout)
+        yield Checkout(root, checkout, commit, "" if base == tip else base.decode()[:9])
+
+
+def _merge_base(root: Path, commit: str) -> bytes:
+    """Return the merge base of HEAD and a branch, or no bytes if `commit` is not a branch."""
+    name = _git(root, "rev-parse", "--symbolic-full-name", commit).decode()
+    if commit != "FETCH_HEAD" and not name.strip().startswith(("refs/heads/", "refs/remotes/")):
+        return b""
+    command = ["git", "-C", str(root), "merge-base", "HEAD", commit]
+    # This can fail in a shallow clone, in which case the output is empty.
+    return subprocess.run(command, capture_output=True, check=False).stdout  # noqa: S603
+
+
+def _write(repository: Path, commit: str, folder: Path) -> None:
+    """Extract a commit's catalogs, project settings and symlinks into a directory."""
+    files = []
+    for line in _git(repository, "ls-tree", "-r", "-z", "--full-tree", commit).split(b"\0"):
+        about, _, name = os.fsdecode(line).partition("\t")
+        mode, _, type_and_id = about.partition(" ")
+        if mode == _SUBMODULE_MODE:
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            _write_submodule(repository / name, type_and_id.split()[1], folder / name)
+        elif mode == _SYMLINK_MODE or name.endswith(_SUFFIXES):
+            files.append((type_and_id.split()[1], mode, name))
+    wanted = "".join(f"{each}\n" for each, _, _ in files)
+    content = _git(repository, "cat-file", "--batch", stdin=wanted)
+    for _, mode, name in files:
+        head, _, content = content.partition(b"\n")
+        size = int(head.split()[2])
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        if mode == _SYMLINK_MODE:
+            (folder / name).symlink_to(os.fsdecode(content[:size]))
+        else:
+            (folder / name).write_bytes(content[:size])
+        content = content[size + 1 :]
+
+
+def _write_submodule(repository: Path, commit: str, folder: Path) -> None:
+    try:
+        _git(repository, "cat-file", "-e", f"{commit}^{{commit}}")
+    except click.UsageError:  # the commit wasn't fetched, so use the working tree
+        folder.symlink_to(repository)
+    else:
+        _write(repository, commit, folder)
+
+
+def _git(folder: Path, *arguments: str, stdin: str = "", problem: str = "") -> bytes:
+    command = ["git", "-C", str(folder), *arguments]
+    try:
+        result = subprocess.run(command, input=stdin.encode(), capture_output=True, check=False)  # noqa: S603
+    except FileNotFoundError as error:
+        raise click.ClickException("--against requires git, which is not installed") from error
+    if result.returncode:
+        raise click.UsageError(problem or f"git: {result.stderr.decode(errors='replace').strip()}")
+    return result.stdout
