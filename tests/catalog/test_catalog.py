@@ -286,7 +286,7 @@ def test_load_without_names_loads_all_that_are_installed() -> None:
     assert names[:5] == ["gateway", "heliograph", "hw", "modboss", "partisan"]
 
 
-def test_what_is_given_twice_is_loaded_once(tmp_path: Path) -> None:
+def test_catalog_listed_twice_is_loaded_once(tmp_path: Path) -> None:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
 
@@ -317,7 +317,7 @@ def test_a_file_named_without_its_ending_is_suggested(
         load("x" * 300)
 
 
-def test_all_faults_of_all_files_are_told(tmp_path: Path) -> None:
+def test_errors_of_all_files_are_reported(tmp_path: Path) -> None:
     path = tmp_path / "a.yaml"
     path.write_text("catalog: a\n")
 

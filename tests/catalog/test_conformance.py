@@ -333,7 +333,7 @@ def test_report_executes_an_event_each_time_and_logs_once(
     assert {record.name for record in caplog.records} == {"heliograph.catalog.conformance"}
 
 
-def test_what_is_reported_conforms_to_our_own_catalog(telemetry: Telemetry) -> None:
+def test_violation_event_conforms_to_the_builtin_catalog(telemetry: Telemetry) -> None:
     seen = listen(telemetry)
 
     with load("heliograph").enforce("report", telemetry=telemetry):

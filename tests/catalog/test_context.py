@@ -79,7 +79,7 @@ def test_the_reference_page_lists_it() -> None:
         ("cardinality: high, context: local", "context: local, sensitivity: secret", "sensitivity"),
     ],
 )
-def test_what_can_not_be_is_refused(old: str, new: str, problem: str) -> None:
+def test_invalid_context_field_is_rejected(old: str, new: str, problem: str) -> None:
     with pytest.raises(CatalogError, match=problem):
         shop(old, new)
 

@@ -102,7 +102,7 @@ UNKNOWN = Violation("a.b", "", "no catalog declares it")
         ("qqqq", "look it up"),
     ],
 )
-def test_what_was_meant(word: str, answer: str) -> None:
+def test_suggestion_for_a_misspelled_name(word: str, answer: str) -> None:
     known = ["schema", "string", "strings", "abcx", "abcy", "abcz"]
 
     assert did_you_mean(word, known, "look it up") == answer

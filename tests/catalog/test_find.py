@@ -187,7 +187,7 @@ def test_two_catalogs_of_one_name_are_told_when_it_is_asked_for(site: Path) -> N
     assert "modboss" in [document.name for document in load().documents]
 
 
-def test_who_loads_all_learns_which_are_left_out(site: Path) -> None:
+def test_load_installed_reports_skipped_catalogs(site: Path) -> None:
     register(site, "no_such_pkg:x.yaml")
     left_out: list[str] = []
     documents = load_installed(left_out=left_out)
@@ -300,7 +300,7 @@ def test_two_broken_catalogs_of_one_name_are_two(site: Path) -> None:
         load("shop")
 
 
-def test_one_catalog_registered_twice_is_one(site: Path) -> None:
+def test_catalog_registered_twice_is_deduplicated(site: Path) -> None:
     package(site, "shop_pkg", {"catalog.yaml": SHOP})
     register(site, "shop_pkg:catalog.yaml", distribution="a")
     register(site, "shop_pkg:catalog.yaml", distribution="b")

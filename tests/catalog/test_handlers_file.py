@@ -340,13 +340,13 @@ def handler(
         ("", "1:1: the file is empty; write 'key: value' lines"),
     ],
 )
-def test_what_is_wrong_has_its_one_line(
+def test_each_error_is_reported_on_one_line(
     text: str, expected: str, tmp_path: Path, telemetry: Telemetry
 ) -> None:
     assert faults(write(tmp_path, text), telemetry) == [expected]
 
 
-def test_one_id_may_not_stand_twice(tmp_path: Path, telemetry: Telemetry) -> None:
+def test_duplicate_handler_id_is_rejected(tmp_path: Path, telemetry: Telemetry) -> None:
     text = handler() + handler().splitlines()[-1] + "\n"
 
     assert faults(write(tmp_path, text), telemetry) == [

@@ -112,5 +112,5 @@ def test_a_long_list_is_cut() -> None:
     assert suggest("xyz.*", [*"abcdefghij"]) == "event names start with a, b, c, d, e, f, g, h, ..."
 
 
-def test_where_there_is_nothing_nothing_is_suggested() -> None:
+def test_empty_catalog_has_no_suggestions() -> None:
     assert suggest("a", []) == "the catalog has no events"

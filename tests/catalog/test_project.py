@@ -54,7 +54,7 @@ def test_the_faults_of_all_are_named(folder):
     assert "b.yaml" in str(refused.value)
 
 
-def test_what_cannot_be_read_is_said_by_the_system(folder, monkeypatch):
+def test_unreadable_catalog_raises_os_error(folder, monkeypatch):
     with pytest.raises(FileNotFoundError):
         load_all([folder / "none.yaml"])
     (folder / "folder.yaml").mkdir()

@@ -69,7 +69,7 @@ def test_an_installed_catalog_can_be_named(tmp_path: Path) -> None:
     assert (own, unknown) == (tmp_path / "partisan", tmp_path / "nothing")
 
 
-def test_nothing_need_be_set(tmp_path: Path) -> None:
+def test_settings_are_all_optional(tmp_path: Path) -> None:
     assert settings(tmp_path, "[tool.heliograph]") == Project(tmp_path / "pyproject.toml")
 
 

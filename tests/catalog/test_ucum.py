@@ -30,6 +30,6 @@ def test_a_code_is_what_it_is(unit: str) -> None:
         ("celsius", "Cel"),
     ],
 )
-def test_what_is_none_has_a_code_that_was_meant(unit: str, code: str) -> None:
+def test_invalid_unit_gets_a_suggested_code(unit: str, code: str) -> None:
     assert suggest_ucum_code(unit) == code
     assert suggest_ucum_code(code) is None

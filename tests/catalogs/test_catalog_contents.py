@@ -20,7 +20,7 @@ pytestmark = pytest.mark.parametrize("name", NAMES)
 
 
 @pytest.mark.thorough
-def test_it_is_valid_by_the_schema_that_editors_use(name: str) -> None:
+def test_catalog_is_valid_under_the_json_schema(name: str) -> None:
     schema = json.loads((CATALOGS / "catalog.schema.json").read_text("utf-8"))
     loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     document = yaml.load((CATALOGS / f"{name}.yaml").read_text("utf-8"), loader)
@@ -28,19 +28,19 @@ def test_it_is_valid_by_the_schema_that_editors_use(name: str) -> None:
     jsonschema.validate(document, schema, cls=jsonschema.Draft202012Validator)
 
 
-def test_it_tells_editors_where_that_schema_is(name: str) -> None:
+def test_catalog_points_editors_to_the_json_schema(name: str) -> None:
     first_line = (CATALOGS / f"{name}.yaml").read_text("utf-8").partition("\n")[0]
 
     assert first_line == "# yaml-language-server: $schema=./catalog.schema.json"
 
 
-def test_its_lines_fit_a_screen(name: str) -> None:
+def test_catalog_lines_fit_a_screen(name: str) -> None:
     lines = (CATALOGS / f"{name}.yaml").read_text("utf-8").splitlines()
 
     assert [number for number, line in enumerate(lines, 1) if len(line) > 150] == []
 
 
-def test_its_schema_url_names_its_version(name: str) -> None:
+def test_schema_url_contains_the_catalog_version(name: str) -> None:
     [document] = load(name).documents
 
     assert document.schema_url is not None
@@ -68,7 +68,7 @@ def test_lint_finds_nothing_worth_a_warning(name: str) -> None:
     assert findings == []
 
 
-def test_its_metrics_read_fields_that_their_events_carry(name: str) -> None:
+def test_metrics_read_fields_that_their_events_carry(name: str) -> None:
     [document] = load(name).documents
     missing = [
         (metric.name, event, field.name)

@@ -228,7 +228,7 @@ class TestPartisan:
             ("plumtree_broadcast.all_members", {"count"}, set()),
         ],
     )
-    def test_what_the_document_leaves_open_is_settled(
+    def test_catalog_specifies_details_that_the_document_leaves_open(
         self,
         name: str,
         measurements: set[str],
@@ -281,7 +281,7 @@ class TestModboss:
         assert "0 for an empty request" in attempts.note
 
     @pytest.mark.parametrize("key", ["context", "result"])
-    def test_what_belongs_to_the_caller_is_no_attribute(
+    def test_caller_data_is_not_an_attribute(
         self, key: str, modboss_events: dict[str, EventSpec]
     ) -> None:
         event = modboss_events["modboss.read.stop"]

@@ -63,7 +63,7 @@ def changed(old: str, new: str) -> Diff:
     return diff(document(), document(SHOP.replace(old, new)))
 
 
-def test_nothing_changed() -> None:
+def test_identical_catalogs_have_no_changes() -> None:
     result = diff(document(), document())
 
     assert result.changes == ()
@@ -400,7 +400,7 @@ def test_combining_workers_otherwise_is_additive() -> None:
         ("last", "each", "additive"),
     ],
 )
-def test_what_the_workers_of_a_gauge_become(old: str, new: str, impact: Impact) -> None:
+def test_worker_aggregation_change_is_classified(old: str, new: str, impact: Impact) -> None:
     every = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, workers: last")
 
     changes = diff(

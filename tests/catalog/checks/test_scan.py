@@ -300,7 +300,7 @@ def test_names_and_handles_are_followed_between_modules(
         "import shop\nshop.nothing.execute({})",
     ],
 )
-def test_what_cannot_be_followed_executes_nothing(project: Project, source: str) -> None:
+def test_unresolvable_expression_counts_as_no_emission(project: Project, source: str) -> None:
     folder = project(shop____init__="", shop__events=EVENTS, shop__main=source)
 
     assert [each for each in scanned(folder).executions if each.used] == []
@@ -445,7 +445,7 @@ def test_a_second_name_of_a_handle_executes_nothing_until_it_is_used(project: Pr
     assert names(folder) == ["shop.order.placed"]
 
 
-def test_one_event_of_a_span_is_enough(project: Project) -> None:
+def test_span_counts_as_emitted_if_any_of_its_events_is(project: Project) -> None:
     folder = project(main="from heliograph import execute\nexecute('shop.payment.stop')")
 
     assert unexecuted(folder, ["shop"]) == ["shop.order.placed", "shop.order.shipped"]
@@ -498,7 +498,7 @@ def test_an_exception_from_an_unknown_rule_is_refused() -> None:
         (b"x = " + b"-" * 100_000 + b"1", 1, "too deeply nested to be read|too complex"),
     ],
 )
-def test_what_is_no_python_is_one_finding(
+def test_unparsable_file_produces_one_finding(
     project: Project,
     raw: bytes,
     line: int,

@@ -497,7 +497,7 @@ metrics:
         ),
     ],
 )
-def test_one_slip_of_the_usual_kind_has_one_message(right: str, wrong: str, expected: str) -> None:
+def test_common_mistake_produces_a_single_message(right: str, wrong: str, expected: str) -> None:
     text = ORDERS.replace(right, wrong, 1)
     if "kind" in wrong:
         text = text.replace("metadata: [order_id", "metadata: [kind, order_id")

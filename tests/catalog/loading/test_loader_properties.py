@@ -153,7 +153,7 @@ def of_scalar(shape: Shape) -> st.SearchStrategy[Any]:
 
 @pytest.mark.slow
 @given(of_shape(CATALOG) | ANYTHING)
-def test_what_the_table_accepts_the_schema_accepts(catalog: Any) -> None:
+def test_json_schema_accepts_whatever_the_grammar_accepts(catalog: Any) -> None:
     text = yaml.safe_dump(catalog, sort_keys=False, allow_unicode=True)
     faults = Faults()
     tree = parse(text.encode(), "any.yaml", faults)

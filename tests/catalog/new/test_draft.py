@@ -224,7 +224,7 @@ def test_a_name_that_is_taken_is_changed():
     assert list(drafted(emit, "my_http").metrics) == ["my_http.call.duration"]
 
 
-def test_what_a_catalog_cannot_declare_is_named():
+def test_undeclarable_items_are_reported():
     noted = Draft()
     noted.see("shop.a", {"size": "large"}, {"orderId": 1})
     noted.see("Shop.a", {}, {})

@@ -65,7 +65,7 @@ def test_names_that_cannot_be_a_catalogs(name: str, words: str) -> None:
     assert words in str(caught.value)
 
 
-def test_it_is_written_into_a_new_file(tmp_path: Path) -> None:
+def test_starter_is_written_to_a_new_file(tmp_path: Path) -> None:
     path = write("shop", tmp_path / "catalogs")
 
     assert path == tmp_path / "catalogs" / "shop.yaml"

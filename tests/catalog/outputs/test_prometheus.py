@@ -111,7 +111,7 @@ def test_labels_are_attributes_with_underscores() -> None:
         ("read.duration", "s", "histogram", {"read_duration_seconds"}),
     ],
 )
-def test_each_database_has_its_own_names(
+def test_metric_names_cover_every_backend(
     name: str, unit: str, instrument: OtelInstrument, expected: set[str]
 ) -> None:
     found = metric_names(name, unit, instrument)

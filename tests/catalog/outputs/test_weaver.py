@@ -133,7 +133,7 @@ def test_signals_are_those_that_are_exported(any_document: Document) -> None:
 
 
 @pytest.mark.thorough
-def test_nothing_sensitive_is_in_it(any_document: Document) -> None:
+def test_registry_omits_sensitive_fields(any_document: Document) -> None:
     secret = {
         field.attribute
         for field in any_document.fields.values()
@@ -215,7 +215,7 @@ def test_an_attribute_is_defined_once_for_all_its_fields(
     assert {name: entry.get(name) for name in expected} == expected
 
 
-def test_what_the_format_has_no_place_for_is_annotated(everything: Document) -> None:
+def test_settings_outside_the_format_become_annotations(everything: Document) -> None:
     found = registry(everything)
     attributes, metrics = by_name(found["attributes"], "key"), by_name(found["metrics"])
 

@@ -95,7 +95,7 @@ class TestCheck:
             ("store.order", ["--strict"], 0),
         ],
     )
-    def test_what_fails(
+    def test_exit_code_reflects_the_findings(
         self, call: Call, edit: Edit, attribute: str, options: list[str], code: int
     ) -> None:
         edit("odd.yaml", ("shop.order.id", attribute))
@@ -220,7 +220,7 @@ class TestCheck:
 
 
 class TestDiff:
-    def test_nothing_changed(self, call: Call) -> None:
+    def test_identical_catalogs_have_no_changes(self, call: Call) -> None:
         result = call("catalog", "diff", "shop.yaml", "shop.yaml")
 
         assert (result.exit_code, result.stdout) == (0, "")
@@ -409,7 +409,7 @@ class TestScan:
         assert call("catalog", "scan").exit_code == 2
 
     @pytest.mark.thorough
-    def test_this_project_executes_nothing_that_its_catalogs_do_not_know(
+    def test_heliograph_emits_only_declared_events(
         self, call: Call, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.chdir(request.config.rootpath)

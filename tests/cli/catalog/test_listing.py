@@ -166,7 +166,7 @@ def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
         (["broken.yaml"], 3, "broken.yaml:1:1"),
     ],
 )
-def test_what_is_not_there(
+def test_missing_catalog_is_an_error(
     call: Call, folder: Path, arguments: list[str], code: int, words: str
 ) -> None:
     (folder / "broken.yaml").write_text("[]")

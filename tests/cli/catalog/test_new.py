@@ -21,7 +21,7 @@ def test_a_starter_catalog_is_written_and_checks_well(call: Call, folder: Path) 
     assert call("catalog", "check", "store.yaml", "--strict").exit_code == 0
 
 
-def test_it_goes_where_it_is_told(call: Call, folder: Path) -> None:
+def test_starter_is_written_to_the_output_directory(call: Call, folder: Path) -> None:
     assert call("catalog", "new", "store", "--output", "catalogs").stdout == "catalogs/store.yaml\n"
     assert (folder / "catalogs" / "store.yaml").exists()
 
@@ -34,7 +34,7 @@ def test_json(call_json: Callable[..., Any]) -> None:
     }
 
 
-def test_nothing_is_overwritten(call: Call, folder: Path) -> None:
+def test_existing_file_is_not_overwritten(call: Call, folder: Path) -> None:
     before = (folder / "shop.yaml").read_text("utf-8")
 
     result = call("catalog", "new", "shop")

@@ -78,7 +78,7 @@ def edit(file: Path, old: str, new: str) -> None:
     file.write_text(text.replace(old, new))
 
 
-def test_all_are_generated_checked_and_scanned(call: Call, repository: Path) -> None:
+def test_every_project_is_generated_checked_and_scanned(call: Call, repository: Path) -> None:
     written = call("catalog", "generate", "--below", ".")
 
     assert written.stdout.splitlines() == [
@@ -114,7 +114,7 @@ def test_two_projects_cannot_write_one_file(call: Call, repository: Path) -> Non
     assert "which another project also generates; change one of them" in result.stderr
 
 
-def test_their_catalogs_are_compared_with_each_other(call: Call, repository: Path) -> None:
+def test_catalogs_of_different_projects_are_cross_checked(call: Call, repository: Path) -> None:
     own = "fields: {order: {type: int, brief: Order, attribute: common.order, cardinality: high}}"
     edit(repository / "bills" / "bills.yaml", "fields: {from: ../common/common.yaml}", own)
 
@@ -157,7 +157,7 @@ def test_an_exception_counts_for_its_own_project(call: Call, repository: Path) -
 
 
 @pytest.mark.medium
-def test_all_are_compared_with_a_branch(
+def test_every_project_is_compared_with_a_branch(
     call: Call, call_json: Callable[..., Any], repository: Path
 ) -> None:
     same = call("catalog", "diff", "--against", "HEAD", "--below", ".")
@@ -227,7 +227,7 @@ def test_a_project_that_moves_is_compared_with_itself(call: Call, repository: Pa
 
 
 @pytest.mark.medium
-def test_what_others_have_merged_since_is_no_change(call: Call, repository: Path) -> None:
+def test_commits_after_the_merge_base_are_ignored(call: Call, repository: Path) -> None:
     edit(repository / "bills" / "bills.yaml", "events: {", "events: {bills.paid: {brief: Paid}, ")
     git(repository, "branch", "feature")
     git(repository, "commit", "-qam", "theirs")
@@ -350,7 +350,7 @@ def test_a_finding_about_shared_fields_comes_once(call: Call, repository: Path) 
     assert twice.stderr.startswith("2 catalogs: ")
 
 
-def test_what_a_project_that_is_gone_has_left_is_named(call: Call, repository: Path) -> None:
+def test_stale_files_of_a_removed_project_are_reported(call: Call, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(repository / name / "pyproject.toml", '"events.py"', f'"../all/{name}.py"')
     call("catalog", "generate", "--below", ".")

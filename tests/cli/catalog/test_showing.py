@@ -135,7 +135,7 @@ metrics:
 """
 
 
-def test_what_a_field_is_like_is_said(call: Call, folder: Path) -> None:
+def test_field_properties_are_shown(call: Call, folder: Path) -> None:
     (folder / "all.yaml").write_text(ALL)
 
     text = call("catalog", "show", "all.happened", "all.yaml").stdout
