@@ -211,6 +211,31 @@ def test_a_name_that_interrupts_its_own_lookup(write: str, interruption: str, lo
     scene.check()
 
 
+def test_handler_detached_in_the_middle_of_its_attach_is_not_called() -> None:
+    scene = Scene()
+    name = Interrupting("a.new")
+    name.act = functools.partial(scene.telemetry.detach, "new")
+    name.after = 2  # the first lookup only removes duplicate names
+
+    scene.attach("new", name)
+
+    scene.check()
+    assert scene.expected()["a.new"] == ["watcher"]
+
+
+def test_handler_that_fails_after_it_was_detached_is_not_reported() -> None:
+    scene = Scene()
+
+    def detach_and_fail(*_: object) -> None:
+        scene.telemetry.detach("failing")
+        raise RuntimeError
+
+    scene.telemetry.attach("failing", "a.new", detach_and_fail)
+    scene.attach("reporter", "telemetry.handler.failure")
+
+    assert scene.heard_by(scene.telemetry.execute, "a.new") == ["watcher"]
+
+
 def test_an_id_that_attaches_another_handler_when_it_is_looked_up() -> None:
     scene = Scene()
 
