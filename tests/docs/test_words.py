@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Texts name the actor, and use the usual word for a thing.
+"""The source and the manual use the field's established terms.
 
-This finds only words that are never right. Whether a sentence reads well, a reader decides.
+This catches only phrases that are never right. CONTRIBUTING.md has the style guide.
 """
 
 from __future__ import annotations
