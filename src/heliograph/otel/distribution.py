@@ -39,9 +39,3 @@ class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has
 
 def _is_unrelated_to_configurators(record: logging.LogRecord) -> bool:
     return _CONFIGURATOR_ENV_VAR not in record.getMessage()
-
-
-def distribution() -> HeliographDistribution | None:
-    """Return the distro for editable installs whose metadata still has the old entry point."""
-    selected = os.environ.get("OTEL_PYTHON_DISTRO") == "heliograph"
-    return HeliographDistribution() if selected else None
