@@ -141,8 +141,8 @@ class TestOwnLibrary:
         checking = ["catalog", "check", "squeeze.yaml", "--strict"]
         scanning = ["catalog", "scan", "squeeze.py", "--catalog", "squeeze.yaml", "--strict"]
 
-        assert "all is well" in run("-m", "heliograph", *checking, cwd=self.FOLDER)
-        assert "all is well" in run("-m", "heliograph", *scanning, cwd=self.FOLDER)
+        assert "no problems found" in run("-m", "heliograph", *checking, cwd=self.FOLDER)
+        assert "no problems found" in run("-m", "heliograph", *scanning, cwd=self.FOLDER)
 
     @pytest.mark.thorough
     def test_it_is_printed_and_exported(self) -> None:

@@ -66,5 +66,7 @@ def test_a_system_without_threads_is_named(silent, monkeypatch):
             raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(name_lookup, "Thread", Refused)
-    with pytest.raises(OSError, match=r"meter\.example could not be resolved: can't start new thread"):
+    with pytest.raises(
+        OSError, match=r"meter\.example could not be resolved: can't start new thread"
+    ):
         asyncio.run(addresses("meter.example", 502))

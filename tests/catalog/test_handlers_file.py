@@ -336,7 +336,7 @@ def handler(
             "catalogs: []\nhandlers: []\n",
             "1:1: the list is empty in catalogs; name at least 1",
         ),
-        ("- a\n", "1:1: the file holds a list, not a mapping; write 'key: value' lines"),
+        ("- a\n", "1:1: the file contains a list, not a mapping; write 'key: value' lines"),
         ("", "1:1: the file is empty; write 'key: value' lines"),
     ],
 )

@@ -121,7 +121,7 @@ def test_the_working_directory_is_the_default(
         ),
         (
             "[tool.heliograph]\nschema = ''",
-            ["expected text, found the text '' in tool.heliograph.schema; write some text"],
+            ["expected text, found the text '' in tool.heliograph.schema; enter a string"],
         ),
         (
             "[tool.heliograph.catalogs]\ncatalog = 'x'",

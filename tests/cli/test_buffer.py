@@ -220,7 +220,7 @@ def test_what_is_wrong_is_said(call: Call, folder: Path, monkeypatch: pytest.Mon
     assert "'abc' is no NAME=VALUE" in result.stderr
     result = call("buffer", "send", "kept", "localhost:4318")
     assert result.exit_code == 2
-    assert "write something like http://collector:4318" in result.stderr
+    assert "use a URL such as http://collector:4318" in result.stderr
     monkeypatch.setenv("OTEL_SDK_DISABLED", "true")
     result = call("buffer", "send", "kept", "none")
     assert "OTEL_SDK_DISABLED is true, so nothing is sent; unset it" in result.stderr

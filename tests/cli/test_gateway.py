@@ -60,7 +60,7 @@ def test_handlers_that_are_not_there_are_a_fault(plant: Path, call: Call) -> Non
     result = call("gateway", "gateway.yaml", "--check")
 
     assert result.exit_code == ExitCode.INVALID
-    assert "there is no module 'nope'" in result.stderr
+    assert "no module named 'nope'" in result.stderr
 
 
 def test_a_file_has_to_be_named_and_to_be_there(call: Call) -> None:

@@ -272,10 +272,10 @@ def test_an_operation_that_changes_a_field_ends_in_the_series_of_its_start(
 @pytest.mark.parametrize(
     ("event", "problem"),
     [
-        ("instrument: sum, event: shop.sold", "'under_way' of what is no span"),
-        ("instrument: sum, event: [shop.checkout]", "'under_way' of what is no span"),
-        ("instrument: counter, event: shop.checkout", "can only grow or replaces"),
-        ("instrument: sum, monotonic: true, event: shop.checkout", "can only grow or replaces"),
+        ("instrument: sum, event: shop.sold", "'under_way' requires a span"),
+        ("instrument: sum, event: [shop.checkout]", "'under_way' requires a span"),
+        ("instrument: counter, event: shop.checkout", "a non-monotonic sum"),
+        ("instrument: sum, monotonic: true, event: shop.checkout", "a non-monotonic sum"),
     ],
 )
 def test_only_operations_of_a_span_are_under_way(event: str, problem: str, tmp_path: Path) -> None:

@@ -264,7 +264,7 @@ def test_an_address_cannot_stand_twice_in_a_file(tmp_path: Path) -> None:
         Snapshot.loads(text)
     path = tmp_path / "large.json"
     path.write_bytes(b" " * (MAX_BYTES + 1))
-    with pytest.raises(SnapshotError, match="cannot be read: larger than the 16 MiB that are read"):
+    with pytest.raises(SnapshotError, match="cannot be read: larger than the 16 MiB limit"):
         Snapshot.load(path)
 
 

@@ -269,7 +269,7 @@ def test_only_named_fields_go_to_the_next_service(
     assert [sorted(each["baggage"].replace("%20", "+").split(",")) for each in sent] == [
         ["tenant=K%C3%A4se+%26+Co", "user=7", "vip=false"]
     ] * 2
-    refused = [each for each in caplog.messages if "can't go to other services" in each]
+    refused = [each for each in caplog.messages if "can't be propagated" in each]
     assert len(refused) == 3
 
 

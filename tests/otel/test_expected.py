@@ -98,7 +98,7 @@ def test_an_exception_is_known_by_the_name_that_people_catch(
 def test_the_reference_page_names_them() -> None:
     page = markdown.render(load_text(SHOP))
 
-    assert f"No failure: `{__name__}.NotFoundError`, `StopIteration`." in page
+    assert f"Expected exceptions: `{__name__}.NotFoundError`, `StopIteration`." in page
 
 
 def test_the_code_can_say_it(telemetry: Telemetry) -> None:

@@ -100,7 +100,7 @@ def test_strict_checks_know_such_spans(
     ("name", "problem"),
     [
         ("{method} {route}", ""),
-        ("{method} {order}", "'order' has too many values"),
+        ("{method} {order}", "'order' has high cardinality"),
         ("{token}", "'token' is sensitive"),
         ("{result}", "'result' is of type result"),
         ("{mehtod}", "no event of the span carries 'mehtod'"),

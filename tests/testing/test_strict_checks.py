@@ -95,7 +95,7 @@ class TestWatch:
     def test_an_old_name_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
         telemetry.execute("shop.order.losst", {})
 
-        assert found(watch)[2] == "  an old name; it is shop.order.lost now"
+        assert found(watch)[2] == "  deprecated name; renamed to shop.order.lost"
 
     def test_uncheckable_event_is_a_finding(self, telemetry: Telemetry, watch: RunObserver) -> None:
         class Unreadable(Mapping[str, Any]):

@@ -211,7 +211,7 @@ class TestCollector:
         ("status", "text", "mend"),
         [
             (401, "logs: HTTP status 401 Unauthorized", "give the credentials"),
-            (200, "logs: the answer is a web page", "correct otlp.endpoint"),
+            (200, "logs: the response is a web page", "correct otlp.endpoint"),
         ],
     )
     def test_one_that_takes_nothing(self, look: Look, status: int, text: str, mend: str) -> None:

@@ -77,9 +77,9 @@ def test_curves_and_writes_outlast_a_clock_that_is_set_back(
             async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
                 about = {"device": "pump", "writer": "operator", "reason": ""}
-                await run.gateway._command({**about, "values": {"speed": 2}})
+                await run.gateway._handle_command({**about, "values": {"speed": 2}})
                 monkeypatch.setattr(time, "time", lambda: clock() - 3600)
-                await run.gateway._command({**about, "values": {"speed": 3}})
+                await run.gateway._handle_command({**about, "values": {"speed": 3}})
                 state = await shown(run.gateway, lambda state: len(state["writes"]) == 2)
                 assert [each["new"] for each in state["writes"]] == ["3", "2"]
                 assert state["curves"]["since"] <= state["now"]
@@ -380,7 +380,7 @@ def test_it_says_that_the_disk_takes_nothing(tmp_path: Path) -> None:
 def test_a_broker_is_away_while_it_hangs_and_no_longer(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.apps.gateway.mqtt.broker_connection._PATIENCE", 0.2)
+    monkeypatch.setattr("heliograph.apps.gateway.mqtt.broker_connection._CONNECT_TIMEOUT_S", 0.2)
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path)
 
     async def main() -> None:

@@ -45,13 +45,13 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief:\n",
-            "shop.yaml:3:1: expected text, found nothing in brief; write some text, in "
+            "shop.yaml:3:1: expected text, found nothing in brief; enter a string, in "
             "quotes if it begins with #",
             id="an empty brief",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: ' '\n",
-            "shop.yaml:3:1: expected text, found the text ' ' in brief; write some text",
+            "shop.yaml:3:1: expected text, found the text ' ' in brief; enter a string",
             id="a blank brief",
         ),
         pytest.param(
@@ -61,12 +61,12 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: |\n  a\n  b\n",
-            "shop.yaml:3:1: text runs over several lines in brief; make it one line",
+            "shop.yaml:3:1: text spans several lines in brief; make it one line",
             id="a brief of two lines",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: [a]\n",
-            "shop.yaml:3:1: expected text, found a list in brief; write some text",
+            "shop.yaml:3:1: expected text, found a list in brief; enter a string",
             id="a brief that is a list",
         ),
         pytest.param(
@@ -215,8 +215,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, deprecated: {note: []}}\n",
-            "shop.yaml:5:41: expected text, found a list in fields.a.deprecated.note; write "
-            "some text",
+            "shop.yaml:5:41: expected text, found a list in fields.a.deprecated.note; enter "
+            "a string",
             id="a deprecation that is broken",
         ),
         pytest.param(
@@ -445,7 +445,7 @@ metrics:
 @pytest.mark.parametrize(
     ("right", "wrong", "expected"),
     [
-        ("    type: string", "\ttype: string", "7:1: not YAML: a tab where spaces belong; indent"),
+        ("    type: string", "\ttype: string", "7:1: not YAML: tab used as whitespace; indent"),
         ("    type: string", "   type: string", "8:5: not YAML: indented deeper than the line abo"),
         ("    brief: Id", "   brief: Id", "8:4: not YAML: no line above is indented like this one"),
         ("    type: string", "    type:string", "7:5: not YAML: a line without a key; write 'key:"),
@@ -454,14 +454,22 @@ metrics:
             "brief A shop",
             "3:1: not YAML: a line without a key; write 'key: value'",
         ),
-        ("order was placed", "order: placed", "12:20: not YAML: a colon within a text; put the"),
-        ("brief: An order was", "brief: 'An' order", "12:17: not YAML: text behind the end of a"),
-        ("brief: An order was", "brief: @order", "12:12: not YAML: '@' begins no text; put the"),
-        ("brief: Orders}", 'brief: "Orders}', "5:46: not YAML: a quote that nothing closes"),
-        ("[count]", "[count", "13:19: not YAML: a bracket that nothing closes; close it"),
+        (
+            "order was placed",
+            "order: placed",
+            "12:20: not YAML: colon in an unquoted string; quote",
+        ),
+        ("brief: An order was", "brief: 'An' order", "12:17: not YAML: text after the end of a"),
+        (
+            "brief: An order was",
+            "brief: @order",
+            "12:12: not YAML: '@' cannot start a value; quote",
+        ),
+        ("brief: Orders}", 'brief: "Orders}', "5:46: not YAML: unclosed quote"),
+        ("[count]", "[count", "13:19: not YAML: unclosed bracket; close it"),
         ("[count]", "[count,\n a\n b: 1]", "15:3: not YAML: a comma is missing before this; write"),
         ("brief: Orders}", "brief: Orders,, }", "5:53: not YAML: while parsing a flow node, "),
-        ("brief: A shop", "brief: #1 shop", "3:1: expected text, found nothing in brief; write so"),
+        ("brief: A shop", "brief: #1 shop", "3:1: expected text, found nothing in brief; enter a"),
         (
             "    brief: An order is",
             "    breif: An order",

@@ -56,7 +56,7 @@ def test_a_device_without_a_unit_waits_in_a_comment(tmp_path, capsys):
     assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(plant)]) == 0
     assert [*load(plant / "gateway.yaml").devices] == ["meters-2"]
     assert "#    unit: ID\n" in (plant / "gateway.yaml").read_text()
-    assert "does not say its unit" in capsys.readouterr().err
+    assert "does not specify its unit" in capsys.readouterr().err
 
 
 def test_a_url_completes_what_a_configuration_keeps_elsewhere(tmp_path, capsys):

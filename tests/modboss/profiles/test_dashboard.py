@@ -170,7 +170,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
                         "GridVoltageOutOfRange",
                         "grid_voltage_l1",
                         "warning",
-                        summary="The voltage of the grid is more than 10 % off",
+                        summary="Grid voltage deviates by more than 10%",
                         description="roof grid_voltage_l1 is 260 V",
                     ),
                     alert(
@@ -204,7 +204,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
                         "GridFrequencyOutOfRange",
                         "grid_frequency",
                         "critical",
-                        summary="The frequency of the grid is more than 0.5 Hz off",
+                        summary="Grid frequency deviates by more than 0.5 Hz",
                         description="roof is 1 Hz off 50 Hz",
                     ),
                     alert(
@@ -212,7 +212,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
                         "temperature",
                         "warning",
                         summary="A device is hot",
-                        description="roof has 81 °C",
+                        description="roof is at 81 °C",
                     ),
                 ],
             }

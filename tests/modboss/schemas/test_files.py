@@ -161,7 +161,7 @@ coils: 4
             "the schema has no decode_nope"
         ),
         (
-            "bad.yaml:10: second key 'a' (first in line 9) in holding_registers; remove or rename "
+            "bad.yaml:10: duplicate key 'a' (first in line 9) in holding_registers; remove or rename "
             "one of them"
         ),
         (
@@ -192,7 +192,7 @@ coils: 4
     ("text", "fault"),
     [
         ("", "bad.yaml:1: the file is empty; write 'key: value' lines"),
-        ("- 1", "bad.yaml:1: the file holds a list, not a mapping; write 'key: value' lines"),
+        ("- 1", "bad.yaml:1: the file contains a list, not a mapping; write 'key: value' lines"),
         ("coils: {a: 1\nb: [", "bad.yaml:1: not YAML: "),
         (b"coils: {a: 1}\n\xff", "bad.yaml:2: byte 0xff is not UTF-8; save it as UTF-8"),
     ],
@@ -356,7 +356,7 @@ k,coil,9-x
         ('"name,type\n', ["bad.csv:1: unexpected end of data"]),
         (b"name,type,address\n\nx\xe4,coil,1\n", ["bad.csv:3: byte 0xe4 is not UTF-8"]),
         ("\n" * MAX_LINES, ["bad.csv: more than the 100,000 lines that are read; split it"]),
-        (b"x" * (MAX_BYTES + 1), ["bad.csv: larger than the 4 MiB that are read; split it"]),
+        (b"x" * (MAX_BYTES + 1), ["bad.csv: larger than the 4 MiB limit; split it"]),
     ],
     ids=["empty", "comments", "columns", "quote", "latin-1", "long", "large"],
 )

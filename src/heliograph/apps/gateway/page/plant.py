@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     from heliograph import modboss
     from heliograph.apps.gateway.alarms import AlarmWatch
+    from heliograph.apps.gateway.component_health import ComponentHealth
     from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
     from heliograph.apps.gateway.devices.polls import Polls, Status
-    from heliograph.apps.gateway.failing_parts import Troubles
     from heliograph.apps.gateway.fleet import Fleet
     from heliograph.apps.gateway.page.sending import Sending
     from heliograph.apps.gateway.set_points import SetPoint
@@ -78,7 +78,7 @@ class Plant:
         fleet: Fleet,
         polls: Polls,
         watch: AlarmWatch,
-        troubles: Troubles,
+        troubles: ComponentHealth,
         sending: Sending,
         set_points: Iterable[SetPoint],
     ) -> None:
