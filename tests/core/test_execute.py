@@ -173,3 +173,17 @@ def test_errors_about_arguments_name_the_function() -> None:
         heliograph.execute("a.b")
     with pytest.raises(TypeError, match=r"^span\(\) got an unexpected keyword argument 'order_id'"):
         heliograph.span("a.b", order_id=1)
+
+
+def test_handlers_are_called_by_priority_and_then_in_attach_order() -> None:
+    telemetry = Telemetry()
+    called: list[str] = []
+
+    def record(*arguments: Any) -> None:
+        called.append(arguments[-1])
+
+    for name, place in ("last", 1), ("second", 0), ("third", 0), ("first", -1):
+        telemetry._attach(name, ("a.b",), record, name, "detach", replace=False, place=place)
+    telemetry.execute("a.b", {})
+
+    assert called == ["first", "second", "third", "last"]
