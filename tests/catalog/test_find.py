@@ -128,8 +128,8 @@ def test_a_module_may_register_a_file_beside_it(site: Path) -> None:
         (
             "shop_pkg:missing.yaml",
             (
-                "file 'missing.yaml' not found in the package; add it to the package's data: "
-                "setuptools leaves YAML files out unless told"
+                "file 'missing.yaml' not found in the package; add it to the package data; "
+                "setuptools excludes YAML files by default"
             ),
         ),
         (
@@ -148,8 +148,8 @@ def test_a_module_may_register_a_file_beside_it(site: Path) -> None:
         (
             "sys:x.yaml",
             (
-                "file 'x.yaml' not found in the package; add it to the package's data: "
-                "setuptools leaves YAML files out unless told"
+                "file 'x.yaml' not found in the package; add it to the package data; "
+                "setuptools excludes YAML files by default"
             ),
         ),
     ],
@@ -162,7 +162,7 @@ def test_a_broken_registration_is_told_when_that_catalog_is_asked_for(
     assert load("modboss").documents
     # Where it is not named, it is left out, and its owner can read why.
     assert "modboss" in [document.name for document in load().documents]
-    assert f"'shop' of my-shop ({value}) is left out" in caplog.text
+    assert f"Skipping catalog 'shop' from my-shop ({value})" in caplog.text
     assert why in caplog.text
 
     for names in (["shop"], ["modboss", "shop"]):
@@ -231,7 +231,7 @@ def test_a_faulty_catalog_of_another_package_keeps_nothing_from_starting(
         "modboss",
         "partisan",
     ]
-    assert "The catalog 'shop' of my-shop (shop_pkg:catalog.yaml) is left out" in caplog.text
+    assert "Skipping catalog 'shop' from my-shop (shop_pkg:catalog.yaml)" in caplog.text
     with pytest.raises(CatalogError):
         load("shop", "heliograph")
 

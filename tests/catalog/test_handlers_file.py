@@ -233,17 +233,24 @@ def handler(
         (
             handler("watch_pkg.watch:rememmber"),
             (
-                "3:38: 'watch_pkg.watch' has no 'rememmber' in handlers[0].handler; did you mean "
+                "3:38: 'watch_pkg.watch' has no attribute 'rememmber' in "
+                "handlers[0].handler; did you mean "
                 "'remember'?"
             ),
         ),
         (
             handler("watch_pkg.watch:Inner.xyz"),
-            "3:38: 'Inner' has no 'xyz' in handlers[0].handler; correct its name, or define it",
+            (
+                "3:38: 'Inner' has no attribute 'xyz' in handlers[0].handler; correct its name, "
+                "or define it"
+            ),
         ),
         (
             handler("watch_pkg.watch:SEEN.xyz"),
-            "3:38: 'list' has no 'xyz' in handlers[0].handler; correct its name, or define it",
+            (
+                "3:38: 'list' has no attribute 'xyz' in handlers[0].handler; correct its name, "
+                "or define it"
+            ),
         ),
         (
             handler("watch_pkg.watch:NUMBER"),
@@ -312,18 +319,21 @@ def handler(
         ),
         (
             "catalogs: [shop.yaml]\nhandlers: [{id: a, events: '**'}]\n",
-            "2:12: missing 'handler' in handlers[0]; add handler: the function",
+            (
+                "2:12: missing 'handler' in handlers[0]; add handler: import path of the "
+                "handler function"
+            ),
         ),
         (
             (
                 "catalogs: [shop.yaml]\nhandlers: [{events: '**', handler: "
                 "'watch_pkg.watch:remember'}]\n"
             ),
-            "2:12: missing 'id' in handlers[0]; add id: its id, unique in the dispatcher",
+            "2:12: missing 'id' in handlers[0]; add id: handler ID, unique within the dispatcher",
         ),
         (
             "catalogs: [shop.yaml]\n",
-            "1:1: missing 'handlers'; add handlers: the functions",
+            "1:1: missing 'handlers'; add handlers: handlers to attach",
         ),
         (
             "catalogs: [shop.yaml]\nhandlers: [3]\n",

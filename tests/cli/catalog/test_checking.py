@@ -235,7 +235,10 @@ class TestDiff:
                 "1.0.1",
                 [],
                 1,
-                "1 breaking; version 1.0.1 does not say so, 2.0.0 would after 1.0.0\n",
+                (
+                    "1 breaking; version 1.0.1 does not cover these changes, expected at least "
+                    "2.0.0 after 1.0.0\n"
+                ),
             ),
             (
                 ("metadata: [order]", "metadata: []"),
@@ -249,14 +252,20 @@ class TestDiff:
                 "1.0.1",
                 [],
                 0,
-                "1 additive; version 1.0.1 does not say so, 1.1.0 would after 1.0.0\n",
+                (
+                    "1 additive; version 1.0.1 does not cover these changes, expected at least "
+                    "1.1.0 after 1.0.0\n"
+                ),
             ),
             (
                 ("events:\n", "events:\n  shop.x: {brief: X}\n"),
                 "1.0.1",
                 ["--strict"],
                 1,
-                "1 additive; version 1.0.1 does not say so, 1.1.0 would after 1.0.0\n",
+                (
+                    "1 additive; version 1.0.1 does not cover these changes, expected at least "
+                    "1.1.0 after 1.0.0\n"
+                ),
             ),
             (
                 ("brief: A shop", "brief: Shop"),
