@@ -121,10 +121,12 @@ simulate: $(DEV) ## simulate clusters of 10,000 nodes, into build/simulations; A
 	$(BIN)/python -m benchmarks.simulations $(ARGS)
 
 load: $(DEV) ## run one gateway with 100 devices for half an hour; ARGS="--minutes 5"
-	$(BIN)/python -m benchmarks.gateway --report docs/contributing/load.md $(ARGS)
+	@mkdir -p build
+	$(BIN)/python -m benchmarks.gateway --report build/load.md $(ARGS)
 
 soak: $(DEV) ## run several gateways with injected faults for half an hour; ARGS="--minutes 5"
-	$(BIN)/python -m benchmarks.gateway.soak --report docs/contributing/soak.md $(ARGS)
+	@mkdir -p build
+	$(BIN)/python -m benchmarks.gateway.soak --report build/soak.md $(ARGS)
 
 outage: $(DEV) ## run a gateway through outages, kills and a full disk; ARGS="--minutes 2"
 	$(BIN)/python -m benchmarks.gateway.outage $(ARGS)
