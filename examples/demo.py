@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ten seconds in a small shop: everything that the core can do, with checks.
+"""A ten-second tour of the core's features in a small shop, with checks.
 
-Run it with `python examples/demo.py`. It exits with 0 only if all checks passed. In a pipe, or with
---plain, it prints plain lines.
+Run it with `python examples/demo.py`. It exits with 0 only if all checks pass. In a pipe, or with
+--plain, it prints plain text.
 """
 
 from __future__ import annotations
@@ -49,14 +49,14 @@ if TYPE_CHECKING:
 
 HERE = Path(__file__).parent / "shop"
 CUSTOMERS = ("Ada", "Grace", "Edsger", "Barbara", "Alan", "Frances")
-TILLS = 3
-PACKERS = 2
+TILL_COUNT = 3
+PACKER_COUNT = 2
 RUSH_SECONDS = 7.0
 FRAMES_PER_SECOND = 8
 
 
 class Tally:
-    """Counts every event, and keeps how long operations took."""
+    """Counts every event, and records the durations of spans."""
 
     def __init__(self) -> None:
         self.counts: Counter[str] = Counter()
@@ -73,7 +73,7 @@ class Tally:
 
 
 class LogLines(logging.Handler):
-    """Shows what heliograph logs, one line each: the demo's failures are on purpose."""
+    """Prints heliograph's log records on one line each, because the failures are intentional."""
 
     def __init__(self, show: Callable[[str], None]) -> None:
         super().__init__()
@@ -86,7 +86,7 @@ class LogLines(logging.Handler):
 
 
 class Demo:
-    """The scenes, and what they have shown."""
+    """The demo's scenes and their checks."""
 
     def __init__(self, console: Console) -> None:
         self.console = console
@@ -94,12 +94,12 @@ class Demo:
         self.shop = Shop(self.chance)
         self.tally = Tally()
         self.catalog = load("shop.yaml", "heliograph")
-        self.proofs: list[tuple[bool, str, str]] = []
+        self.checks: list[tuple[bool, str, str]] = []
         self.orders = 0
         self._ordering = threading.Lock()
         self.polled: dict[str, Mapping[str, Any]] = {}
 
-    # -- The play ---------------------------------------------------------------------------------
+    # -- Scenes -----------------------------------------------------------------------------------
 
     def play(self) -> bool:
         """Play all scenes; return whether all checks passed."""
@@ -117,7 +117,7 @@ class Demo:
         return self.prove()
 
     def show_catalog(self) -> None:
-        """Scene 1: what the shop says it will say."""
+        """Scene 1: the events that the catalog declares."""
         self._scene("The catalog", "shop.yaml describes the events")
         (shop, _) = self.catalog.documents
         alerts = sum(metric.alert is not None for metric in shop.metrics.values())
@@ -128,17 +128,17 @@ class Demo:
         old, new = next(iter(self.catalog.aliases.items()))
         self._say(f"an old name selects the new event: {old} -> {self.catalog.select(old)[0]}")
         self._check(
-            self.catalog.select(old) == (new,), "catalog", "an old name selects the present event"
+            self.catalog.select(old) == (new,), "catalog", "an old name selects the current event"
         )
 
     def attach_console(self) -> None:
-        """Have events printed, until the rush."""
+        """Print events until the load test starts."""
         lines = handlers.Console(sys.stdout, catalog=self.catalog, width=30)
         self.catalog.attach("console", ["shop.*.*", "telemetry.**"], lines)
 
     def show_handlers(self, attached: Attachment) -> None:
-        """Scene 2: who listens, as a file says."""
-        self._scene("The handlers", "handlers.yaml attaches them; the shop knows none of them")
+        """Scene 2: handlers attached from a file."""
+        self._scene("The handlers", "handlers.yaml attaches them, independently of the shop")
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         for column in ("id", "events", "handler", "if it fails"):
             table.add_column(column, style="cyan" if column == "id" else None)
@@ -170,15 +170,15 @@ class Demo:
         self._check(
             gone and seen["telemetry.handler.failure"] == 2 and seen["shop.order.placed"] == 1,
             "failures",
-            "the broken handler 'stock' was detached, the order went through",
+            "the failing handler 'stock' was detached, and the order succeeded",
         )
 
     def rush(self) -> None:
-        """Scene 4: several threads, a stream, a poller; and a mail server that comes back."""
+        """Scene 4: several threads, a stream, a poller, and a mail server that recovers."""
         self._scene(
             "Rush hour",
-            f"{TILLS} tills and {PACKERS} packers, a thread each; a task reads a stream; "
-            "a poller looks on",
+            f"{TILL_COUNT} tills and {PACKER_COUNT} packer threads; a task reads a stream; "
+            "a poller samples the process",
         )
         poller = Poller(period=0.5)
         poller.add("shop.queue.depth", lambda: {"waiting": self.shop.waiting.qsize()})
@@ -187,8 +187,10 @@ class Demo:
         )
         before = self._orders_told()
         closing, closed = threading.Event(), threading.Event()
-        tills = [threading.Thread(target=self._till, args=(closing,)) for _ in range(TILLS)]
-        packers = [threading.Thread(target=self._packer, args=(closed,)) for _ in range(PACKERS)]
+        tills = [threading.Thread(target=self._till, args=(closing,)) for _ in range(TILL_COUNT)]
+        packers = [
+            threading.Thread(target=self._packer, args=(closed,)) for _ in range(PACKER_COUNT)
+        ]
 
         async def main() -> tuple[int, int]:
             add_process_measurements(poller)
@@ -208,13 +210,13 @@ class Demo:
         read, dropped = asyncio.run(main())
         heliograph.detach("polled")
         counts = self.tally.counts
-        self._say(f"{self.orders} orders from {TILLS} threads, {counts.total()} events in all")
+        self._say(f"{self.orders} orders from {TILL_COUNT} threads, {counts.total()} events in all")
         self._check(
             counts["shop.checkout.start"]
             == counts["shop.checkout.stop"] + counts["shop.checkout.exception"]
             and counts["shop.order.packed"] == counts["shop.order.placed"],
             "threads",
-            "every checkout that began has ended, every order placed was packed",
+            "every checkout that started has ended, and every order was packed",
         )
         self._say(f"the stream's slow reader got {read} events; {dropped} were dropped and counted")
         self._check(
@@ -230,7 +232,7 @@ class Demo:
         )
 
     def end_quarantine(self) -> None:
-        """Scene 5: what became of the mail handler, and what the journal holds."""
+        """Scene 5: the state of the mail handler, and the contents of the journal."""
         self._scene("Afterwards", "what the handlers did")
         (mail,) = [info for info in heliograph.list_handlers() if info.handler_id == "mail"]
         self._say(
@@ -240,7 +242,7 @@ class Demo:
         self._check(
             mail.failures == 2 and mail.state == "attached" and len(watch.mails) > 0,
             "quarantine",
-            "paused with growing back-off, tried again, recovered",
+            "quarantined with exponential backoff, retried, recovered",
         )
         journal = Path("journal.jsonl").read_text(encoding="utf-8")
         written = journal.count("\n")
@@ -253,22 +255,22 @@ class Demo:
             written == sum(self.tally.counts[name] for name in names)
             and not any(name in journal for name in CUSTOMERS),
             "journal",
-            "complete, and the customers' names, declared sensitive, are not in it",
+            "complete, and the customers' names are redacted because they are sensitive",
         )
         self._say(f"slow-checkouts: {len(watch.slow)} noted, the latest is {watch.slow[-1]}")
-        self._check(len(watch.slow) > 0, "configuration", "the limit in handlers.yaml was obeyed")
+        self._check(len(watch.slow) > 0, "configuration", "the limit in handlers.yaml was applied")
 
     def break_the_contract(self) -> None:
-        """Scene 6: an event that is not what the catalog says."""
-        self._scene("A wrong event", "the catalog checks what is emitted")
+        """Scene 6: an event that violates the catalog."""
+        self._scene("An invalid event", "the catalog validates events")
         before = self.tally.counts["heliograph.catalog.violation"]
         with self.catalog.enforce("report"):
             heliograph.execute("shop.order.placed", {"count": "one"}, {"ordr_id": "A-9"})
             heliograph.execute("shop.order.eaten", {})
         found = self.tally.counts["heliograph.catalog.violation"] - before
-        self._check(found == 2, "conformance", "a wrong event and an unknown one were reported")
+        self._check(found == 2, "conformance", "an invalid and an unknown event were reported")
 
-    # -- The end ----------------------------------------------------------------------------------
+    # -- Summary ----------------------------------------------------------------------------------
 
     def summarize(self) -> None:
         """Print every entry of the catalogs with its events."""
@@ -276,11 +278,11 @@ class Demo:
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         table.add_column("entry", style="cyan", no_wrap=True)
         numbers = ["events", "start", "stop", "exception", "median", "longest"]
-        room = self.console.width - 91  # what the numbers leave for words
-        for column in numbers if room > 0 else numbers[:-1]:
+        description_width = self.console.width - 91  # the numeric columns take the rest
+        for column in numbers if description_width > 0 else numbers[:-1]:
             table.add_column(column, justify="right", no_wrap=True)
-        if room > 0:
-            table.add_column("what it is", style="dim", no_wrap=True, max_width=room)
+        if description_width > 0:
+            table.add_column("what it is", style="dim", no_wrap=True, max_width=description_width)
         columns = len(table.columns)
 
         def add(*cells: str, style: str = "") -> None:
@@ -310,19 +312,19 @@ class Demo:
     def prove(self) -> bool:
         """Print the checks and their results."""
         table = Table(box=None, pad_edge=False, show_header=False)
-        for kept, topic, text in self.proofs:
-            mark = "[green]ok[/]" if kept else "[bold red]FAILED[/]"
+        for passed, topic, text in self.checks:
+            mark = "[green]ok[/]" if passed else "[bold red]FAILED[/]"
             table.add_row(f"  {mark}", topic, text)
-        missed = sum(not kept for kept, _, _ in self.proofs)
+        missed = sum(not passed for passed, _, _ in self.checks)
         verdict = (
-            f"[bold red]{missed} of {len(self.proofs)} checks failed"
+            f"[bold red]{missed} of {len(self.checks)} checks failed"
             if missed
-            else f"[bold green]All {len(self.proofs)} checks passed"
+            else f"[bold green]All {len(self.checks)} checks passed"
         )
         self.console.print(Group(table, "", verdict))
         return not missed
 
-    # -- Behind the scenes ------------------------------------------------------------------------
+    # -- Helpers ----------------------------------------------------------------------------------
 
     def serve(self, order: Order) -> None:
         """Take an order and pack it."""
@@ -357,7 +359,7 @@ class Demo:
         read = 0
         async for _ in reader:
             read += 1
-            await asyncio.sleep(0.02)  # slower than the shop, on purpose
+            await asyncio.sleep(0.02)  # deliberately slower than the shop
         return read
 
     def _orders_told(self) -> int:
@@ -369,7 +371,7 @@ class Demo:
         self.polled[event] = {**metadata, **measurements}
 
     async def _watch(self) -> None:
-        """Show the rush: a live table on a terminal, a line each second elsewhere."""
+        """Show the progress as a live table on a terminal, or else as one line per second."""
         ends = time.monotonic() + RUSH_SECONDS
         if not self.console.is_terminal:
             while (left := ends - time.monotonic()) > 0:
@@ -435,8 +437,8 @@ class Demo:
         else:
             self.console.print(f"  {text}", markup=False, soft_wrap=True)
 
-    def _check(self, kept: bool, topic: str, text: str) -> None:
-        self.proofs.append((kept, topic, text))
+    def _check(self, passed: bool, topic: str, text: str) -> None:
+        self.checks.append((passed, topic, text))
 
 
 def _count(number: int) -> str:
@@ -454,14 +456,14 @@ def _quantity(key: str, value: Any) -> str:
 
 
 def main() -> int:
-    """Play the demo; the exit code says whether all checks passed."""
+    """Run the demo, and return 0 if all checks passed."""
     parser = argparse.ArgumentParser(description="Ten seconds in a small shop.")
-    parser.add_argument("--plain", action="store_true", help="plain lines, no colours")
+    parser.add_argument("--plain", action="store_true", help="print plain text without colors")
     plain = parser.parse_args().plain
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(
             errors="replace"
-        )  # a terminal that lacks a sign shows a question mark
+        )  # print a question mark for characters that the terminal can't encode
     if plain:
         os.environ["NO_COLOR"] = "1"
     console = Console(

@@ -4,7 +4,7 @@
     heliograph collect -- python otel_export.py     # shows them
     python otel_export.py http://localhost:4318     # sends them to your collector
 
-The shop's own code is in the folder `shop`, beside its catalog.
+The shop's code and its catalog are in the `shop` directory.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def serve(shop: Shop) -> None:
 
 
 def note_the_trace(*_event: object) -> None:
-    """Add an attribute to the current span, with OpenTelemetry's own interface."""
+    """Add an attribute to the current span through OpenTelemetry's API."""
     trace.get_current_span().set_attribute("shop.till", "front")
 
 

@@ -1,6 +1,6 @@
 %% SPDX-License-Identifier: Apache-2.0
 %%
-%% An Erlang program that executes events with the library `telemetry`. It knows nothing of heliograph.
+%% An Erlang application that emits events with the `telemetry` library. It does not depend on heliograph.
 %%
 %%     erlc shop.erl
 %%     erl -name shop@127.0.0.1 -setcookie secret -pa PATH/TO/telemetry/ebin -s shop
@@ -11,7 +11,7 @@ start() ->
     {ok, _} = application:ensure_all_started(telemetry),
     spawn(fun Open() -> checkout(<<"tea">>, rand:uniform(300)), Open() end).
 
-%% A customer pays for an item, which takes so many milliseconds.
+%% A customer pays for an item, which takes the given number of milliseconds.
 checkout(Item, Time) ->
     Metadata = #{item => Item, customer => <<"ada@shop.example">>},
     Begun = erlang:monotonic_time(),

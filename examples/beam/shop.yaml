@@ -1,9 +1,9 @@
-# What of the shop's events leaves its node: the item, and never the customer.
+# The parts of the shop's events that are exported from its node: the item, but not the customer.
 catalog: shop
 version: 1.0.0
 brief: A shop that is written in Erlang
 fields:
-  item: {type: string, brief: What is sold, examples: [tea]}
+  item: {type: string, brief: The item sold, examples: [tea]}
 spans:
   shop.checkout: {brief: A customer pays, metadata: [item]}
 metrics:

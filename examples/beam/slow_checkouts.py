@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prints the slow checkouts of a shop that runs in an Erlang node, which shop.erl shows.
+"""Print the slow checkouts of a shop (shop.erl) that runs in an Erlang node.
 
-Nothing is installed on the node, and it never waits for this program.
+Nothing is installed on the node, and it never blocks on the observer. Requires the `beam` extra.
 
-    pip install "heliograph[beam]"
     HELIOGRAPH_BEAM_COOKIE=secret python slow_checkouts.py shop@127.0.0.1
 """
 
@@ -23,14 +22,14 @@ CATALOG = Path(__file__).parent / "shop.yaml"
 def report(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: object
 ) -> None:
-    """Print what took longer than a tenth of a second."""
+    """Print checkouts that took longer than 100 ms."""
     seconds = measurements["duration"] / 1e9
     if seconds > 0.1:
         print(f"{metadata['item']} took {seconds:.1f} s", flush=True)
 
 
 async def main(name: str) -> None:
-    """Observe a node until it ends."""
+    """Observe a node until it stops."""
     async with beam.connect(name) as node:
         node.telemetry.attach("report", "shop.checkout.stop", report)
         async with node.events(CATALOG):

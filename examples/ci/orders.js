@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// A program in JavaScript whose telemetry is checked against a catalog.
+// A JavaScript application whose telemetry is validated against a catalog.
+// Requires heliograph's `cli` and `otel-grpc` extras.
 //
-//     pip install "heliograph[cli,otel-grpc]"
 //     cd examples/ci && npm install
 //     heliograph collect --catalog ../shop/shop.yaml --strict -- npm test
 //
-// Misspell an attribute to see what it says.
+// Misspell an attribute to see the report.
 const { metrics, trace, SpanKind } = require('@opentelemetry/api');
 const { NodeSDK } = require('@opentelemetry/sdk-node');
 
@@ -25,5 +25,5 @@ function checkout(id, lines) {
 
 checkout('A-17', 3);
 checkout('A-18', 1);
-// Sends what is left.
+// Flush the remaining telemetry.
 sdk.shutdown();

@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """A Python node in an Erlang cluster: it joins, sends a request, monitors the server, and leaves.
 
-The other side is an Erlang node with Partisan 5, configured for example by
+The peer is an Erlang node with Partisan 5, configured with, for example:
 
     {partisan, [{name, 'n1@127.0.0.1'}, {listen_addrs, ["127.0.0.1:10200"]}]}
 
-on which `partisan_gen_server:start({local, doubler}, ...)` has started a server that has
+On it, `partisan_gen_server:start({local, doubler}, ...)` has started a server with these callbacks:
 
     handle_call(Number, _From, State) -> {reply, Number * 2, State}.
     handle_info(stop, State) -> {stop, normal, State}.
 
-Without Erlang, run this program with `--serve` in another terminal: a Python node takes its place.
+Without Erlang, run this example with `--serve` in another terminal, and a Python node acts as the
+peer. Requires the `cluster` extra.
 
-    pip install "heliograph[cluster]"
     python beside_erlang.py --serve
     python beside_erlang.py n1@127.0.0.1 127.0.0.1:10200
 """
@@ -26,7 +26,7 @@ from heliograph.partisan import Atom, Node
 
 
 async def join(name: str, address: str) -> None:
-    """Join the cluster of a node, and work with what runs there."""
+    """Join a node's cluster, and call and monitor its server."""
     async with Node("py1@127.0.0.1") as node:
         await node.sync_join(name, address)
         print("members:", *(member.name for member in node.members()))
@@ -41,7 +41,7 @@ async def join(name: str, address: str) -> None:
 
 
 async def serve(address: str = "127.0.0.1:10200") -> None:
-    """Stand for the Erlang node."""
+    """Act as the Erlang node."""
     async with Node("n1@127.0.0.1", listen=address) as node:
         doubler = node.register("doubler")
         print("listening at", *node.listen_addrs, flush=True)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Write an overlay: a ring, in which each node connects to the two that follow it.
+"""A custom overlay: a ring in which each node connects to its two successors.
 
-The hash of its name gives a node its place. A new node introduces itself to one other. A node that
-learns of another tells its neighbors, once. So all nodes learn of all, and each keeps the two that
-follow it. `main` starts six nodes, lets one fail, and prints the ring before and after.
+The hash of a node's name determines its position. A new node introduces itself to one member, and
+each node gossips a newly discovered member to its neighbors once. Every node thus learns about all
+others. `main` starts six nodes, fails one, and prints the ring before and after.
 """
 
 from __future__ import annotations
@@ -31,24 +31,24 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol.overlay.interface import Effect, Input
     from heliograph.partisan.wire import Term
 
-SECOND = 1_000_000_000
+SECOND_NS = 1_000_000_000
 TIMER = "tell"
-KNOWN = 1_000  # nodes that a node knows at most
+MAX_KNOWN_NODES = 1_000
 
 
 def place(name: str) -> bytes:
-    """Return where on the ring a node is."""
+    """Return a node's position on the ring."""
     return sha256(name.encode()).digest()
 
 
 class Ring(Overlay):
-    """One node of the ring; its neighbors are so many of those that follow it."""
+    """One node of the ring. Its neighbors are its nearest successors."""
 
     def __init__(self, spec: NodeSpec, follow: int = 2) -> None:
         self.spec = spec
         self.neighbors: dict[Atom, NodeSpec] = {}
         self._known: dict[Atom, NodeSpec] = {}
-        self._gone: set[Atom] = set()  # who was lost is not believed in on others' word
+        self._failed: set[Atom] = set()  # gossip about these failed nodes is ignored
         self._follow = follow
 
     def state(self) -> Term:
@@ -58,19 +58,19 @@ class Ring(Overlay):
     def handle(self, happened: Input, now: int) -> list[Effect]:
         match happened:
             case Start():
-                return [SetTimer(TIMER, now + 10 * SECOND)]
+                return [SetTimer(TIMER, now + 10 * SECOND_NS)]
             case Join(contact):
                 return [Send((contact,), self._told(self.spec)), *self._learn([contact])]
             case Received(peer, message):
-                self._gone.discard(peer or self.spec.name)
+                self._failed.discard(peer or self.spec.name)
                 return self._received(Custom.of(message))
             case Lost(peer, reason):
                 self._known.pop(peer, None)
-                self._gone.add(peer)
+                self._failed.add(peer)
                 return self._choose(reason)
-            case Fired():  # a node that missed something learns it now
+            case Fired():  # periodic gossip repairs missed updates
                 told = self._told(self.spec, *self._known.values())
-                again = SetTimer(TIMER, now + 10 * SECOND)
+                again = SetTimer(TIMER, now + 10 * SECOND_NS)
                 return [again, Send(tuple(self.neighbors.values()), told)]
             case _:
                 return []
@@ -80,16 +80,16 @@ class Ring(Overlay):
 
     def _received(self, message: Custom | None) -> list[Effect]:
         match message:
-            case Custom(("known", list(terms))) if len(terms) <= KNOWN:
+            case Custom(("known", list(terms))) if len(terms) <= MAX_KNOWN_NODES:
                 try:
                     return self._learn([NodeSpec.parse(term) for term in terms])
                 except ValueError:
-                    return []  # it came from the network: whatever it is, it must do no harm
+                    return []  # messages come from the network, so ignore malformed ones
             case _:
                 return []
 
     def _learn(self, specs: list[NodeSpec]) -> list[Effect]:
-        known = {self.spec.name, *self._known, *self._gone}
+        known = {self.spec.name, *self._known, *self._failed}
         new = [each for each in specs if each.name not in known]
         if not new:
             return []
@@ -101,7 +101,7 @@ class Ring(Overlay):
         return [*effects, *self._choose("evicted")]
 
     def _choose(self, reason: str) -> list[Effect]:
-        """Keep those that follow, and tell who came and went."""
+        """Select the successors as neighbors, and report the changes."""
         mine = place(self.spec.name)
         order = sorted(self._known, key=lambda name: (place(name) < mine, place(name)))
         chosen = {name: self._known[name] for name in order[: self._follow]}
@@ -112,7 +112,7 @@ class Ring(Overlay):
 
 
 def deliver(nodes: dict[Atom, Ring], name: Atom, happened: Input) -> None:
-    """Give a node an input, and the other nodes what follows from it."""
+    """Deliver an input to a node, and its resulting messages to the other nodes."""
     queue: deque[tuple[Atom, Input]] = deque([(name, happened)])
     while queue:
         at, what = queue.popleft()
@@ -126,7 +126,7 @@ def deliver(nodes: dict[Atom, Ring], name: Atom, happened: Input) -> None:
 
 
 def main() -> None:
-    """Let nodes find their places."""
+    """Form the ring, fail one node, and print the result."""
     specs = [
         NodeSpec(Atom(f"n{n}@127.0.0.1"), (ListenAddr("127.0.0.1", 10_000 + n),), ())
         for n in range(1, 7)

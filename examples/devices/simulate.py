@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serves the registers of five real devices, each at a port of its own.
+"""Serve the register dumps of five real devices, each on a separate port.
 
-Needs the extras `cli` and `gateway`. Run each in a terminal of its own:
+Requires the `gateway` extra. Run each command in a separate terminal:
 
     python examples/devices/simulate.py
     heliograph collect                                  # shows what arrives
     heliograph gateway examples/devices/gateway.yaml
 
-The registers are those that users of the devices have published; `source` in each file says where.
-Power and energy start with the published values, then follow the clouds.
+Owners of the devices published the dumps; `source` in each file names the origin. Power and energy
+start at the published values, and then vary with simulated cloud cover.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class SolarEdge(Schema):
 
 
 def sun(seconds: float) -> float:
-    """The share of the sun that the clouds let through: 1 at the start, 0.3 at the least."""
+    """Return the fraction of sunlight that passes the clouds: 1 at the start, and at least 0.3."""
     return 0.65 + 0.25 * math.cos(seconds / 60) + 0.1 * math.cos(seconds / 13)
 
 
-# For each dump: the schema that names its registers, and the values that change with the seconds.
+# For each dump: the schema that names its registers, and the values that change over time.
 DEVICES: dict[str, tuple[type[Schema] | None, dict[str, Callable[[float], float]]]] = {
     "sunspec-solaredge": (
         SolarEdge,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A handler that handlers.yaml names."""
+"""A handler that handlers.yaml refers to."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A job system: a dispatcher gives jobs to workers, which come and go as they like.
+"""A job queue: a dispatcher assigns jobs to workers, which may join and leave at any time.
 
 In three terminals:
 
@@ -7,9 +7,9 @@ In three terminals:
     python jobs.py worker w1 127.0.0.1:7000
     python jobs.py worker w2 127.0.0.1:7000
 
-Each line of the dispatcher's input is a job. It prints a line for each result: the job's number,
-the worker and the result. Ctrl-C lets a worker finish its jobs and leave. The jobs of a worker that
-is killed go to others. So every job is done at least once. A second result is printed with `again`.
+Each line of the dispatcher's input is a job. For each result, it prints the job's number, the
+worker and the result. After Ctrl-C, a worker finishes its jobs and leaves. The jobs of a killed
+worker are reassigned, so each job runs at least once. A duplicate result is marked with `again`.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 DISPATCHER = "dispatcher@127.0.0.1"
 JOB, RESULT, DOWN, END = (Atom(word) for word in ("job", "result", "down", "end"))
-AT_ONCE = 4  # jobs that a worker has at a time
-PATIENCE = 30.0  # seconds until a job without a result goes to another worker
+MAX_JOBS_PER_WORKER = 4
+JOB_TIMEOUT_S = 30.0  # after this time, a job without a result is reassigned
 
 
 class Dispatcher:
-    """Keeps each job until its result is there. All that happens comes through one inbox."""
+    """Tracks each job until it has a result. All inputs arrive through one inbox."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -45,7 +45,7 @@ class Dispatcher:
         self.ended = False
 
     async def run(self) -> None:
-        """Give out jobs until all are done."""
+        """Assign jobs until all are done."""
         with self.node.on_down(None, self.lost):
             while self.jobs or not self.ended:
                 await self.give()
@@ -55,12 +55,12 @@ class Dispatcher:
                     self.take_back()
 
     async def give(self) -> None:
-        """Give waiting jobs to the workers that have the fewest."""
+        """Assign queued jobs to the least loaded workers."""
         workers = [each.name for each in self.node.members() if each.state == "up"]
         busy = Counter(worker for worker, _ in self.given.values())
         while self.waiting and workers:
             worker = min(workers, key=busy.__getitem__)
-            if busy[worker] >= AT_ONCE:
+            if busy[worker] >= MAX_JOBS_PER_WORKER:
                 return
             number = self.waiting.popleft()
             if number in self.jobs:
@@ -69,7 +69,7 @@ class Dispatcher:
                 await self.node.send(worker, "jobs", (number, self.jobs[number]), ack=True)
 
     def take(self, message: object) -> None:
-        """Take a job, a result, or the news that a worker is gone."""
+        """Handle a new job, a result, or the loss of a worker."""
         match message:
             case ("job", bytes(text)):
                 self.jobs[self.count] = text
@@ -85,15 +85,15 @@ class Dispatcher:
                 self.ended = True
 
     def take_back(self, gone: str | None = None) -> None:
-        """Let the jobs of a worker that is gone wait again, and those that take too long."""
-        late = time.monotonic() - PATIENCE
+        """Requeue the jobs of a lost worker, and those that have timed out."""
+        late = time.monotonic() - JOB_TIMEOUT_S
         for number, (worker, since) in [*self.given.items()]:
             if worker == gone or since < late:
                 del self.given[number]
                 self.waiting.append(number)
 
     def lost(self, change: Change) -> None:
-        """Tell the dispatcher that a worker has left, or was killed."""
+        """Notify the dispatcher that a worker has left or was killed."""
         self.node.try_send(self.node.name, "dispatcher", (DOWN, Atom(change.node)))
 
 
@@ -110,13 +110,13 @@ async def dispatch(address: str) -> None:
 async def work(name: str, address: str) -> None:
     """Do jobs until interrupted."""
     node = Node(f"{name}@127.0.0.1")
-    jobs = node.register("jobs")  # before the node runs, so that no job comes too early
+    jobs = node.register("jobs")  # register before the node starts, so that no job is missed
     for number in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(number, jobs.close)
     async with node:
         await node.join(DISPATCHER, address, deadline=60)
         async for number, text in jobs:  # ends when the inbox is closed and empty
-            await asyncio.sleep(0.01)  # here is the work
+            await asyncio.sleep(0.01)  # the actual work goes here
             result = (RESULT, number, name.encode(), str(int(text) ** 2).encode())
             await node.send(DISPATCHER, "dispatcher", result, ack=True)
         await node.leave()  # waits until the results are acknowledged

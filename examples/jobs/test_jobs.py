@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""No job is lost, though workers are killed and leave."""
+"""No job is lost when workers are killed or leave."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Try the job system: kill one worker after another, let others leave, and count the results.
+"""Test the job queue: kill some workers, let others leave, and count the results.
 
     python trial.py 60        # seconds
 
 It starts the dispatcher and three workers of jobs.py as processes. At the end it prints how many
-jobs were handed in, how many are lost, and which were done twice.
+jobs were submitted, how many were lost, and which ran twice.
 """
 
 from __future__ import annotations
@@ -19,12 +19,14 @@ import time
 from pathlib import Path
 
 JOBS = [sys.executable, str(Path(__file__).with_name("jobs.py"))]
-PAUSE = 4.0  # seconds until the next worker is killed or leaves; starting one takes about one
-WAITING = 200  # jobs without a result, beyond which no more are handed in
+CHURN_INTERVAL_S = (
+    4.0  # between kills or departures; starting a worker takes about 1 s
+)
+MAX_PENDING_JOBS = 200
 
 
 def free_address() -> str:
-    """Return an address that is free."""
+    """Return a free local address."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         return f"127.0.0.1:{server.getsockname()[1]}"
 
@@ -34,8 +36,8 @@ def start_worker(name: str, address: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen([*JOBS, "worker", name, address])
 
 
-def trial(seconds: float, pause: float = PAUSE) -> tuple[int, int, list[str]]:
-    """Hand in jobs for so long; return how many, how many are lost, and the repeated results."""
+def trial(seconds: float, pause: float = CHURN_INTERVAL_S) -> tuple[int, int, list[str]]:
+    """Submit jobs for a while; return their count, the number lost, and duplicate results."""
     address = free_address()
     workers = {name: start_worker(name, address) for name in ("w1", "w2", "w3")}
     dispatcher = subprocess.Popen(
@@ -50,7 +52,7 @@ def trial(seconds: float, pause: float = PAUSE) -> tuple[int, int, list[str]]:
     end, change = time.monotonic() + seconds, time.monotonic() + pause
     killed = left = count = 0
     while True:
-        if count - len(lines) < WAITING:
+        if count - len(lines) < MAX_PENDING_JOBS:
             count += 1
             dispatcher.stdin.write(b"%d\n" % count)
             dispatcher.stdin.flush()
@@ -82,7 +84,7 @@ def trial(seconds: float, pause: float = PAUSE) -> tuple[int, int, list[str]]:
 
 
 if __name__ == "__main__":
-    handed_in, lost, repeated = trial(float(sys.argv[1]) if len(sys.argv) > 1 else 60.0)
-    print(f"{handed_in} jobs were handed in, {lost} are lost, {len(repeated)} were done again:")
+    submitted, lost, repeated = trial(float(sys.argv[1]) if len(sys.argv) > 1 else 60.0)
+    print(f"{submitted} jobs were submitted, {lost} were lost, {len(repeated)} ran twice:")
     print(*(line.split()[0] for line in repeated))
     sys.exit(bool(lost))

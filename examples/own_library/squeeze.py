@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Your own library: it compresses documents, and emits events.
+"""An instrumented library that compresses documents and emits events.
 
 squeeze.yaml describes the events. The library needs only heliograph's core, which has no
 dependencies. use_squeeze.py is an application that uses it.

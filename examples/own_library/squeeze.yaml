@@ -4,7 +4,7 @@ brief: Documents that are compressed
 fields:
   document: {type: string, brief: Name of the document, cardinality: high, examples: [letter.txt]}
   read: {type: int, unit: By, brief: Size of the document}
-  written: {type: int, unit: By, brief: Size of what became of it}
+  written: {type: int, unit: By, brief: Compressed size}
 spans:
   squeeze.compress:
     brief: A document is compressed

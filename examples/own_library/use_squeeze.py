@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Use an instrumented library: squeeze.py emits events, and squeeze.yaml describes them.
 
-This program prints the events, and exports them as spans, metrics and log events. This shows both:
+This application prints the events, and exports them as spans, metrics and log events. Requires the
+`cli` and `otel` extras.
 
-    pip install "heliograph[cli,otel]"
     heliograph collect -- python use_squeeze.py
 """
 

@@ -21,7 +21,7 @@ from shop.events import (
 
 
 class PaymentDeclinedError(Exception):
-    """The bank said no."""
+    """The bank declined the payment."""
 
 
 class TillJammedError(Exception):
@@ -30,7 +30,7 @@ class TillJammedError(Exception):
 
 @dataclass(frozen=True)
 class Order:
-    """What a customer wants."""
+    """A customer's order."""
 
     id: str
     customer: str
@@ -40,14 +40,14 @@ class Order:
 
 
 class Shop:
-    """Takes orders in any thread; packs them wherever `pack` is called."""
+    """Accepts orders from any thread, and packs them in the threads that call `pack`."""
 
     def __init__(self, chance: random.Random) -> None:
         self.waiting: queue.Queue[Order] = queue.Queue()
         self._chance = chance
 
     def check_out(self, order: Order) -> bool:
-        """Take an order, or refuse it."""
+        """Accept or reject an order."""
         with CHECKOUT(order_id=order.id, method=order.method) as checkout:
             checkout.measurements["lines"] = order.lines
             if order.lines == 0:
@@ -78,7 +78,7 @@ class Shop:
                 raise PaymentDeclinedError("limit reached")
 
     def pack(self, order: Order) -> None:
-        """Make a parcel of an order."""
+        """Pack an order."""
         with PACKING(order_id=order.id):
             time.sleep(self._chance.uniform(0.004, 0.016) * order.lines)
             ORDER_PACKED.execute({"count": 1}, {"order_id": order.id, "customer": order.customer})

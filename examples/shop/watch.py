@@ -16,7 +16,7 @@ mail_attempts: Final[deque[bool]] = deque(maxlen=1000)
 def note_when_slow(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
 ) -> None:
-    """Remember checkouts that took longer than `limit_ns`."""
+    """Record checkouts that took longer than `limit_ns`."""
     if measurements["duration"] > config["limit_ns"]:
         slow.append(metadata["order_id"])
 
@@ -24,16 +24,16 @@ def note_when_slow(
 def take_from_stock(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
 ) -> None:
-    """Take the goods from the shelf; the mistake is that the event does not say which goods."""
+    """Update the stock. This fails on purpose, because the event does not name the goods."""
     stock[metadata["article"]] -= measurements["lines"]
 
 
 def mail_customer(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
 ) -> None:
-    """Tell the customer; the mail server is down at first."""
+    """Notify the customer. The mail server is down at first."""
     up = len(mail_attempts) >= 2
     mail_attempts.append(up)
     if not up:
-        raise ConnectionRefusedError(f"{config['server']} does not answer")
+        raise ConnectionRefusedError(f"{config['server']} is not responding")
     mails.append(metadata["order_id"])

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Check events against a catalog in pytest.
 
-A test fails if it emits an event that does not fit greeting.yaml. The run fails if no test emits
-one of its events. pyproject.toml turns both on. Misspell a name in greeting.py to see it.
+A test fails if it emits an event that violates greeting.yaml, and the run fails if a declared event
+is never emitted. pyproject.toml enables both checks. Misspell a name in greeting.py to try it.
+Requires pytest and the `catalog` extra.
 
-    pip install "heliograph[catalog]" pytest
-    pytest                                # in this folder
+    pytest                                # in this directory
 """
 
 from __future__ import annotations

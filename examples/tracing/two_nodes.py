@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One trace through two programs: a shop takes an order, and a warehouse packs it.
+"""One trace across two processes: a shop takes an order, and a warehouse packs it.
 
-Both export to OTEL_EXPORTER_OTLP_ENDPOINT, or to a collector on this machine. `heliograph collect`
-shows the trace as a tree:
+Both export to OTEL_EXPORTER_OTLP_ENDPOINT, or to a local collector. `heliograph collect` shows the
+trace as a tree. Requires the `cli`, `cluster` and `otel` extras.
 
-    pip install "heliograph[cli,cluster,otel]"
     heliograph collect -- python two_nodes.py
 
     orders.take                           shop
@@ -28,7 +27,7 @@ CATALOG = load(Path(__file__).with_name("orders.yaml"), "partisan")
 
 
 async def shop() -> None:
-    """Start the warehouse, take an order, and have it packed."""
+    """Start the warehouse, take an order, and ask the warehouse to pack it."""
     process = await asyncio.create_subprocess_exec(
         sys.executable, __file__, "warehouse", stdout=PIPE
     )
