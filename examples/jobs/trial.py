@@ -19,9 +19,7 @@ import time
 from pathlib import Path
 
 JOBS = [sys.executable, str(Path(__file__).with_name("jobs.py"))]
-CHURN_INTERVAL_S = (
-    4.0  # between kills or departures; starting a worker takes about 1 s
-)
+CHURN_INTERVAL_S = 4.0  # between kills or departures; starting a worker takes about 1 s
 MAX_PENDING_JOBS = 200
 
 
