@@ -15,7 +15,7 @@ from heliograph.apps import gateway
 from heliograph.catalog.checked_copies import write_copies
 from heliograph.catalog.outputs import vmui
 from heliograph.modboss import profiles
-from tests.docs import exceptions, names
+from scripts import api_reference, exception_reference
 
 
 def write_files() -> None:
@@ -24,11 +24,12 @@ def write_files() -> None:
     contents = {
         "catalogs/devices/vmui.json": vmui.converted(dashboard),
         "docs/reference/catalog-format.md": catalog.format_reference(),
-        "docs/reference/exceptions.md": exceptions.page(),
+        "docs/reference/exceptions.md": exception_reference.render_page(),
         "docs/reference/gateway-file.md": gateway.format_reference(),
-        "docs/reference/names.md": names.page(),
         "docs/reference/profiles.md": profiles.format_reference(),
     }
+    for name, page in api_reference.render_pages().items():
+        contents[f"docs/reference/api/{name}"] = page
     for path, content in contents.items():
         Path(path).write_text(content, encoding="utf-8")
 
