@@ -78,27 +78,27 @@ def _others(parts: Results) -> str:
     if not seconds or len(known) < len(parts):
         return percent(None)
     mean = sum(part["others"] * part["seconds"] for part in known) / seconds
-    return f"{percent(mean)}, at most {percent(max(part['others'] for part in known))} in one part"
+    return f"{percent(mean)}, peak {percent(max(part['others'] for part in known))}"
 
 
 def _verdict(parts: Results) -> Iterator[str]:
     rows = [(part["title"], row) for part in parts.values() for row in part["rows"]]
     missed = [(title, *_cells(row)[:-1]) for title, row in rows if not row["met"]]
-    told = f"Bars met: {len(rows) - len(missed)} of {len(rows)}."
+    told = f"Thresholds met: {len(rows) - len(missed)} of {len(rows)}."
     failed = [part["title"] for part in parts.values() if "failure" in part]
     if failed:
         told += f" Not measured: {', '.join(failed)}."
-    yield f"{told} These are missed:\n" if missed else f"{told}\n"
+    yield f"{told} Missed:\n" if missed else f"{told}\n"
     if missed:
-        yield _table(("part", *HEAD[:-1]), ("---", *ALIGN[:-1]), missed)
+        yield _table(("section", *HEAD[:-1]), ("---", *ALIGN[:-1]), missed)
 
 
 def _part(part: Results) -> str:
     title = f"## {part['title']}\n\n"
     if failure := part.get("failure"):
-        return f"{title}It could not be measured: `{failure}`\n"
+        return f"{title}Not measured: `{failure}`\n"
     facts = [f"{name} {value}" for name, value in part["facts"].items() if name != "machine"]
-    about = f"{', '.join(facts)}; measured within {part['seconds']:.0f} s.\n\n"
+    about = f"{', '.join(facts)}; measured in {part['seconds']:.0f} s.\n\n"
     return title + about + _table(HEAD, ALIGN, map(_cells, part["rows"]))
 
 

@@ -72,11 +72,11 @@ def lines(text: str) -> list[str]:
 def test_the_page_says_on_what_and_when(page: ModuleType) -> None:
     found = lines(page.markdown(results(part("The core", row()))))
 
-    assert "on | Some Processor, 2 processors" in found
-    assert "under | Linux 6.1" in found
-    assert "of | commit 0123abc" in found
-    assert "at | 2026-11-26T05:00:00+00:00, for 5.5 minutes, in 31 rounds" in found
-    assert "of the processors, others had | 1.0 %, at most 1.0 % in one part" in found
+    assert "CPU | Some Processor, 2 cores" in found
+    assert "kernel | Linux 6.1" in found
+    assert "commit | 0123abc" in found
+    assert "run | 2026-11-26T05:00:00+00:00, for 5.5 minutes, in 31 rounds" in found
+    assert "CPU used by other processes | 1.0 %, peak 1.0 %" in found
 
 
 def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
@@ -84,9 +84,9 @@ def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", *rows), part("A gateway", row())))
 
     core = text.partition("## The core\n")[2].partition("\n## ")[0]
-    assert "python CPython 3.11.7, blinker 1.9.0; measured within 61 s." in core
+    assert "python CPython 3.11.7, blinker 1.9.0; measured in 61 s." in core
     assert lines(core) == [
-        "case | ours | rival | theirs | ratio | half of the rounds | bar | verdict",
+        "case | heliograph | baseline | its result | ratio | IQR | threshold | result",
         "--- | ---: | --- | ---: | ---: | ---: | ---: | ---",
         "execute, 1 handler | 120 ns | floor | 100 ns | 1.200 | 1.100 to 1.234 | 1.15 | **missed**",
         "guard | 5 ns | floor | 100 ns | 0.050 | 1.100 to 1.234 | 1.15 | met",
@@ -99,7 +99,7 @@ def test_what_was_missed_comes_first(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", *rows)))
 
     before = text.partition("\n## ")[0]
-    assert "Bars met: 1 of 3. These are missed:" in before
+    assert "Thresholds met: 1 of 3. Missed:" in before
     assert lines(before)[-2:] == [
         "The core | execute, 1 handler | 120 ns | floor | 100 ns | 1.200 | 1.100 to 1.234 | 1.15",
         "The core | idle | 2.00 s | - | - | - | - | 1.00 s",
@@ -109,7 +109,7 @@ def test_what_was_missed_comes_first(page: ModuleType) -> None:
 def test_nothing_is_missed_if_all_are_met(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", row(ratio=1.0))))
 
-    assert "Bars met: 1 of 1.\n" in text
+    assert "Thresholds met: 1 of 1.\n" in text
     assert "missed" not in text
 
 
@@ -128,29 +128,29 @@ def test_parts_that_others_disturbed_are_named(page: ModuleType) -> None:
     assert "> **Warning:**" not in page.markdown(results(quiet))
     text = page.markdown(results(quiet, {**busy, "seconds": 3 * busy["seconds"]}))
     assert text.count("> **Warning:**") == 1
-    assert "they had 6.0 % during A gateway. Figures" in text
-    assert "of the processors, others had | 5.8 %, at most 6.0 % in one part" in lines(text)
+    assert "6.0 % during A gateway. The results" in text
+    assert "CPU used by other processes | 5.8 %, peak 6.0 %" in lines(text)
 
 
 def test_how_busy_others_were_may_be_unknown(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", row()), part("A gateway", others=None)))
 
-    assert "of the processors, others had | unknown" in lines(text)
+    assert "CPU used by other processes | unknown" in lines(text)
 
 
 def test_a_trial_says_so(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", row()), share=0.1))
 
     assert text.count("> **Warning:**") == 1
-    assert "each round was cut short" in text
+    assert "each round was shortened" in text
 
 
 def test_a_part_that_failed_is_not_left_out(page: ModuleType) -> None:
     failed = part("The core", failure="ImportError: no blinker")
     text = page.markdown(results(failed, part("A gateway", row(ratio=1.0))))
 
-    assert "## The core\n\nIt could not be measured: `ImportError: no blinker`\n" in text
-    assert "Bars met: 1 of 1. Not measured: The core.\n" in text
+    assert "## The core\n\nNot measured: `ImportError: no blinker`\n" in text
+    assert "Thresholds met: 1 of 1. Not measured: The core.\n" in text
 
 
 def test_a_part_that_fails_does_not_take_the_others_along(
@@ -176,7 +176,7 @@ def test_a_part_that_fails_does_not_take_the_others_along(
     assert [row["case"] for row in written["parts"]["good"]["rows"]] == ["case"]
     text = file.with_suffix(".md").read_text("utf-8")
     assert text == page.markdown(written)
-    assert "It could not be measured: `LookupError: there is none`" in text
+    assert "Not measured: `LookupError: there is none`" in text
 
 
 def test_some_parts_alone_leave_the_page_as_it_is(
