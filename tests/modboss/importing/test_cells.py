@@ -18,7 +18,7 @@ from heliograph.modboss.importing.cells import (
     unit_of,
 )
 from heliograph.modboss.importing.headings import scaling_of
-from heliograph.modboss.importing.register_types import encoding_of, is_type, kind_of
+from heliograph.modboss.importing.register_types import encoding_of, is_type, parse_object_type
 
 
 @pytest.mark.parametrize(
@@ -85,10 +85,17 @@ def test_the_order_may_stand_with_the_type() -> None:
 def test_types_and_kinds_are_told_from_other_words() -> None:
     assert all(map(is_type, ("u32", "S16", "String(8)", "uint32sw")))
     assert not any(map(is_type, ("RO", "V", "W", "Power", "16")))
-    assert kind_of("MODBUS_INPUT_REGISTER") == kind_of("FC 04") == "input_register"
-    assert kind_of("01/05/15") == kind_of("1, 5") == kind_of("5") == "coil"
-    assert kind_of("03/06") == kind_of("3, 6, 16") == "holding_register"
-    assert kind_of("Input and holding registers") is None
+    assert (
+        parse_object_type("MODBUS_INPUT_REGISTER") == parse_object_type("FC 04") == "input_register"
+    )
+    assert (
+        parse_object_type("01/05/15")
+        == parse_object_type("1, 5")
+        == parse_object_type("5")
+        == "coil"
+    )
+    assert parse_object_type("03/06") == parse_object_type("3, 6, 16") == "holding_register"
+    assert parse_object_type("Input and holding registers") is None
 
 
 @pytest.mark.parametrize(

@@ -89,30 +89,30 @@ def test_other_components_can_be_read(component, item, registers, wanted):
 @pytest.mark.parametrize(
     ("component", "item", "left"),
     [
-        ("sensor", "lambda: |-\n  return x > 5 ? x : 0;", "a lambda makes its value"),
-        ("sensor", "value_type: RAW", "value_type is RAW, whose bytes only a lambda understands"),
-        ("sensor", "custom_command: [1, 3]", "it sends a request of its own"),
-        ("sensor", "offset: 1", "it begins within a register"),
-        ("sensor", "<<: !include more.yaml", "another file has more of it: !include more.yaml"),
-        ("sensor", "custom_pdu: [3, 0, 1, 0, 1]", "it sends a request of its own"),
-        ("sensor", "lambda: return x * 1.2.3;", "a lambda makes its value"),
-        ("sensor", "filters: !include f", "the filter !include f makes another value of it"),
-        ("binary_sensor", "filters: [invert: ]", "the filter invert makes another value of it"),
-        ("text_sensor", "filters: [to_upper]", "the filter to_upper makes another value of it"),
+        ("sensor", "lambda: |-\n  return x > 5 ? x : 0;", "its value is computed by a lambda"),
+        ("sensor", "value_type: RAW", "value_type is RAW, which only a lambda can decode"),
+        ("sensor", "custom_command: [1, 3]", "it sends a custom request"),
+        ("sensor", "offset: 1", "it starts in the middle of a register"),
+        ("sensor", "<<: !include more.yaml", "part of it is in another file: !include more.yaml"),
+        ("sensor", "custom_pdu: [3, 0, 1, 0, 1]", "it sends a custom request"),
+        ("sensor", "lambda: return x * 1.2.3;", "its value is computed by a lambda"),
+        ("sensor", "filters: !include f", "the filter !include f transforms the value"),
+        ("binary_sensor", "filters: [invert: ]", "the filter invert transforms the value"),
+        ("text_sensor", "filters: [to_upper]", "the filter to_upper transforms the value"),
         ("switch", "inverted: true", "it is on while its bit is 0"),
         ("output", "", None),
     ],
 )
 def test_what_a_device_file_cannot_say_is_named_with_its_line(component, item, left):
     device = of(REGISTER + item, component)
-    line, why = (11, left) if left else (7, "it is only written, and an import writes nothing")
+    line, why = (11, left) if left else (7, "it is write-only, and imports are read-only")
     assert device.left_out == [f"line {line}: Pump: {why}"]
     assert not device.mappings
 
 
 def test_a_filter_that_makes_another_value_leaves_it_out():
     device = of(f"{REGISTER}filters:\n  - calibrate_linear: [1 -> 2]")
-    text = "line 12: Pump: the filter calibrate_linear makes another value of it"
+    text = "line 12: Pump: the filter calibrate_linear transforms the value"
     assert device.left_out == [text]
 
 
@@ -129,8 +129,8 @@ def test_included_files_are_named():
     text = f"{TOP}packages:\n  base: !include base.yaml\nsensor: !include sensors.yaml\n"
     (device,) = read(text, Path("pump.yaml")) or []
     assert sorted(device.left_out) == [
-        "line 7: the package base: another file has it; import that by itself",
-        "line 8: sensor is !include sensors.yaml: another file has it; import that by itself",
+        "line 7: the package base: it is in another file; import that separately",
+        "line 8: sensor is !include sensors.yaml: it is in another file; import that separately",
     ]
 
 
@@ -149,4 +149,4 @@ def test_what_esphome_computes_is_named():
 def test_a_switch_without_a_mask_has_the_whole_register():
     device = of(REGISTER, "switch")
     assert decoded(device, {4: 2}) == {"Pump": 2}
-    assert device.left_out[0].endswith("they arrive as a number, which is 0 for off")
+    assert device.left_out[0].endswith("they are reported as a number, where 0 is off")

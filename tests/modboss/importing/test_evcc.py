@@ -86,7 +86,7 @@ def test_registers_of_one_device_come_together() -> None:
     assert set(inverter.intervals.values()) == {30.0}
     assert {each["name"]: each.get("unit") for each in inverter.mappings}["grid energy"] == "kW.h"
     assert inverter.left_out == [
-        "line 31: battery batterymode: it writes, and an import only reads"
+        "line 31: battery batterymode: it writes, and imports are read-only"
     ]
     assert (pv.address, pv.unit, pv.mappings) == ("tcp://127.0.0.1:1503", 3, [])
     assert "sma-sunny-boy" in pv.left_out[0]
@@ -154,7 +154,7 @@ def test_nothing_has_the_name_of_a_value_that_only_evcc_can_calculate(power: str
     device = calculated(power)
     assert device.mappings
     assert "power" not in decoded(device, {})
-    assert any(each.startswith("line 1: evcc power: evcc makes it") for each in device.left_out)
+    assert any(each.startswith("line 1: evcc power: evcc computes it") for each in device.left_out)
 
 
 def test_a_sum_of_sums_with_the_usual_interval() -> None:

@@ -89,9 +89,9 @@ def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
     ("entity", "left"),
     [
         ("min_value: 0", "line 9: Value: min_value: lower values are not raised to it"),
-        ("scale: !secret scale", "line 9: Value: scale is !secret scale, which is no number"),
+        ("scale: !secret scale", "line 9: Value: scale is !secret scale, which is not a number"),
         ("data_type: int16\ncount: 2", "line 10: Value: count is 2, and int16 has 1"),
-        ("data_type: raw", "line 9: Value: data_type is raw, which has no meaning"),
+        ("data_type: raw", "line 9: Value: data_type is raw, which is not recognized"),
         (
             "data_type: custom\ncount: 1\nstructure: '>bh'",
             "line 11: Value: structure is '>bh', which has 3 bytes, and count is 1",
@@ -100,12 +100,12 @@ def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
             "virtual_count: 9999999999",
             "line 9: Value: virtual_count is 9999999999, and a request has at most 2000 bits",
         ),
-        ("<<: !include a.yaml", "line 9: Value: another file has more of it: !include a.yaml"),
+        ("<<: !include a.yaml", "line 9: Value: part of it is in another file: !include a.yaml"),
         (
             "data_type: custom\ncount: 2\nstructure: '>2xh'\nswap: word",
             "line 12: Value: swap moves the parts of a structure",
         ),
-        ("scale: .nan", "line 9: Value: scale is nan, which is no number"),
+        ("scale: .nan", "line 9: Value: scale is nan, which is not a number"),
         ("lambda: x", "line 9: Value: lambda: Home Assistant's documentation has no such key"),
     ],
 )
@@ -117,7 +117,7 @@ def test_nothing_that_is_imported_can_be_written():
     written = "write_type: coil"
     device = of(written, "switches")
     assert not device.mappings
-    assert device.left_out == ["line 7: Value: it is only written, and an import writes nothing"]
+    assert device.left_out == ["line 7: Value: it is write-only, and imports are read-only"]
     device = of("write_type: holding\nverify:\n  state_on: 0xAA\n  state_off: 0x55", "switches")
     assert value(device, [0xAA]) == "on"
     assert "mode" not in device.mappings[0]

@@ -211,7 +211,7 @@ def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
 
     assert [each["name"] for each in proposal.mappings] == ["voltage", "mode"]
     assert proposal.left_out == [
-        "current: it has an address of voltage",
+        "current: it overlaps voltage",
         "active_power: address 70000 is outside 0 to 65535",
     ]
 
@@ -391,7 +391,7 @@ def test_what_is_not_understood_is_named(
         ("7;Pump;U16;255;;", "the unit '255'"),
         ("7;Pump;i8 (MSB);;;", "the type 'i8 (MSB)'"),
         ("7;Pump;u8/u8;;;", "the type 'u8/u8'"),
-        ("7;Pump;;;7;", "the type, which is not there; what its 7 registers hold"),
+        ("7;Pump;;;7;", "the type, which is missing; what its 7 registers hold"),
         ("7;Pump;U16;;;Byte 0: Bit 0: hot, Bit 1: dry; Byte 1: Bit 0: old", "what its bits mean"),
         ("7;Pump;U16;;;Bit 4 is kept for the maker", "what its bits mean"),
         ("7;Pump;U16;;;devide by 10", "the scale, of which the table says 'devide by 10'"),

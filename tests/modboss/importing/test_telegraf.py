@@ -192,7 +192,7 @@ def test_the_interval_is_that_of_telegraf(rest: str, seconds: int, said: bool) -
 def test_variables_need_no_quotes() -> None:
     (device,) = read(f"{PLUGIN}slave_id = ${{ID}}\n[agent]\nmetric_batch_size = $SIZE", FILE) or []
     assert (device.unit, len(device.mappings)) == (None, 1)
-    assert "its id is '${ID}'" in device.remarks[0]
+    assert "invalid unit ID '${ID}'" in device.remarks[0]
 
 
 def test_tags_and_processors_are_named_and_the_timeout_stays() -> None:

@@ -117,7 +117,7 @@ Address   Name            Type     Unit   Scale
         (13, "W", 10),
     ]
     assert [each.partition(": ")[2] for each in proposal.left_out] == [
-        "'State 1 2' has no headings that fit"
+        "'State 1 2' has no matching header"
     ]
 
 
@@ -205,7 +205,7 @@ Address   Name            Type     Unit   Remarks
     )
 
     assert proposal.unsure == dict.fromkeys(
-        ["frequency", "active_power"], "whether its cells stand below the right headings"
+        ["frequency", "active_power"], "whether its cells are in the right columns"
     )
 
 

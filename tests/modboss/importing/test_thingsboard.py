@@ -113,5 +113,8 @@ def test_names_pauses_and_what_decodes_otherwise() -> None:
     assert [each["name"] for each in device.mappings] == ["t7_4"]
     assert device.intervals == {"t7_4": 5}
     assert device.options == {"connection": {"spacing": 0.05}}
-    assert "has the wordOrder BIG, but its device LITTLE" in device.remarks[0]
+    assert (
+        "has the wordOrder BIG, but release 3.8 of the gateway uses the device's LITTLE"
+        in device.remarks[0]
+    )
     assert device.left_out[0].startswith("line 1: uplink_converter is Mine: ")

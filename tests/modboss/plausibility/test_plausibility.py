@@ -206,7 +206,7 @@ def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bi
     ("voltage", "text"),
     [
         (23.0, "it does not fit active_power; with a scale 10 times larger"),
-        (2300.0, "and does not fit power and current; with a scale 10 times smaller"),
+        (2300.0, "nor the power and current; with a scale 10 times smaller"),
     ],
 )
 def test_a_voltage_alone_has_a_wrong_scale(voltage: float, text: str) -> None:
@@ -321,7 +321,7 @@ def test_a_broken_charge_with_a_usual_scale_gets_no_change() -> None:
 def test_a_misspelt_meaning_does_not_end_the_checks_in_silence() -> None:
     (doubt,) = doubts(meter(voltage={"meaning": "voltag"}).mappings, METER)
 
-    assert "its `meaning` is no name of profiles" in doubt.reason
+    assert "its `meaning` is not a standard name" in doubt.reason
 
 
 @pytest.mark.parametrize("stuck", [[0x7FFF, 0xFFFF], [0x8000, 0], [0xFFFF, 0xFFFF], [0, 0]])
@@ -505,7 +505,7 @@ def test_a_sensor_that_stands_still_is_doubted_and_no_change_proposed(
     [doubt] = watched({name: value}, first).values()
 
     assert (doubt.name, doubt.change) == (name, "")
-    assert str(doubt).endswith("and it stands still, so its sensor may be broken")
+    assert str(doubt).endswith("and it is frozen, so its sensor may be broken")
 
 
 @pytest.mark.parametrize("name", ["grid_frequency", "active_power"])
@@ -513,7 +513,7 @@ def test_no_change_is_proposed_for_a_device_file_that_has_fitted(name: str) -> N
     [doubt] = watched({f"{name}*": 10}, first=2).values()
 
     assert (doubt.name, doubt.change) == (name, "")
-    assert "the device file has fitted before" in doubt.reason
+    assert "earlier readings were plausible" in doubt.reason
 
 
 def test_a_value_that_stands_still_among_other_wrong_ones_is_no_broken_sensor(

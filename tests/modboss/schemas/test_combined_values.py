@@ -190,11 +190,11 @@ def test_a_simulated_device_is_given_such_values() -> None:
         assert held[name] == VALUES[name], name
     held["mode"] = 5
     assert (held["running"], held["mode"], held["level"]) == (True, 5, 5)
-    with pytest.raises(EncodeError, match="set the values that it is made of"):
+    with pytest.raises(EncodeError, match="set the individual parts"):
         held["total"] = 5
     with pytest.raises(EncodeError, match="'x' is not an integer"):
         held["far"] = "x"
-    with pytest.raises(EncodeError, match="cannot be divided into the values that it is made of"):
+    with pytest.raises(EncodeError, match="cannot be split into the parts of a computed value"):
         encode(Inverter, {"total": 5})
     with pytest.raises(EncodeError, match="it is 16, which is not an integer from 0 to 15"):
         held["level"] = 16
@@ -236,19 +236,19 @@ def row(name: str, address: Any, **options: Any) -> dict[str, Any]:
     [
         ([row("a", 0), row("b", 0)], "addresses mapped more than once: holding_register 0 (a, b)"),
         ([row("a", [0, 5]), row("b", 5)], "mapped more than once: holding_register 5 (a, b)"),
-        ([row("a", 0, shared=5)], "shared is 5; write True, or leave it out"),
-        ([row("a", 0, shared=True, mode="rw")], "mode is 'rw', but what has shared can only be"),
-        ([row("a", 0, bit=0, mode="w")], "mode is 'w', but what has bit can only be read"),
-        ([row("a", [0, 5], mode="rw")], "but what has a list of addresses can only be read"),
+        ([row("a", 0, shared=5)], "shared is 5; set it to True or omit it"),
+        ([row("a", 0, shared=True, mode="rw")], "mode is 'rw', but a mapping with shared is read-"),
+        ([row("a", 0, bit=0, mode="w")], "mode is 'w', but a mapping with bit is read-only"),
+        ([row("a", [0, 5], mode="rw")], "but a mapping with a list of addresses is read-only"),
         ([row("a", [0, 0])], "address is [0, 0]; one of them appears twice"),
-        ([row("a", [0, "x"])], "address is [0, 'x']; a list has addresses, from 0 to 65535"),
+        ([row("a", [0, "x"])], "address is [0, 'x']; expected addresses from 0 to 65535"),
         ([row("a", 0, bit=16)], "bit has 65536, which uint16 cannot hold"),
         ([row("a", 0, bit="x")], "bits of 'bit' are 'x'; write a bit or (first, last)"),
         ([row("a", None, add="b")], "add names 'b', which is not a mapping of this schema"),
-        ([row("a", None, add="a")], "add names 'a', which is made of this one"),
+        ([row("a", None, add="a")], "add names 'a', which creates a circular reference"),
         (
             [row("a", None, add="b"), row("b", None, add="a")],
-            "add names 'a', which is made of this one",
+            "add names 'a', which creates a circular reference",
         ),
         ([row("a", 0, add=5)], "add names 5, which is not a mapping"),
         ([row("a", 0, scale_factor="b"), row("b", 125)], "span 126 addresses, but one request"),
@@ -256,19 +256,19 @@ def row(name: str, address: Any, **options: Any) -> dict[str, Any]:
             [row("a", 0, add="c"), row("b", 1, gap_safe=False), row("c", 2)],
             "it would read 1, which lies between its parts and is not gap_safe",
         ),
-        ([row("a", 0, add="b"), row("b", 1, mode="w")], "'b', which can only be written"),
+        ([row("a", 0, add="b"), row("b", 1, mode="w")], "'b', which is write-only"),
         (
             [row("a", 0, add="b"), {"name": "b", "type": "coil", "address": 1}],
             "add names 'b', which is a coil",
         ),
-        ([row("a", 0, add=33 * ["b"]), row("b", 1)], "it is made of more than 32 values"),
+        ([row("a", 0, add=33 * ["b"]), row("b", 1)], "it has more than 32 parts"),
         (
             [row("a0", 0), *[row(f"a{n}", None, add=f"a{n - 1}") for n in range(1, 9)]],
-            "which is nested too deeply; name its parts",
+            "which is nested too deeply; use its parts",
         ),
         (
             [*[row(f"a{n}", None, add=f"a{n + 1}") for n in range(8)], row("a8", 0)],
-            "which is nested too deeply; name its parts",
+            "which is nested too deeply; use its parts",
         ),
     ],
     ids=repr,
@@ -283,7 +283,7 @@ def test_what_cannot_be_joined_is_refused(mappings: list[dict[str, Any]], text: 
 def test_a_text_is_no_part_of_a_sum() -> None:
     schema = Schema.from_mappings("x", [row("a", 0, codec="ascii"), row("b", 1, add="a")])
 
-    with pytest.raises(DecodeError, match="'A' is not a number, which a sum is made of"):
+    with pytest.raises(DecodeError, match="'A' is not a number, so it cannot be summed"):
         read(schema, "b", device({0: 0x4100})[0])
 
 

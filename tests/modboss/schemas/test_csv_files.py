@@ -88,19 +88,22 @@ HEAD = "name,type,address,codec,scale,enum,bits\n"
 @pytest.mark.parametrize(
     ("row", "fault"),
     [
-        ("a,coil,10-Nov", "address is '10-Nov'; a spreadsheet made a date of it; write a range"),
-        ("a,coil,Okt 17", "address is 'Okt 17'; a spreadsheet made a date of it"),
-        ("a,coil,10. Nov", "a spreadsheet made a date of it; write a range as 10..11"),
-        ("a,coil,10.11.2026", "a spreadsheet made a date of it"),
-        ("a,coil,2026-11-10 00:00:00", "a spreadsheet made a date of it"),
-        ("a,coil,0100", "it begins with a zero; write 100, or 0x0100 if it is hexadecimal"),
+        (
+            "a,coil,10-Nov",
+            "address is '10-Nov'; a spreadsheet converted it to a date; write a range",
+        ),
+        ("a,coil,Okt 17", "address is 'Okt 17'; a spreadsheet converted it to a date"),
+        ("a,coil,10. Nov", "a spreadsheet converted it to a date; write a range as 10..11"),
+        ("a,coil,10.11.2026", "a spreadsheet converted it to a date"),
+        ("a,coil,2026-11-10 00:00:00", "a spreadsheet converted it to a date"),
+        ("a,coil,0100", "it has a leading zero; write 100, or 0x0100 if it is hexadecimal"),
         ("a,coil,C8h", "address is 'C8h'; write 0xC8 if it is hexadecimal"),
-        ("a,coil,1.000", "address is '1.000'; write 1000, without a sign between the digits"),
-        ("a,coil,4.00E+04", "a spreadsheet shortened it; write all digits"),
+        ("a,coil,1.000", "address is '1.000'; write 1000, without a thousands separator"),
+        ("a,coil,4.00E+04", "a spreadsheet converted it to scientific notation; write all digits"),
         ("a,coil,1.5", "address is '1.5'; it must be an integer or a range of them"),
         ("a,,1", "2: type is empty; a merged cell is saved in its first row only"),
         (",,1", "2: name and type are empty; a merged cell"),
-        ("a,holding_register,1,,,0=off,1=on", "2: the list in enum goes on in the next cell"),
+        ("a,holding_register,1,,,0=off,1=on", "2: the list in enum continues in the next cell"),
         ("a,holding_register,1,,,0=off;0x0=on,", "2: enum: 0 appears twice, as 'off' and"),
         ('a,holding_register,1,int16,"1,500"', "scale: '1,500' may be 1500 or 1.5; write one of"),
     ],
@@ -123,7 +126,7 @@ def test_points_are_no_decimals_beside_decimal_commas(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        (HEAD.encode() + b"a,coil,1\nb\xfcro,coil,2", "3: byte 0xfc is not UTF-8, but of a code"),
+        (HEAD.encode() + b"a,coil,1\nb\xfcro,coil,2", "3: byte 0xfc is not valid UTF-8"),
         (
             b"PK\x03\x04....",
             "it is a workbook; save its table as 'CSV UTF-8', or use `heliograph modbus import`",
@@ -131,7 +134,7 @@ def test_points_are_no_decimals_beside_decimal_commas(tmp_path: Path) -> None:
         ("sep=x\n" + HEAD, "1: sep= names 'x'; use a comma or a semicolon"),
         ("sep=;\n", "the file is empty"),
         ("a,b\n" * 20, "1: there is no column 'a'"),
-        ("name,type,address,,codec\na,coil,1,checked", "2: 'checked' stands in a column without"),
+        ("name,type,address,,codec\na,coil,1,checked", "2: 'checked' is in an unnamed"),
     ],
 )
 def test_a_file_that_is_none_names_the_cause(text: str | bytes, fault: str, tmp_path: Path) -> None:
@@ -178,7 +181,7 @@ def test_parts_of_bits_may_be_divided_by_bars_and_commas(tmp_path: Path) -> None
 
     assert (a.decode([0b101]), b.decode([2])) == ({"run": 1, "stage": 2}, {"x": 0, "y": 1})
     cut = "name;type;address;bits;unit\na;holding_register;1;run=0;stage=1-3"
-    assert "the list in bits goes on" in faults_of(tmp_path, cut)[0]
+    assert "the list in bits continues" in faults_of(tmp_path, cut)[0]
 
 
 def test_names_may_have_commas(tmp_path: Path) -> None:
@@ -194,5 +197,5 @@ def test_a_header_takes_time_by_its_length_alone(tmp_path: Path) -> None:
     found = faults_of(tmp_path, ",".join(f"c{each}" for each in range(100_000)))
 
     assert len(found) == 21
-    assert "there may be more of them" in found[-1]
+    assert "there may be more errors" in found[-1]
     assert time.process_time() - began < 10

@@ -154,7 +154,7 @@ coils: 4
             "bad.yaml:5: max_batch_reads has no 'holding_register'; it takes holding_registers, "
             "input_registers, coils, discrete_inputs"
         ),
-        "bad.yaml:6: max_batch_reads of coils is 0; it must be an integer from 1",
+        "bad.yaml:6: max_batch_reads of coils is 0; it must be a positive integer",
         "bad.yaml:7: max_batch_writes is 'x'; write a mapping such as {'holding_registers': 64}",
         (
             "bad.yaml:9: mapping 'a': it is readable, but there is no built-in codec 'nope', and "
@@ -172,14 +172,14 @@ coils: 4
             "parts, scale, unlisted, word_order, zone"
         ),
         "bad.yaml:11: mapping 'b': address 70000 is outside 0 to 65535",
-        "bad.yaml:13: mapping 'd': address is [1, 'x']; a list has addresses, from 0 to 65535",
+        "bad.yaml:13: mapping 'd': address is [1, 'x']; expected addresses from 0 to 65535",
         "bad.yaml:14: mapping 'e': address is None; it must be an integer or a range of them",
         "bad.yaml:15: mapping 'f': address is 'x-3'; it must be an integer or a range of them",
         "bad.yaml:15: mapping 'f': enum takes no bits",
         "bad.yaml:15: mapping 'f': enum takes no flags",
         "bad.yaml:15: mapping 'f': enum has names by number, such as {0: 'off'}, not 'off'",
         "bad.yaml:16: mapping 'g': enum has 0: {}; write a number and a name",
-        "bad.yaml:17: mapping 'all': 'all' stands for all names; choose another",
+        "bad.yaml:17: mapping 'all': the name 'all' is reserved; choose another",
         (
             "bad.yaml:18: expected a mapping, found the number 4 in coils; write name: ... below "
             "it, indented, or remove it"
@@ -310,15 +310,15 @@ k,coil,9-x
     assert faults(tmp_path, "bad.csv", text) == [
         "bad.csv:2: mapping 'a': scale is 'x'; it must be a finite number",
         (
-            "bad.csv:3: unexpected end of data; put double quotes around a cell, and double those "
-            "within"
+            "bad.csv:3: unexpected end of data; put double quotes around a cell, and double any "
+            "inside it"
         ),
-        "bad.csv:4: mapping 'c': int16 lies in registers; a coil has one bit",
+        "bad.csv:4: mapping 'c': int16 requires registers; a coil has one bit",
         (
-            "bad.csv:5: mapping 'd': 'coils' is not an object type; write one of holding_register, "
-            "input_register, coil, discrete_input"
+            "bad.csv:5: mapping 'd': 'coils' is not an object type; expected one of "
+            "holding_register, input_register, coil, discrete_input"
         ),
-        "bad.csv:7: 11 cells where there are 9 columns",
+        "bad.csv:7: 11 cells, but the header has 9 columns",
         "bad.csv:9: mapping 'a': address is 'x'; it must be an integer or a range of them",
         (
             "bad.csv:10: name is empty; a merged cell is saved in its first row only, so fill it "
@@ -326,12 +326,12 @@ k,coil,9-x
         ),
         "bad.csv:11: mapping 'f': gap_safe is 'maybe'; it must be True or False",
         "bad.csv:11: mapping 'f': missing is 'none', which is not a number of int16",
-        "bad.csv:12: mapping 'g': count is 'few'; it must be an integer from 1",
+        "bad.csv:12: mapping 'g': count is 'few'; it must be a positive integer",
         "bad.csv:13: mapping 'h': enum has 'off': ''; write a number and a name",
         "bad.csv:15: mapping 'k': address is '9-x'; it must be an integer or a range of them",
         (
             "bad.csv:16: ',' expected after '\"'; put double quotes around a cell, and double "
-            "those within"
+            "any inside it"
         ),
         "names used more than once: a (bad.csv:2, bad.csv:9)",
     ]
@@ -340,22 +340,25 @@ k,coil,9-x
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("", ["bad.csv: the file is empty; its first line names columns such as "]),
-        ("# nothing\n\n , ,\n", ["bad.csv: the file is empty; its first line names columns such"]),
+        ("", ["bad.csv: the file is empty; expected a header such as "]),
+        ("# nothing\n\n , ,\n", ["bad.csv: the file is empty; expected a header such"]),
         (
             "name,typ,address,address\n",
             [
                 "bad.csv:1: there is no column 'typ'; did you mean 'type'?",
                 "bad.csv:1: column 'address' appears twice",
                 (
-                    "bad.csv:1: the first line names columns such as name,type,address,codec; type "
-                    "is not there"
+                    "bad.csv:1: column type is missing; expected a header such as "
+                    "name,type,address,codec"
                 ),
             ],
         ),
         ('"name,type\n', ["bad.csv:1: unexpected end of data"]),
-        (b"name,type,address\n\nx\xe4,coil,1\n", ["bad.csv:3: byte 0xe4 is not UTF-8"]),
-        ("\n" * MAX_LINES, ["bad.csv: more than the 100,000 lines that are read; split it"]),
+        (b"name,type,address\n\nx\xe4,coil,1\n", ["bad.csv:3: byte 0xe4 is not valid UTF-8"]),
+        (
+            "\n" * MAX_LINES,
+            ["bad.csv: more than the 100,000 lines that are supported; split the file"],
+        ),
         (b"x" * (MAX_BYTES + 1), ["bad.csv: larger than the 4 MiB limit; split it"]),
     ],
     ids=["empty", "comments", "columns", "quote", "latin-1", "long", "large"],
@@ -400,7 +403,7 @@ def test_whatever_a_file_holds_is_a_schema_or_one_error(
 
 @pytest.mark.parametrize("ending", ["", ".json", ".csv.gz"])
 def test_a_file_is_told_by_its_ending(tmp_path: Path, ending: str) -> None:
-    with pytest.raises(SchemaError, match=r"name a file that ends in \.yaml, \.toml or \.csv"):
+    with pytest.raises(SchemaError, match=r"expected \.yaml, \.toml or \.csv"):
         Schema.from_file(write(tmp_path, f"pump{ending}", YAML))
 
 

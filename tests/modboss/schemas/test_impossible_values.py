@@ -228,10 +228,13 @@ async def test_logs_name_an_impossible_value_once() -> None:
     [
         ({"ignore_below": "cold"}, "ignore_below is 'cold'; it must be a finite number"),
         ({"ignore_below": 5, "ignore_above": 5}, "ignore_below is 5, which is not below ignore_"),
-        ({"counter": 0}, "counter is 0; write true, or how much it can grow in an hour"),
-        ({"counter": "yes"}, "counter is 'yes'; write true"),
-        ({"enum": {0: "off"}, "ignore_above": 5}, "ignore_above is about numbers, which enum does"),
-        ({"codec": "ascii", "counter": True}, "counter is about numbers, which ascii does not"),
+        ({"counter": 0}, "counter is 0; expected true or the maximum increase per hour"),
+        ({"counter": "yes"}, "counter is 'yes'; expected true"),
+        (
+            {"enum": {0: "off"}, "ignore_above": 5},
+            "ignore_above requires a numeric codec, not enum",
+        ),
+        ({"codec": "ascii", "counter": True}, "counter requires a numeric codec, not ascii"),
     ],
 )
 def test_what_is_wrong_is_said(options: dict[str, Any], text: str) -> None:

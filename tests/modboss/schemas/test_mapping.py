@@ -106,7 +106,7 @@ def test_raw_values_pass_as_they_are() -> None:
 def test_the_number_of_values_must_be_that_of_the_addresses(
     count: int, value: Any, received: int
 ) -> None:
-    with pytest.raises(EncodeError, match=f"it makes {received} values") as caught:
+    with pytest.raises(EncodeError, match=f"the codec returned {received} values") as caught:
         mapping(count=count).encode(value)
 
     assert caught.value.code == "value_count_mismatch"

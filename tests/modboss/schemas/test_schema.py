@@ -332,7 +332,7 @@ def test_nothing_can_be_added_to_a_schema_that_would_be_no_part_of_it() -> None:
     made: Any = type("Made", (Schema,), {"voltage": holding_register(10, "uint16")})
 
     with pytest.raises(
-        TypeError, match=r"Made: current cannot be added to a schema that exists; derive a schema"
+        TypeError, match=r"Made: current cannot be added to an existing schema; define it"
     ):
         made.current = holding_register(11, "uint16")
     with pytest.raises(TypeError, match="remove @dataclass"):
@@ -354,8 +354,8 @@ def test_names_of_several_numbers_can_be_read_and_not_written() -> None:
         "heating",
     ]
     texts = [fault.text for fault in faults_of({**doubled, "mode": "rw"}, {**flags, "mode": "w"})]
-    assert texts[0].startswith("enum has 'off' for 0, 1, so that it is unknown which to write;")
-    assert texts[1].startswith("flags has 'hot' for 0, 4, so that")
+    assert texts[0].startswith("enum has 'off' for 0, 1, so writes would be ambiguous;")
+    assert texts[1].startswith("flags has 'hot' for 0, 4, so writes")
 
 
 def test_a_derived_schema_adds_replaces_and_takes_out() -> None:
@@ -441,7 +441,7 @@ def test_all_faults_are_raised_at_once() -> None:
         ("codec_missing", "a"),
     ]
     assert str(caught.value).startswith("schema Bad has 10 faults:\n  a schema has no option")
-    assert "\n  mapping 'all': 'all' stands for all names" in str(caught.value)
+    assert "\n  mapping 'all': the name 'all' is reserved" in str(caught.value)
     assert isinstance(caught.value, ValueError)
     assert isinstance(caught.value, ModbossError)
     assert caught.value.schema == "Bad"
@@ -464,9 +464,9 @@ def test_one_fault_is_one_line() -> None:
         ({"address": True}, "bad_argument", "address is True"),
         ({"address": range(5, 5)}, "empty_range", "a range from 5 to 4 has no addresses"),
         ({"address": range(5, 3)}, "empty_range", "a range from 5 to 2 has no addresses"),
-        ({"address": range(5, 9, 2)}, "bad_range_step", "do not go up by one"),
-        ({"address": range(1, 3), "count": 2}, "bad_argument", "leave count out"),
-        ({"count": 0}, "bad_argument", "count is 0; it must be an integer from 1"),
+        ({"address": range(5, 9, 2)}, "bad_range_step", "must have a step of 1"),
+        ({"address": range(1, 3), "count": 2}, "bad_argument", "omit count"),
+        ({"count": 0}, "bad_argument", "count is 0; it must be a positive integer"),
         ({"count": 2.0}, "bad_argument", "count is 2.0"),
         ({"address": -1}, "address_out_of_range", "address -1 is outside 0 to 65535"),
         ({"address": 65535, "codec": "int32"}, "address_out_of_range", "65535 to 65536 is"),
@@ -474,7 +474,7 @@ def test_one_fault_is_one_line() -> None:
         ({"count": 10**30, "codec": "utf8"}, "address_out_of_range", "is outside"),
         ({"mode": "read"}, "invalid_mode", "mode is 'read'; it must be 'r', 'rw' or 'w'"),
         ({"mode": []}, "invalid_mode", r"mode is \[\]"),
-        ({"type": "discrete_input", "mode": "rw"}, "invalid_mode", "can only be read"),
+        ({"type": "discrete_input", "mode": "rw"}, "invalid_mode", "are read-only"),
         ({"gap_safe": 1}, "invalid_mapping_option", "gap_safe is 1; it must be True or False"),
         ({"gap_safe": True, "mode": "w"}, "gap_safe_on_write_only", "mode is 'w'"),
         ({"unit": 5}, "invalid_mapping_option", "unit is 5; it must be a string"),
@@ -547,7 +547,11 @@ def test_options_that_are_wrong_together_are_told() -> None:
         ({"max_batch_reads": {"coil": 5}}, "unknown_limit", "max_batch_reads has no 'coil'"),
         ({"max_batch_reads": {5: 5}}, "unknown_limit", "max_batch_reads has no 5"),
         ({"max_batch_writes": {"discrete_inputs": 5}}, "unknown_limit", "it takes holding_reg"),
-        ({"max_batch_reads": {"coils": 0}}, "invalid_limit", "coils is 0; it must be an integer"),
+        (
+            {"max_batch_reads": {"coils": 0}},
+            "invalid_limit",
+            "coils is 0; it must be a positive integer",
+        ),
         ({"max_batch_reads": {"coils": True}}, "invalid_limit", "coils is True"),
         ({"word_order": "up"}, "invalid_schema_option", "word_order is 'up'"),
         ({"byte_order": 5}, "invalid_schema_option", "byte_order is 5"),
@@ -636,7 +640,7 @@ def test_no_more_faults_are_looked_for_than_anybody_mends() -> None:
     assert len(found) == 1001
     assert (found[-1].code, found[-1].text) == (
         "too_many_faults",
-        "4000 more mappings were not looked at; fix these first",
+        "4000 more mappings were not validated; fix these first",
     )
 
 
@@ -669,7 +673,7 @@ def test_a_field_belongs_into_a_schema() -> None:
     error = caught.value.__cause__ or caught.value
     assert isinstance(error, SchemaError)
     assert error.faults[0].code == "schema_not_enabled"
-    assert "Plain is not a schema; derive it from Schema" in str(error)
+    assert "Plain is not a schema; subclass Schema" in str(error)
 
 
 ANYTHING: st.SearchStrategy[Any] = st.recursive(

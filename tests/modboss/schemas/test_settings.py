@@ -243,14 +243,14 @@ d,holding_register,5h,uint16
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"missing": 5}, "missing is 5; of all floats only NaN can be missing"),
+        ({"missing": 5}, "missing is 5; the only schema-wide sentinel is NaN"),
         ({"first_address": 7}, "first_address is 7; write 0, 1, 40001 or 400001"),
         ({"first_address": {"coil": 7}}, "first_address is {'coil': 7}; write 0"),
         ({"connection": 5}, "connection is 5; write a mapping such as {'unit': 1}"),
         ({"connection": {"unti": 1}}, "connection has no 'unti'; did you mean 'unit'"),
         ({"connection": {"unit": 256}}, "connection: unit is 256; it must be an integer from 0"),
-        ({"connection": {"spacing": -1}}, "connection: spacing is -1; write seconds, from 0 to"),
-        ({"connection": {"timeout": math.nan}}, "connection: timeout is nan; write seconds"),
+        ({"connection": {"spacing": -1}}, "connection: spacing is -1; expected seconds from 0 to"),
+        ({"connection": {"timeout": math.nan}}, "connection: timeout is nan; expected seconds"),
         ({"about": 5}, "about is 5; write a mapping of notes"),
     ],
     ids=repr,
@@ -264,7 +264,7 @@ def test_a_setting_that_cannot_be_is_refused(options: dict[str, Any], text: str)
 
 def test_an_address_below_the_first_one_is_refused() -> None:
     given = [{"name": "a", "type": "holding_register", "address": 5}]
-    with pytest.raises(SchemaError, match="begin with the number that first_address names"):
+    with pytest.raises(SchemaError, match="start at first_address"):
         Schema.from_mappings("x", given, first_address=40001)
 
 
@@ -289,7 +289,7 @@ def test_a_misspelt_option_of_a_table_is_no_title(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "fault"),
     [
-        ("a = ", "it is not TOML: "),
+        ("a = ", "invalid TOML: "),
         ("word_order = 5", "word_order is 5; it must be 'big' or 'little'"),
         ("[coils]\na = {address = 70000}", "mapping 'a': address 70000 is outside"),
     ],

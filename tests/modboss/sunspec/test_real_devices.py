@@ -397,7 +397,7 @@ async def test_import_from_the_grid_is_positive_whichever_way_the_maker_counts(m
 
 
 async def test_a_device_without_a_marker_says_where_else_to_look():
-    with pytest.raises(NotSunSpecError, match="another unit id"):
+    with pytest.raises(NotSunSpecError, match="another unit ID"):
         await read(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}}))
 
 

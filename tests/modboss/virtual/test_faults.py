@@ -160,7 +160,7 @@ def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> N
         (lambda: Cut(-1), "Cut: keep -1"),
         (lambda: FaultPlan().inject(), "no fault"),
         (lambda: FaultPlan().inject(Corrupt(), times=0), "inject: times 0"),
-        (lambda: FaultPlan().inject(Corrupt(), only="reads"), "only='reads' is unknown"),  # type: ignore[arg-type]  # the mistake
+        (lambda: FaultPlan().inject(Corrupt(), only="reads"), "only='reads' is invalid"),  # type: ignore[arg-type]  # the mistake
     ],
 )
 def test_what_cannot_be_is_refused(make: Callable[[], object], complaint: str) -> None:

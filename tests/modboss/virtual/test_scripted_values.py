@@ -52,9 +52,9 @@ def test_a_plain_value_is_no_script(value: object) -> None:
 @pytest.mark.parametrize(
     ("make", "complaint"),
     [
-        (lambda: ramp(0, 1, 0), "seconds 0 is not above 0"),
-        (lambda: ramp(0, 1, float("nan")), "seconds nan is not above 0"),
-        (lambda: sine(0, 1, -1), "period -1 is not above 0"),
+        (lambda: ramp(0, 1, 0), "seconds 0 must be positive"),
+        (lambda: ramp(0, 1, float("nan")), "seconds nan must be positive"),
+        (lambda: sine(0, 1, -1), "period -1 must be positive"),
         (steps, "no values"),
     ],
 )

@@ -493,7 +493,7 @@ def test_it_serves_in_a_thread() -> None:
             server.drop_connections()
             with pytest.raises(ConnectionResetError):
                 peer.recv(100)
-        with pytest.raises(RuntimeError, match="serves already"):
+        with pytest.raises(RuntimeError, match="is already running"):
             server.start_thread()
     server.stop_thread()  # a second time is none
     assert set(threading.enumerate()) <= before
@@ -502,7 +502,7 @@ def test_it_serves_in_a_thread() -> None:
 def test_it_cannot_be_started_twice_or_stopped_wrongly() -> None:
     async def main() -> None:
         async with VirtualServer(make()) as server:
-            with pytest.raises(RuntimeError, match="serves already"):
+            with pytest.raises(RuntimeError, match="is already running"):
                 await server.start()
         await server.stop()
         server.drop_connections()
@@ -571,9 +571,9 @@ def test_who_has_no_certificate_is_not_served(
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        ({"over": "quic"}, "over='quic' is unknown"),
-        ({"over": "tls"}, "needs context="),
-        ({"context": ssl.create_default_context()}, "needs context="),
+        ({"over": "quic"}, "over='quic' is invalid"),
+        ({"over": "tls"}, "requires context="),
+        ({"context": ssl.create_default_context()}, "requires context="),
         ({"line": "/dev/ttyUSB0"}, "a line is for 'rtu' and 'ascii'"),
     ],
 )
@@ -585,5 +585,5 @@ def test_options_that_do_not_fit_are_refused(options: dict[str, Any], complaint:
 def test_devices_are_needed_and_have_units_of_their_own() -> None:
     with pytest.raises(ValueError, match="no devices"):
         VirtualServer()
-    with pytest.raises(ValueError, match=r"units \[1, 1\] are not all different"):
+    with pytest.raises(ValueError, match=r"units \[1, 1\] contain duplicates"):
         VirtualServer(make(), make())

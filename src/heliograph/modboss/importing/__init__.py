@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Register tables of manufacturers and other programs' devices, turned into device files.
+"""Imports vendors' register tables and other tools' Modbus configurations as device files.
 
-A table passes these modules in turn: `sheets` reads the file, for which `text_tables` finds the
-columns of plain text. `headings` finds out what columns say, `cells` and `register_types` take
-cells apart, `row_interpretation` makes a value of each row, and `neighbouring_rows` compares these.
-`proposed_device_file` writes the file, and `trial_reads` asks a device where there is a doubt.
+A table passes through these modules in order. `sheets` reads the file, using `text_tables` to find
+the columns of plain text. `headings` classifies the columns, `cells` and `register_types` parse
+cells, `row_interpretation` turns each row into an entry, and `neighbouring_rows` refines entries
+from the adjacent ones. `proposed_device_file` writes the file, and `trial_reads` resolves ambiguous
+options by reading a real device.
 
-`configured_devices` has what the readers of other programs' configurations return.
+`configured_devices` defines the result type of the configuration importers.
 """

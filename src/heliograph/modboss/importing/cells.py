@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Takes the cells of a table apart: addresses, units, scales and lists of states."""
+"""Parsers for the cells of a register table: addresses, units, scale factors and enumerations."""
 
 from __future__ import annotations
 
@@ -11,25 +11,26 @@ from typing import Final, Literal, TypeAlias
 # -- Addresses ------------------------------------------------------------------------------------
 
 _NUMBER: Final = r"(?:0x[0-9a-f]{1,5}|[0-9][0-9a-f]{0,5}h|[0-9]{1,6})"
-_TO: Final = r"(?:-|–|~|\.\.|/|to|,|;)"
+_SEP: Final = r"(?:-|–|~|\.\.|/|to|,|;)"
 _ADDRESS: Final = re.compile(
-    rf"(?:reg(?:ister)?\.? *)?({_NUMBER})(?:(?: *{_TO} *{_NUMBER})* *{_TO} *({_NUMBER}))?\.?",
+    rf"(?:reg(?:ister)?\.? *)?({_NUMBER})(?:(?: *{_SEP} *{_NUMBER})* *{_SEP} *({_NUMBER}))?\.?",
     re.IGNORECASE,
 )
 _HEXADECIMAL: Final = re.compile(
-    rf"([0-9a-f]{{2,5}})(?:(?: *{_TO} *[0-9a-f]{{2,5}})* *{_TO} *([0-9a-f]{{2,5}}))?", re.IGNORECASE
+    rf"([0-9a-f]{{2,5}})(?:(?: *{_SEP} *[0-9a-f]{{2,5}})* *{_SEP} *([0-9a-f]{{2,5}}))?",
+    re.IGNORECASE,
 )
 
 
-def numbers_of(text: str) -> bool:
-    """Say whether a cell is a number or an address, and no heading."""
-    return bool(text) and _ADDRESS.fullmatch(requested_in(text) or text) is not None
+def is_numeric(text: str) -> bool:
+    """Return whether a cell holds a number or an address, which rules out a heading."""
+    return bool(text) and _ADDRESS.fullmatch(protocol_addresses_in(text) or text) is not None
 
 
 def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | None:
-    """Return the first address of a cell and the last one, if it gives one.
+    """Return a cell's first address and its last address (or None), or None if it is invalid.
 
-    With `hexadecimal`, numbers without a sign of it are hexadecimal, too.
+    With `hexadecimal`, numbers without a prefix or suffix are also parsed as hexadecimal.
     """
     found = (_HEXADECIMAL if hexadecimal and "x" not in text.lower() else _ADDRESS).fullmatch(text)
     if found is None:
@@ -39,8 +40,8 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
     return (first, last if last is not None and last >= first else None)
 
 
-def requested_in(text: str) -> str | None:
-    """Find the addresses of requests in a cell such as `40011 (10); 40012 (11)`."""
+def protocol_addresses_in(text: str) -> str | None:
+    """Extract the protocol addresses from a cell such as `40011 (10); 40012 (11)`."""
     inner, found = re.subn(rf"{_NUMBER} *\(({_NUMBER})\)", r"\1", text, flags=re.IGNORECASE)
     return inner if found and _ADDRESS.fullmatch(inner) else None
 
@@ -56,7 +57,7 @@ def _address(text: str, hexadecimal: bool) -> int:
 
 # -- Units and scales -----------------------------------------------------------------------------
 
-# By UCUM.
+# Lowercase spelling -> UCUM code.
 _UNITS: Final = {
     "volt": "V", "volts": "V", "amp": "A", "amps": "A", "ampere": "A", "watt": "W", "watts": "W",
     "hertz": "Hz", "kwh": "kW.h", "wh": "W.h", "mwh": "MW.h", "kvarh": "kvar.h", "varh": "var.h",
@@ -84,32 +85,31 @@ _UNIT: Final = re.compile(
     rf"(?:[*×x]? ?({NUMERAL}) *\*? *)?([^\W\d]?[^\d*×/()]*?)(?: *[*×x÷/] *({NUMERAL}))?",
     re.IGNORECASE,
 )
-_LONGEST: Final = 12
-"""Most characters of a unit. Ours to choose; what is longer is a sentence."""
+_MAX_UNIT_LENGTH: Final = 12
+"""Anything longer is assumed to be prose instead of a unit."""
 
 
 def is_unit(text: str) -> bool:
-    """Say whether a text is a unit that manuals use, perhaps behind a step, as in `0.1 V`."""
+    """Return whether `text` is a known unit, optionally preceded by a resolution as in `0.1 V`."""
     return ucum(re.sub(rf"^[*×x]? ?{_STEP} *\*?", "", text).strip()) is not None
 
 
 def ucum(text: str) -> str | None:
-    """Find the UCUM code of a unit; that of `V AC` and `kWh.` as well."""
+    """Return the UCUM code for a unit, accepting variants such as `V AC` and `kWh.`."""
     plain = text.lower().strip(" .")
     code = _UNITS.get(plain) or _UNITS.get(re.sub(r"^[ad]c | ?\b([ad]c|rms|l\d(-n)?)$", "", plain))
-    # Only the case tells milli from mega. A table that writes `kwh` means MWh by `mwh`.
+    # Only case distinguishes milli from mega. But in a table that writes `kwh`, `mwh` means MWh.
     if code in {"MW", "MW.h"} and re.search(r"mW|mw\b", text):
         return f"m{code[1:]}"
     return code
 
 
 def unit_of(text: str) -> tuple[str | None, Fraction | None]:
-    """Find the unit that a cell names, and the scale that stands with it.
+    """Return the unit and the scale in a cell such as `0.1 V`, `V*10` or `V (x0.1V)`.
 
-    Such as `0.1 V`, `V*10` or `V (x0.1V)`. No unit is given if the cell has something else, such as
-    the state `1=on`.
+    Both are None if the cell holds something else, such as the enum entry `1=on`.
     """
-    in_line = text.replace(" ; ", "")  # a narrow cell breaks `kWh`
+    in_line = text.replace(" ; ", "")  # a narrow cell may wrap in the middle of `kWh`
     text = in_line if is_unit(in_line) else text.strip("[](); ")
     if text.lower() in NO_UNIT or "=" in text:
         return None, None
@@ -117,40 +117,40 @@ def unit_of(text: str) -> tuple[str | None, Fraction | None]:
         (unit, scale), (inner, step) = unit_of(both[1]), unit_of(both[2])
         return unit or inner, step if scale is None else scale
     if (number := re.match(rf"{NUMERAL} *", text)) and (known := ucum(text[number.end() :])):
-        return known, fraction(number[0])  # such as `0.1 km/h`, which is no quotient
+        return known, fraction(number[0])  # the slash in `0.1 km/h` is not a division
     found = _UNIT.fullmatch(text)
     if found is None:
-        is_short = len(text) <= _LONGEST and not text[:1].isdecimal()
+        is_short = len(text) <= _MAX_UNIT_LENGTH and not text[:1].isdecimal()
         return ucum(text) or (text if is_short else None), None
     before, unit, behind = found.groups()
     if before and not unit.strip() and re.fullmatch(_STEP, before) is None:
-        return None, None  # such as the 255 of a column beside it
+        return None, None  # a stray number from an adjacent column, such as 255
     factor = None if before is None else fraction(before)
     if behind is not None:
         # `V*10` and `V/10` both mean that the register holds ten times the volts.
         factor = 1 / fraction(behind) if fraction(behind) else None
     unit = unit.strip()
-    # In plain text, a remark may follow at once: `0.1V Line voltage`.
+    # In plain text, a comment may follow immediately: `0.1V Line voltage`.
     first = ucum(unit) or ucum(unit.partition(" ")[0])
-    return first or (unit if 0 < len(unit) <= _LONGEST else None), factor or None
+    return first or (unit if 0 < len(unit) <= _MAX_UNIT_LENGTH else None), factor or None
 
 
 Scaling: TypeAlias = Literal["times", "by", "power", "digits"]
-"""What the numbers of a column of factors do to what a register holds: it is multiplied or divided
-by them, they are powers of ten, or the number of digits behind the point."""
+"""How to apply the numbers in a scale column to the raw value: as a multiplier, a divisor, a power
+of ten, or a number of decimal places."""
 
-# Units of which no device has steps of 10 or more.
-SMALL: Final = frozenset({"V", "A", "Hz", "Cel", "%", "bar", "K"})
+# Units that no device reports with a resolution of 10 or coarser.
+FINE_RESOLUTION_UNITS: Final = frozenset({"V", "A", "Hz", "Cel", "%", "bar", "K"})
 
 
-# How C prints a value: `%.1fV` has one digit behind the point.
-PRINTED: Final = re.compile(r"%(?:\.([0-9]))?[dfux].*", re.IGNORECASE)
+# A printf format: `%.1fV` means one decimal place.
+PRINTF_FORMAT: Final = re.compile(r"%(?:\.([0-9]))?[dfux].*", re.IGNORECASE)
 
 
 def scale_of(text: str, scaling: Scaling = "times") -> Fraction | None:
-    """Return the factor of a register, such as `0.1`, `1/10`, `x10` or `scale(0.1)`; None for none.
+    """Parse a scale factor such as `0.1`, `1/10`, `x10` or `scale(0.1)`, or return None.
 
-    `scaling` is what a plain number does.
+    `scaling` specifies how to interpret a bare number.
     """
     plain = text.lower().replace(" ", "").replace("×", "x").replace("÷", "/").strip("*x()")
     if re.fullmatch(rf"-?{NUMERAL}e[-+]?[0-9]{{1,2}}", plain):  # as spreadsheets write 0.00001
@@ -160,9 +160,9 @@ def scale_of(text: str, scaling: Scaling = "times") -> Fraction | None:
     if quotient := re.fullmatch(rf"(?:1|value|x|raw)?/({NUMERAL})", plain):
         by = fraction(quotient[1])
         return 1 / by if by else None
-    if digits := re.fullmatch(r"fix([0-9])", plain) or PRINTED.fullmatch(plain):
+    if digits := re.fullmatch(r"fix([0-9])", plain) or PRINTF_FORMAT.fullmatch(plain):
         return Fraction(1, 10 ** int(digits[1] or 0))
-    if plain == "temp":  # the same maker's temperatures have one digit behind the point
+    if plain == "temp":  # the vendor that writes FIXn uses TEMP for one decimal place
         return Fraction(1, 10)
     product = re.fullmatch(rf"(?:scale\(|(?:value|x|raw)\*)(-?{NUMERAL})\)?", plain)
     if product or re.fullmatch(f"-?{NUMERAL}", plain):
@@ -180,9 +180,9 @@ _EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_WORD}")
 
 
 def step_in(text: str) -> tuple[str, Fraction, str | None] | None:
-    """Find the scale that a sentence names: its words, the scale and the unit.
+    """Find a scale in prose, and return the matching text, the scale and the unit.
 
-    Such as `temperature in 0.1 °C`, `Unit: 0.1V` or `Value weight: Volt*10`.
+    Examples are `temperature in 0.1 °C`, `Unit: 0.1V` and `Value weight: Volt*10`.
     """
     for found in _STEPS.finditer(text):
         if (unit := ucum(found[2])) is not None:
@@ -197,10 +197,10 @@ def step_in(text: str) -> tuple[str, Fraction, str | None] | None:
 
 
 def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
-    """Find the scale of an example, such as `325 = 32.5 °C`, or `Factor 1000`; as `step_in`."""
+    """Like `step_in`, but infer the scale from text such as `325 = 32.5 °C` or `Factor 1000`."""
     examples = [each for each in _EXAMPLES.finditer(text) if int(each[1]) and ucum(each[3])]
     ratios = {fraction(each[2]) / int(each[1]) for each in examples} - {Fraction(0)}
-    if len(ratios) == 1 and max(ratios) < 1:  # else these are states, such as `1 = 16 A`
+    if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
         return examples[0][0], ratios.pop(), ucum(examples[0][3])
     if weight := re.search(r"\b[Ff]a[ck]tor:? ?(10+)\b", text):
         return weight[0], Fraction(1, int(weight[1])), None
@@ -208,7 +208,7 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
 
 
 def fraction(text: str) -> Fraction:
-    """Return a number, which may have a decimal comma."""
+    """Parse a number that may have a decimal comma."""
     return Fraction(text.replace(",", "."))
 
 
@@ -216,17 +216,17 @@ def fraction(text: str) -> Fraction:
 
 
 def name_of(text: str) -> str:
-    """Name a mapping by its description: `Voltage L1 [V]` is `voltage_l1`."""
+    """Derive a mapping name from a description: `Voltage L1 [V]` becomes `voltage_l1`."""
     text = re.sub(r"\([^)]*\)|\[[^\]]*\]", " ", text) or text
     text = re.split(r" [;:=] |: ", text)[0]
     name = re.sub(r"\W+", "_", text.lower()).strip("_")
     return f"value_{name}" if name[:1].isdigit() else name[:60].rstrip("_")
 
 
-_NEXT: Final = r"(0x[0-9a-fA-F]+|[0-9]{1,5})\s*[:=\-–]\s*"
-# A comma may stand in the name of a state.
+_STATE_PREFIX: Final = r"(0x[0-9a-fA-F]+|[0-9]{1,5})\s*[:=\-–]\s*"
+# A state's label may contain a comma.
 _STATE: Final = re.compile(
-    rf"(?<![\w.]){_NEXT}([^\W\d][^;=|]*?)(?=\s*(?:[;|]|$)|\s*[,\s]\s*{_NEXT}[^\W\d])"
+    rf"(?<![\w.]){_STATE_PREFIX}([^\W\d][^;=|]*?)(?=\s*(?:[;|]|$)|\s*[,\s]\s*{_STATE_PREFIX}[^\W\d])"
 )
 _FLAG: Final = re.compile(
     r"\bbit ?([0-9]{1,2})\s*([:=\-–]?)\s*(?!bit)([^\W\d][^;,=|]*?)(?=\s*(?:[;,|]|$|bit ?[0-9]))",
@@ -235,24 +235,25 @@ _FLAG: Final = re.compile(
 
 
 def states_of(text: str) -> dict[int, str]:
-    """Find the states that a cell lists by number, such as `0: off; 1: on`; one is no list."""
+    """Parse an enumeration of at least two entries, such as `0: off; 1: on`."""
     states = {
         (int(number, 0 if "x" in number else 10), name.strip(" /"))
         for number, name, _ in _STATE.findall(text)
     }
     found = dict(sorted(states))
-    return found if 1 < len(found) == len(states) and not bits_in(text) else {}
+    return found if 1 < len(found) == len(states) and not mentions_bits(text) else {}
 
 
-def bits_in(text: str) -> bool:
-    """Say whether a text speaks of single bits."""
+def mentions_bits(text: str) -> bool:
+    """Return whether `text` mentions individual bits."""
     return re.search(r"\bbits? ?[0-9]", text, re.IGNORECASE) is not None
 
 
 def flags_of(text: str) -> dict[int, str]:
-    """Find the bits that a cell lists, such as `Bit0: alarm; Bit1: running`.
+    """Parse a list of bit flags, such as `Bit0: alarm; Bit1: running`.
 
-    None if it lists a bit twice, as for two bytes, or if one bit stands in a sentence.
+    The result is empty if a bit is listed twice (as for two bytes), or if a single bit is merely
+    mentioned in a sentence.
     """
     found = [(int(number), name) for number, _, name in _FLAG.findall(text) if int(number) < 64]
     flags = {number: name.strip(" /") for number, name in found}
@@ -261,7 +262,7 @@ def flags_of(text: str) -> dict[int, str]:
 
 
 def missing_of(text: str) -> int | None:
-    """Find the number that means that there is no value, as in `0xFFFF = invalid`."""
+    """Find the sentinel for a missing value, as in `0xFFFF = invalid`."""
     found = re.search(
         r"(0x[0-9a-f]{2,16})\W{0,5}(?:means |is )?"
         r"(?:invalid|not (?:avail|impl|valid|supp)|nan\b|n/a)",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a table means, in the names and units that profiles have in common."""
+"""Normalizes imported names and units to the vocabulary that the profiles share."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
 
 
 def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]:
-    """Give the common names of those that surely mean the same; the others stay as they are.
+    """Replace each name with its standard name where that is unambiguous.
 
-    The unit of each name helps: `power` without watts may be a switch.
+    The unit must match too, because a `power` that is not in watts may be an on/off switch.
     """
     found = [_common(name, unit) for name, unit in zip(names, units, strict=True)]
     return [
@@ -39,7 +39,7 @@ def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]
 
 
 def _common(name: str, unit: str | None) -> str | None:
-    """Find the common name for `total_import_kwh` or `phase_1_line_to_neutral_volts`."""
+    """Return the standard name for `total_import_kwh` or `phase_1_line_to_neutral_volts`."""
     found = usual_words(name)
     if found is None or found.part is not None:
         return None
@@ -49,10 +49,10 @@ def _common(name: str, unit: str | None) -> str | None:
 
 
 def common_units(name: str, options: dict[str, Any]) -> None:
-    """Give a mapping with a common name the unit that goes with it: W.h for kW.h."""
+    """Convert a mapping with a standard name to its standard unit in place, as kW.h to W.h."""
     known = meaning(name)
     if known is not None and known.quantity.startswith("energy"):
-        options.setdefault("missing", 0)  # many devices say 0 of their total while they sleep
+        options.setdefault("missing", 0)  # many devices report a total of 0 while asleep
     unit, factor = _PREFIXED.get(options.get("unit", ""), (None, Fraction(1)))
     if known is None or unit is None or QUANTITIES[known.quantity].unit != unit:
         return

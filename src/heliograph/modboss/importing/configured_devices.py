@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices as other programs' configurations describe them.
+"""The common model for devices imported from other tools' configuration files.
 
-Each program has a module with one function, `read(text, path)`. It returns the file's devices, or
-None if the file is not of that program. A fault in a file of that program is a `TableError` with
-the line and the fix.
+Each tool has a module with a single function, `read(text, path)`. It returns the file's devices,
+or None if the file doesn't belong to that tool. If the file belongs to the tool but is invalid, it
+raises `TableError` with the line number and a suggested fix.
 
-A reader makes a `Collected` for each device, and calls `take` for each value that it can express
-and `leave_out` for each that it cannot. Both want the line of the value. `placed_yaml.read_yaml`
-keeps the lines of YAML.
+An importer creates a `Collected` for each device, and then calls `take` for each supported value
+and `leave_out` for each unsupported one. Both need the value's line number, which
+`placed_yaml.read_yaml` preserves for YAML.
 """
 
 from __future__ import annotations
@@ -24,46 +24,46 @@ from heliograph.modboss.importing.cells import ucum
 from heliograph.modboss.importing.proposed_device_file import device_file
 from heliograph.modboss.schemas.schema import Schema
 
-_CASED: Final = {"mS": "mS", "pA": "pA"}
-"""Units that `ucum` takes for others, since tables mix small and capital letters."""
+_CASE_SENSITIVE_UNITS: Final = {"mS": "mS", "pA": "pA"}
+"""Case-sensitive units that `ucum` would misread, because it ignores case."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfiguredDevice:
-    """A device as another program's configuration describes it."""
+    """A device imported from another tool's configuration."""
 
     name: str
-    """A name for its device file and its entry in a gateway's file."""
+    """The name of its device file and of its entry in a gateway configuration."""
     address: str | None
-    """As `transport_from_url` takes it: `tcp://host:port`; None if the file does not say."""
+    """A URL for `transport_from_url`, such as `tcp://host:port`, or None if unspecified."""
     unit: int | None
     mappings: Sequence[dict[str, Any]]
-    """As `Schema.from_mappings` takes them. None can be written."""
+    """Arguments for `Schema.from_mappings`. All mappings are read-only."""
     options: dict[str, Any]
     """The options of the schema."""
     intervals: Mapping[str, float]
-    """Name of a mapping -> seconds between two readings, as far as the file says so.
+    """The polling interval in seconds by mapping name, where the file specifies one.
 
-    It is infinite for a value that the other program does not poll.
+    It is infinite for a value that the other tool does not poll.
     """
     left_out: Sequence[str]
-    """What a device file cannot express, such as `line 12: Power: a template, which ...`."""
+    """What a device file cannot express, each with its line number and the reason."""
     remarks: Sequence[str] = ()
-    """What a person should look at."""
+    """Notes for the user to review."""
 
     def dumps(self) -> str:
-        """Write the device file, in YAML."""
+        """Return the device file as YAML."""
         remarks = [f"To check: {each}" for each in self.remarks]
         remarks += [f"Left out: {each}" for each in self.left_out]
         options = {**self.options}
-        if self.unit is not None:  # without it, `modbus read --schema` would ask unit 1
+        if self.unit is not None:  # otherwise, `modbus read --schema` would query unit 1
             options["connection"] = {**options.get("connection", {}), "unit": self.unit}
         return device_file(self.name, remarks, options, self.mappings)
 
 
 @dataclass(slots=True)
 class Collected:
-    """Collects what a configuration says of one device."""
+    """A builder that collects one device's settings and mappings."""
 
     name: str
     address: str | None = None
@@ -78,16 +78,14 @@ class Collected:
     _places: set[tuple[str, int]] = field(default_factory=set)
 
     def take(self, line: int, mapping: dict[str, Any], every: float | None = None) -> str | None:
-        """Add a value: `name`, `type`, `address`, `codec` and other options of a mapping.
+        """Add a mapping, and return its final name, or None if it is invalid and was skipped.
 
-        Returns the name that it has now, or None if it was left out.
-
-        A name that is there already gets a number, and a value whose registers another one has,
-        `shared`. A unit becomes that of UCUM. What a schema refuses is left out.
+        A duplicate name gets a numeric suffix, a mapping that overlaps another is marked `shared`,
+        and the unit is converted to UCUM. `every` is the polling interval in seconds.
         """
         called = mapping["name"]
         if unit := mapping.get("unit"):
-            mapping = {**mapping, "unit": _CASED.get(unit) or ucum(unit) or unit}
+            mapping = {**mapping, "unit": _CASE_SENSITIVE_UNITS.get(unit) or ucum(unit) or unit}
         numbered = (called if number == 1 else f"{called} {number}" for number in count(1))
         name = next(each for each in numbered if each not in self._names)
         mapping = {**mapping, "name": name}
@@ -107,24 +105,24 @@ class Collected:
             self.intervals[name] = every
         return name
 
-    def answers_as(self, line: int, unit: Any) -> None:
-        """Take the device's id, or say that it is none."""
+    def set_unit_id(self, line: int, unit: Any) -> None:
+        """Set the device's unit ID, or add a remark if the ID is invalid."""
         if type(unit) is int and 0 <= unit <= 255:
             self.unit = unit
         elif unit is not None:
-            self.remarks.append(f"line {line}: its id is {unit!r}; it must be from 0 to 255")
+            self.remarks.append(f"line {line}: invalid unit ID {unit!r}; expected 0 to 255")
 
-    def waits(self, **seconds: float | None) -> None:
-        """Take the times that the file gives, by their keys in a device file's `connection`."""
+    def set_timing(self, **seconds: float | None) -> None:
+        """Set timeouts and delays, named by their keys in a device file's `connection`."""
         if given := {key: each for key, each in seconds.items() if each}:
             self.options["connection"] = given
 
     def leave_out(self, line: int, what: str, why: str) -> None:
-        """Say what a device file cannot express: which value or key, and why."""
+        """Record a value or key that a device file cannot express, and the reason."""
         self.left_out.append(f"line {line}: {what}: {why}")
 
     def device(self) -> ConfiguredDevice:
-        """Return all of it. The name gets the letters that a gateway's file allows."""
+        """Build the device, reducing its name to characters that a gateway file allows."""
         plain = unicodedata.normalize("NFKD", self.name).encode("ascii", "ignore").decode()
         return ConfiguredDevice(
             re.sub(r"[^A-Za-z0-9]+", "-", plain).strip("-").lower() or "device",
@@ -139,7 +137,7 @@ class Collected:
 
 
 def distinct_names(paths: Sequence[tuple[str, ...]]) -> list[str]:
-    """Name values by the last part of their paths; those of one name by what differs, too.
+    """Name each value by the last part of its path, adding the parts that resolve duplicates.
 
     `("grid", "power")` and `("battery", "power")` become `grid power` and `battery power`.
     """
@@ -149,10 +147,10 @@ def distinct_names(paths: Sequence[tuple[str, ...]]) -> list[str]:
     names = []
     for path in paths:
         others = alike[path[-1]]
-        telling = [
+        distinguishing = [
             part
             for at, part in enumerate(path[:-1])
             if any(other[at : at + 1] != (part,) for other in others)
         ]
-        names.append(" ".join([*telling, path[-1]]))
+        names.append(" ".join([*distinguishing, path[-1]]))
     return names

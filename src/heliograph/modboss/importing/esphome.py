@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the `modbus_controller` components of ESPHome.
+"""Imports ESPHome's `modbus_controller` components.
 
-What the words mean: https://esphome.io/components/modbus_controller/
+Reference: https://esphome.io/components/modbus_controller/
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 _PLATFORM: Final = "modbus_controller"
-_KINDS: Final = {
+_OBJECT_TYPES: Final = {
     "holding": "holding_register",
     "read": "input_register",
     "input": "input_register",
@@ -43,13 +43,13 @@ _TYPES: Final = {
     "S_QWORD": ("int64", 4),
     "FP32": ("float32", 2),
 }
-"""Value type -> codec and registers."""
+"""Value type -> (codec, register count)."""
 _SWAPPED: Final = {(1, "_S"): "byte_order", (2, "_R"): "word_order", (4, "_R"): "word_order"}
-"""The registers of a value type, and an ending that it may have -> the order that is reversed."""
-_SECONDS: Final = {"ms": 0.001, "milli": 0.001, "s": 1, "min": 60, "h": 3600, "d": 86400}
-"""How a unit of time begins -> its seconds."""
-# Filters that decide when a value is sent on, or that smooth it; what a register says stays true.
-_PASSING: Final = frozenset(
+"""(Register count, value type suffix) -> the order that the suffix reverses."""
+_SECONDS_PER_UNIT: Final = {"ms": 0.001, "milli": 0.001, "s": 1, "min": 60, "h": 3600, "d": 86400}
+"""Time unit prefix -> seconds."""
+# Filters that only throttle or smooth values, so the raw register is still valid without them.
+_IGNORABLE_FILTERS: Final = frozenset(
     {
         *("throttle", "delta", "debounce", "heartbeat", "timeout", "skip_initial", "filter_out"),
         *("median", "quantile", "min", "max", "sliding_window_moving_average", "throttle_average"),
@@ -62,11 +62,11 @@ _FORMULA: Final = re.compile(r"\s*return\s*\(?\s*x\s*([*/+-])\s*(\d+\.?\d*|\.\d+
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
-    """Return the devices of a file; None if ESPHome reads none of Modbus there."""
+    """Return a file's devices, or None if it is not an ESPHome Modbus configuration."""
     if path.suffix.lower() not in {".yaml", ".yml"} or _PLATFORM not in text:
         return None
     top = read_yaml(text, path)
-    if isinstance(top, Items):  # what `sensor: !include sensors.yaml` names
+    if isinstance(top, Items):  # the target of `sensor: !include sensors.yaml`
         items, top = top, Table(1)
         top["sensor"] = items
     if not isinstance(top, Table):
@@ -79,7 +79,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         device = devices.setdefault(controller, _Device(Collected(controller), None))
         name = _name(item, component)
         if component not in _READERS:
-            why = "it is only written, and an import writes nothing"
+            why = "it is write-only, and imports are read-only"
             device.made.leave_out(item.line, name, why)
             continue
         try:
@@ -91,8 +91,8 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         every = None if device.every is None else device.every * skip
         device.made.take(item.line, mapping, every)
     for device in [*devices.values()][:1]:
-        for line, what in _elsewhere(top):
-            device.made.leave_out(line, what, "another file has it; import that by itself")
+        for line, what in _includes(top):
+            device.made.leave_out(line, what, "it is in another file; import that separately")
         for component, item in _items(top, "template", "copy"):
             if component.endswith("sensor"):
                 why = "ESPHome computes it from other values"
@@ -105,7 +105,7 @@ def _name(item: Table, component: str) -> str:
 
 
 class _Device:
-    """A device, and the seconds between two readings; None if the file does not say."""
+    """A device and its polling interval in seconds, which is None if unknown."""
 
     def __init__(self, made: Collected, every: float | None) -> None:
         self.made = made
@@ -113,7 +113,7 @@ class _Device:
 
 
 def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
-    """Put in the values of `substitutions`: `${name}` or `$name`."""
+    """Expand `${name}` and `$name` in place, using the values of `substitutions`."""
 
     def put(value: Any) -> Any:
         if isinstance(value, str) and "$" in value:
@@ -143,15 +143,15 @@ def _controllers(top: Table) -> dict[str, _Device]:
             made.unit = each.whole("address") or 1
         except UnknownValueError as error:
             made.remarks.append(f"line {error.line}: {error}; add the unit to the gateway's file")
-        made.waits(spacing=_seconds(each.get("command_throttle")))
-        made.remarks.append(_line(top, each))
+        made.set_timing(spacing=_seconds(each.get("command_throttle")))
+        made.remarks.append(_serial_line_remark(top, each))
         every = each.get("update_interval", "60s")
         found[name] = _Device(made, math.inf if every == "never" else _seconds(every))
     return found
 
 
-def _line(top: Table, controller: Table) -> str:
-    """Say how to reach the serial line that ESPHome's board is connected to."""
+def _serial_line_remark(top: Table, controller: Table) -> str:
+    """Return a remark on how to reach the serial line that the ESPHome board is wired to."""
     uarts = top.get("uart")
     options = []
     for uart in uarts if isinstance(uarts, Items) else [uarts]:
@@ -168,15 +168,15 @@ def _line(top: Table, controller: Table) -> str:
 
 
 def _items(top: Table, *platforms: str) -> Iterator[tuple[str, Table]]:
-    """Find all components of these platforms."""
+    """Yield all components that use one of these platforms."""
     for component, given in top.items():
         for item in given if isinstance(given, Items) else [given]:
             if isinstance(item, Table) and item.get("platform") in platforms:
                 yield component, item
 
 
-def _elsewhere(top: Table) -> Iterator[tuple[int, str]]:
-    """Find what other files have: packages, and components that are included."""
+def _includes(top: Table) -> Iterator[tuple[int, str]]:
+    """Yield the packages and included components, which are defined in other files."""
     for key in [key for key in top if key in {"packages", "<<", _PLATFORM, *_READERS}]:
         value = top[key]
         if isinstance(value, Tagged):
@@ -190,11 +190,11 @@ def _elsewhere(top: Table) -> Iterator[tuple[int, str]]:
                 yield value.line_of(name), f"the package {name}"
 
 
-# -- What an item means ---------------------------------------------------------------------------
+# -- Component types ------------------------------------------------------------------------------
 
 
 def _sensor(item: Table, device: Collected, name: str) -> dict[str, Any]:
-    """Describe a number: what ESPHome reads, through its lambda and its filters."""
+    """Convert a sensor, folding its lambda and filters into a scale and an offset."""
     scale, offset = _formula(item, "lambda", Fraction(1), Fraction(0))
     for key, each in _filters(item, device, name, "multiply", "offset", "lambda"):
         if key == "multiply":
@@ -208,22 +208,22 @@ def _sensor(item: Table, device: Collected, name: str) -> dict[str, Any]:
 
 
 def _filters(item: Table, device: Collected, name: str, *known: str) -> list[tuple[str, Table]]:
-    """Return the known filters in their order; another one that changes the value is an error."""
+    """Return the `known` filters in order. Raise if any other filter transforms the value."""
     given, found = item.get("filters") or [], []
-    for each in given if isinstance(given, list) else [given]:  # a single one needs no list
+    for each in given if isinstance(given, list) else [given]:  # one filter needs no list
         key = next(iter(each), "") if isinstance(each, Table) else str(each)
         line = each.line if isinstance(each, Table) else item.line_of("filters")
         if key in known and isinstance(each, Table):
             found.append((key, each))
-        elif key in _PASSING:
-            device.leave_out(line, f"{name}: the filter {key}", "values arrive without it")
+        elif key in _IGNORABLE_FILTERS:
+            device.leave_out(line, f"{name}: the filter {key}", "values are reported unfiltered")
         else:
-            raise UnknownValueError(line, f"the filter {key} makes another value of it")
+            raise UnknownValueError(line, f"the filter {key} transforms the value")
     return found
 
 
 def _number(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
-    """Describe what can be set; ESPHome divides by `multiply` where it reads."""
+    """Convert a number component. On reads, ESPHome divides by `multiply`."""
     factor = _fraction(item, "multiply") if "multiply" in item else Fraction(1)
     if not factor:
         raise UnknownValueError(item.line_of("multiply"), "multiply is 0")
@@ -235,15 +235,15 @@ def _scaled(item: Table, scale: Fraction, offset: Fraction, unit: Any) -> dict[s
     if not scale:
         raise UnknownValueError(item.line, "it is multiplied by 0")
     options: dict[str, Any] = {"unit": str(unit)} if unit else {}
-    for key, value, usual in (("scale", scale, 1), ("offset", offset, 0)):
-        if value != usual:
+    for key, value, default in (("scale", scale, 1), ("offset", offset, 0)):
+        if value != default:
             options[key] = int(value) if value.denominator == 1 else float(value)
     return {**_register(item), **options}
 
 
 def _binary(item: Table, device: Collected, name: str) -> dict[str, Any]:
-    """Describe a state: a coil, or whether any bit of the mask is set."""
-    _no_lambda(item)
+    """Convert a binary state: a single bit, or whether any bit of a mask is set."""
+    _reject_lambda(item)
     _filters(item, device, name)
     if item.get("inverted"):
         raise UnknownValueError(item.line_of("inverted"), "it is on while its bit is 0")
@@ -254,14 +254,14 @@ def _binary(item: Table, device: Collected, name: str) -> dict[str, Any]:
     if mask.bit_count() == 1:
         return {**place, "bit": mask.bit_length() - 1}
     codec = _masked("uint16", 1, mask, item)
-    why = "it is on if any of several bits is set; they arrive as a number, which is 0 for off"
+    why = "it is on if any of several bits is set; they are reported as a number, where 0 is off"
     device.leave_out(item.line_of("bitmask"), f"{name}: the state", why)
     return {**place, **codec}
 
 
 def _select(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
-    """Describe a choice by the names of its numbers."""
-    _no_lambda(item)
+    """Convert a select component to an enum."""
+    _reject_lambda(item)
     options = item.get("optionsmap")
     if not isinstance(options, Table):
         raise UnknownValueError(item.line_of("optionsmap"), "it has no optionsmap")
@@ -270,8 +270,8 @@ def _select(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
 
 
 def _text(item: Table, device: Collected, name: str) -> dict[str, Any]:
-    """Describe a text, or the bytes that ESPHome shows in hexadecimal digits."""
-    _no_lambda(item)
+    """Convert a text sensor to a string, or to bytes if ESPHome displays it in hexadecimal."""
+    _reject_lambda(item)
     _filters(item, device, name)
     size = item.whole("response_size") or 2 * (item.whole("register_count") or 1)
     encoding = str(item.get("raw_encode", "ANSI")).upper()
@@ -280,7 +280,7 @@ def _text(item: Table, device: Collected, name: str) -> dict[str, Any]:
             item.line_of("response_size"), f"it has half a register, {size} bytes"
         )
     if encoding not in {"ANSI", "NONE", "HEXBYTES"}:
-        text = f"raw_encode is {encoding}, which a device file cannot say"
+        text = f"raw_encode is {encoding}, which device files don't support"
         raise UnknownValueError(item.line_of("raw_encode"), text)
     codec = "bytes" if encoding == "HEXBYTES" else "text"
     return {**_place(item, ""), "codec": codec, "count": size // 2}
@@ -300,44 +300,46 @@ _READERS: Final[dict[str, Callable[[Table, Collected, str], dict[str, Any]]]] = 
 
 
 def _register(item: Table) -> dict[str, Any]:
-    """Describe where a number is, and how it is encoded."""
+    """Return the address and encoding of a numeric item."""
     kind = str(item.get("value_type", "U_WORD")).upper()
     codec, size = _TYPES.get(re.sub("_[RS]$", "", kind), (None, 0))
     swapped = _SWAPPED.get((size, kind[-2:]))
     if codec is None or (kind not in _TYPES and swapped is None):
-        text = f"value_type is {kind}, whose bytes only a lambda understands"
+        text = f"value_type is {kind}, which only a lambda can decode"
         raise UnknownValueError(item.line_of("value_type"), text)
     place = _place(item, "holding")
     if not place["type"].endswith("register"):
-        raise UnknownValueError(item.line_of("register_type"), "it makes a number of several bits")
+        raise UnknownValueError(
+            item.line_of("register_type"), "it combines several bits into a number"
+        )
     mask = item.whole("bitmask")
     order = {swapped: "little"} if swapped else {}
-    if mask is None or size == 4:  # ESPHome takes no notice of it there
+    if mask is None or size == 4:  # ESPHome ignores the mask of a 64-bit value
         return {**place, "codec": codec, **order}
     return {**place, **_masked(codec, size, mask, item), **order}
 
 
 def _masked(codec: str, size: int, mask: int, item: Table) -> dict[str, Any]:
-    """Describe neighbouring bits, which are shifted to the right."""
+    """Convert a mask of contiguous bits to a bit field."""
     mask &= (1 << 16 * size) - 1
     last = mask.bit_length() - 1
     if mask == (1 << 16 * size) - 1:
         return {"codec": codec}
     first = last + 1 - mask.bit_count()
     if not mask or codec == "float32" or mask >> first << first != mask:
-        text = f"bitmask is {mask:#x}, and a device file has neighbouring bits of an integer"
+        text = f"bitmask is {mask:#x}, but only contiguous bits of an integer are supported"
         raise UnknownValueError(item.line_of("bitmask"), text)
     return {"bit": first if first == last else (first, last), "count": size}
 
 
-def _place(item: Table, usual: str) -> dict[str, Any]:
+def _place(item: Table, default: str) -> dict[str, Any]:
     for key in ("custom_command", "custom_pdu"):
         if key in item:
-            raise UnknownValueError(item.line_of(key), "it sends a request of its own")
+            raise UnknownValueError(item.line_of(key), "it sends a custom request")
     if isinstance(item.get("<<"), Tagged):
-        raise UnknownValueError(item.line_of("<<"), f"another file has more of it: {item['<<']}")
-    said = item.get("register_type", usual)
-    kind, address = _KINDS.get(str(said)), item.whole("address")
+        raise UnknownValueError(item.line_of("<<"), f"part of it is in another file: {item['<<']}")
+    declared = item.get("register_type", default)
+    kind, address = _OBJECT_TYPES.get(str(declared)), item.whole("address")
     if kind is None or address is None:
         key = "register_type" if kind is None else "address"
         raise UnknownValueError(item.line_of(key), f"{key} is {item.get(key)}")
@@ -345,24 +347,24 @@ def _place(item: Table, usual: str) -> dict[str, Any]:
     offset = item.whole(key) or 0
     if kind.endswith("register"):
         if offset % 2:
-            raise UnknownValueError(item.line_of(key), "it begins within a register")
+            raise UnknownValueError(item.line_of(key), "it starts in the middle of a register")
         offset //= 2
     return {"type": kind, "address": address + offset}
 
 
-def _no_lambda(item: Table) -> None:
+def _reject_lambda(item: Table) -> None:
     if "lambda" in item:
-        raise UnknownValueError(item.line_of("lambda"), "a lambda makes its value")
+        raise UnknownValueError(item.line_of("lambda"), "its value is computed by a lambda")
 
 
 def _formula(item: Table, key: str, scale: Fraction, offset: Fraction) -> tuple[Fraction, Fraction]:
-    """Add what a lambda does, if it only scales."""
+    """Fold a lambda into the scale and offset. Only simple arithmetic on `x` is supported."""
     if key not in item:
         return scale, offset
     code = item[key].value if isinstance(item[key], Tagged) else item[key]
     found = _FORMULA.fullmatch(str(code))
     if found is None or not (number := Fraction(found[2])):
-        raise UnknownValueError(item.line_of(key), "a lambda makes its value")
+        raise UnknownValueError(item.line_of(key), "its value is computed by a lambda")
     if found[1] in "*/":
         factor = number if found[1] == "*" else 1 / number
         return scale * factor, offset * factor
@@ -374,5 +376,5 @@ def _fraction(item: Table, key: str) -> Fraction:
 
 
 def _seconds(text: Any) -> float | None:
-    found = re.fullmatch(rf"([0-9.]+) *({'|'.join(_SECONDS)})[a-z]*", str(text))
-    return None if found is None else float(found[1]) * _SECONDS[found[2]]
+    found = re.fullmatch(rf"([0-9.]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
+    return None if found is None else float(found[1]) * _SECONDS_PER_UNIT[found[2]]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Durations such as `1m30s`, as programs in Go have them in their configurations."""
+"""Parses Go duration strings, such as `1m30s`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _PART: Final = re.compile(r"(\d+(?:\.\d*)?|\.\d+)(h|ms|m|s|us|µs|ns)")
 
 
 def seconds_in(duration: Any) -> float | None:
-    """Return the seconds of a duration; None if it is none."""
+    """Return a duration in seconds, or None if it is not a valid duration string."""
     if not isinstance(duration, str) or not re.fullmatch(f"(?:{_PART.pattern})+", duration):
         return None
     return sum(float(number) * _UNITS[unit] for number, unit in _PART.findall(duration))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds out what columns mean, by the words in their headings and by what stands below them."""
+"""Header detection: classifies a register table's columns by their headings and contents."""
 
 from __future__ import annotations
 
@@ -7,14 +7,19 @@ import re
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from heliograph.modboss.importing.cells import (
+    FINE_RESOLUTION_UNITS,
     NUMERAL,
-    SMALL,
     fraction,
+    is_numeric,
     is_unit,
-    numbers_of,
     unit_of,
 )
-from heliograph.modboss.importing.register_types import is_access, is_kind, is_type, kind_of
+from heliograph.modboss.importing.register_types import (
+    is_access,
+    is_object_type,
+    is_type,
+    parse_object_type,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -37,14 +42,14 @@ Role: TypeAlias = Literal[
     "description",
     "notes",
 ]
-"""What a column says of a register; `last` is its last address."""
+"""The property of a register that a column holds. `last` is the end address."""
 
 Columns: TypeAlias = "dict[Role, list[int]]"
-"""The places of each kind of column, from 0; the first one that is not empty counts."""
+"""Zero-based column indexes by role. The first non-empty cell of a role is used."""
 
-# English, German, French, Spanish, Italian, Portuguese, Dutch, Chinese. A heading has the first
-# role whose words it has.
-_WORDS: Final[dict[Role, str]] = {
+# Keywords in English, German, French, Spanish, Italian, Portuguese, Dutch and Chinese. A heading
+# gets the first role that matches.
+_KEYWORDS: Final[dict[Role, str]] = {
     "last": r"^end|last (reg|addr)|addr end",
     "function": r"function ?(code)?s?$|^function|^fc\b|^f\.? ?code|register ?type|object ?type|"
     r"funktion|^table$|功能码",
@@ -70,55 +75,55 @@ _WORDS: Final[dict[Role, str]] = {
     "notes": r"erläut|detail|note|remark|comment|bemerk|range|scope|wert|value|"
     r"info|anmerk|observ|example|status|备注|范围|定义",
 }
-_ROLES: Final = {role: re.compile(words, re.IGNORECASE) for role, words in _WORDS.items()}
-# Headings of what says nothing of how a register is read.
-_OTHERS: Final = re.compile(
+_ROLES: Final = {role: re.compile(words, re.IGNORECASE) for role, words in _KEYWORDS.items()}
+# Headings of columns that are irrelevant to reading a register.
+_IRRELEVANT: Final = re.compile(
     r"hi(gh)? ?byte|lo(w)? ?byte|^is |path$|\b(min|max|default|initial|original)\b", re.IGNORECASE
 )
-_COUNTERS: Final = re.compile(r"n[or]\.?|#|index", re.IGNORECASE)
+_ROW_NUMBER: Final = re.compile(r"n[or]\.?|#|index", re.IGNORECASE)
 _WIRE: Final = re.compile(r"physical|protocol|wire|pdu|0-based|zero", re.IGNORECASE)
-_LONGEST: Final = 60
-"""Most characters of a heading. Ours to choose; what is longer is a sentence."""
+_MAX_HEADING_LENGTH: Final = 60
+"""Anything longer is assumed to be prose instead of a heading."""
 
-# What the cells of a column show, whatever its heading says: many makers write `Data type` above
-# RO, and `Size` above u32.
-_SHOWN: Final[dict[Role, Callable[[str], bool]]] = {
+# Roles that a column's cells reveal regardless of its heading. Many vendors put RO under
+# `Data type`, or u32 under `Size`.
+_CONTENT_DETECTORS: Final[dict[Role, Callable[[str], bool]]] = {
     "access": is_access,
-    "function": is_kind,
+    "function": is_object_type,
     "type": is_type,
     "unit": is_unit,
 }
 _YES_OR_NO: Final = frozenset({"yes", "no", "y", "n", "x", "true", "false", "ja", "nein"})
-# What most cells below such a heading have to be; `Attribute` may stand above names as well.
-_FITTING: Final[dict[Role, Callable[[str], bool]]] = {
-    "address": lambda text: numbers_of(text) or re.fullmatch("[0-9A-Fa-f]{2,5}", text) is not None,
-    "function": lambda text: kind_of(text) is not None,
+# Checks that most cells must pass to confirm a role. `Attribute`, for example, may also hold names.
+_CONTENT_CHECKS: Final[dict[Role, Callable[[str], bool]]] = {
+    "address": lambda text: is_numeric(text) or re.fullmatch("[0-9A-Fa-f]{2,5}", text) is not None,
+    "function": lambda text: parse_object_type(text) is not None,
     "access": lambda text: is_access(text) or text.lower() in _YES_OR_NO,
 }
-_OF_VALUES: Final = frozenset({"access", "scale", "type", "unit"})
-_NOTHING: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
+_VALUE_ROLES: Final = frozenset({"access", "scale", "type", "unit"})
+_PLACEHOLDERS: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
 
 
-def headings_of(row: list[str], below: list[str]) -> int:
-    """Count the rows that the headings of a table take if they begin here; 0 if these are none.
+def count_header_rows(row: list[str], below: list[str]) -> int:
+    """Return the number of header rows that start at `row`, or 0 if it is not a header.
 
-    The next row, `below`, may go on with the headings.
+    The header may continue in the next row, `below`.
     """
-    if any(numbers_of(cell) for cell in row):
+    if any(is_numeric(cell) for cell in row):
         return 0
     found, next_found = roles_of(row), roles_of(below)
     if "address" in next_found and len(next_found) > len(found):
-        return 0  # this is a title, whatever words it has
+        return 0  # the next row is a better header, so this one is a title
     if "address" not in found or ("name" not in found and len(found) < 3):
         return 0
-    if any("crc" in each.lower() for each in row) and not found.keys() & _OF_VALUES:
-        return 0  # these are the parts of a request
-    goes_on = next_found and any(below) and not any(numbers_of(each) for each in below)
-    return 2 if goes_on and len(roles_of(joined(row, below))) >= len(found) else 1
+    if any("crc" in each.lower() for each in row) and not found.keys() & _VALUE_ROLES:
+        return 0  # this table describes a request frame
+    continues = next_found and any(below) and not any(is_numeric(each) for each in below)
+    return 2 if continues and len(roles_of(joined(row, below))) >= len(found) else 1
 
 
 def joined(row: Sequence[str], below: Sequence[str]) -> list[str]:
-    """Headings that take two rows, as one."""
+    """Merge a two-row header into one row."""
     return [
         top if top == bottom else f"{top} {bottom}".strip()
         for top, bottom in zip(row, below, strict=False)
@@ -126,75 +131,77 @@ def joined(row: Sequence[str], below: Sequence[str]) -> list[str]:
 
 
 def columns_of(headings: list[str], cells: list[list[str]]) -> tuple[Columns, list[int]]:
-    """Find out what each column says; return also the places of those that remain unknown."""
-    said = [[each for each in below if each.lower() not in _NOTHING] for below in cells]
+    """Return the columns by role, and the indexes of the unrecognized columns."""
+    contents = [[each for each in below if each.lower() not in _PLACEHOLDERS] for below in cells]
     named = {at: role for role, places in roles_of(headings).items() for at in places}
-    shown = {at: _shown(below, named.get(at)) for at, below in enumerate(said)}
+    shown = {at: _role_from_content(below, named.get(at)) for at, below in enumerate(contents)}
     found: Columns = {}
-    for at, below in enumerate(said):
+    for at, below in enumerate(contents):
         role = shown[at] or named.get(at)
         if role == "type" and shown[at] != "type" and "type" in shown.values():
-            role = "scale"  # such as FIX2, beside the type
-        if role in _FITTING and not _most(below, _FITTING[role]):
+            role = "scale"  # a format such as FIX2, alongside the real type column
+        if role in _CONTENT_CHECKS and not _majority_match(below, _CONTENT_CHECKS[role]):
             role = "name"
         if role is not None and below:
             found.setdefault(role, []).append(at)
-    # Some manuals have two addresses; the one on the wire leaves no doubt. Its low byte alone is
-    # the same for many values.
-    most = max((len({*said[at]}) for at in found.get("address", [])), default=0)
+    # Some manuals have several address columns. Prefer the protocol address, which is unambiguous,
+    # and avoid a column with many duplicates, which may hold only one byte of the address.
+    most = max((len({*contents[at]}) for at in found.get("address", [])), default=0)
     found.get("address", []).sort(
         key=lambda at: (
-            2 * len({*said[at]}) < most,
+            2 * len({*contents[at]}) < most,
             "modbus" not in headings[at].lower(),
             _WIRE.search(headings[at]) is None,
         )
     )
-    # A column such as `Variable, unit` has `V L1-N`.
+    # A column such as `Variable, unit` holds names such as `V L1-N`.
     variables = [at for at in found.get("unit", []) if "variab" in headings[at].lower()]
-    # Without names, a description or a remark says what a register is.
+    # Without a name column, fall back to the description or the notes.
     others = [variables, found.get("description", []), found.get("notes", [])[:1]]
     found.setdefault("name", next((each for each in others if each), []))
     placed = {at for places in found.values() for at in places}
-    unused = [at for at, below in enumerate(said) if below and headings[at] and at not in placed]
-    return found, [at for at in unused if not _COUNTERS.fullmatch(headings[at])]
+    unused = [
+        at for at, below in enumerate(contents) if below and headings[at] and at not in placed
+    ]
+    return found, [at for at in unused if not _ROW_NUMBER.fullmatch(headings[at])]
 
 
-def _shown(cells: list[str], role: Role | None) -> Role | None:
-    """Find the role that most cells of a column show, if their form tells it."""
+def _role_from_content(cells: list[str], role: Role | None) -> Role | None:
+    """Infer a column's role from the format of most of its cells, if possible."""
     if role in {"address", "name", "scale"}:
         return None
-    for shown, is_one in _SHOWN.items():
-        # W is a unit as well as a right to write, and a remark may be a unit.
+    for shown, matches in _CONTENT_DETECTORS.items():
+        # W means both watts and write access, and a note may look like a unit.
         fits = {"access": role != "unit", "unit": role in {None, "unit"}}.get(shown, True)
         if (
             fits
-            and _most(cells, is_one)
+            and _majority_match(cells, matches)
             and (shown != "access" or re.search("[Rr]", "".join(cells)))
         ):
             return shown
     return None
 
 
-def _most(cells: list[str], is_one: Callable[[str], bool]) -> bool:
-    return 2 * sum(map(is_one, cells)) > len(cells)
+def _majority_match(cells: list[str], matches: Callable[[str], bool]) -> bool:
+    return 2 * sum(map(matches, cells)) > len(cells)
 
 
 def roles_of(row: list[str]) -> Columns:
-    """Find the roles that the words of some headings mean."""
+    """Return the column indexes by role, based on the headings alone."""
     found: Columns = {}
     for at, text in enumerate(row):
         if (role := _role(text)) is not None:
             found.setdefault(role, []).append(at)
     for at in found.get("address", [])[:]:
-        if row[at].lower() == "registers" and len(found["address"]) > 1:  # how many there are
+        if row[at].lower() == "registers" and len(found["address"]) > 1:  # a register count
             found["address"].remove(at)
             found.setdefault("count", []).append(at)
     if "address" not in found:
         ids = [at for at, text in enumerate(row) if re.fullmatch(r"(reg )?id\.?", text.lower())]
         if ids or "offset" in found:
             found["address"] = ids or found.pop("offset")
-        elif found.keys() >= {"name", "unit"}:  # some makers number rows by their addresses
-            numbers = [at for at, text in enumerate(row) if _COUNTERS.fullmatch(text)]
+        elif found.keys() >= {"name", "unit"}:  # some vendors use the address as the row number
+            numbers = [at for at, text in enumerate(row) if _ROW_NUMBER.fullmatch(text)]
             found |= {"address": numbers} if numbers else {}
     return found
 
@@ -202,23 +209,28 @@ def roles_of(row: list[str]) -> Columns:
 def _role(text: str) -> Role | None:
     # `Register_NO` and `RegisterNr.` are two words each.
     text = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])|_| ; ", " ", text).strip(" ()[]")
-    if not text or len(text) > _LONGEST or _OTHERS.search(text) or _COUNTERS.fullmatch(text):
+    if (
+        not text
+        or len(text) > _MAX_HEADING_LENGTH
+        or _IRRELEVANT.search(text)
+        or _ROW_NUMBER.fullmatch(text)
+    ):
         return None
-    whole = re.sub(r"(?<=[a-z]{3}) (?=[a-z]{1,2}\b)", "", text)  # a narrow cell breaks `Registe r`
+    whole = re.sub(r"(?<=[a-z]{3}) (?=[a-z]{1,2}\b)", "", text)  # rejoin a wrapped `Registe r`
     roles = (role for words in (text, whole) for role in _ROLES if _ROLES[role].search(words))
     role = next(roles, None)
-    # In plain text, two headings may have become one, such as `Register address Register length`.
+    # In plain text, two headings may have merged, as in `Register address Register length`.
     return None if role == "count" and "addr" in text.lower() else role
 
 
 def scaling_of(heading: str, factors: Iterable[tuple[str, str]]) -> Scaling:
-    """Find out what a column of factors means, by its heading, and each row's factor and unit."""
+    """Infer how to apply a scale column from its heading and each row's (factor, unit)."""
     if re.search("decimal|digits|nachkomma|kommast", heading, re.IGNORECASE):
         return "digits"
     pairs = [(each.lower().strip(" x*×"), unit) for each, unit in factors]
     found = [(fraction(each), unit) for each, unit in pairs if re.fullmatch(f"-?{NUMERAL}", each)]
     numbers = {each for each, _ in found}
-    # A factor of -1 alone turns a sign.
+    # A factor of -1 by itself only inverts the sign, so it doesn't indicate exponents.
     whole = all(each.denominator == 1 and -9 <= each <= 9 for each in numbers)
     if re.search(r"expo|10\^|power of", heading, re.IGNORECASE) or (
         whole and any(each < -1 for each in numbers)
@@ -228,8 +240,10 @@ def scaling_of(heading: str, factors: Iterable[tuple[str, str]]) -> Scaling:
         return "by"
     if re.search("resol|multipl|auflösung", heading, re.IGNORECASE):
         return "times"
-    # With a gain of 10, nearly all manuals mean that the register holds ten times the value; a
-    # factor of 0.1 beside it then means the tenth part.
-    telling = [each for each, unit in found if unit_of(unit)[0] in SMALL and each != 1]
-    sides = [abs(each) > 1 for each in telling or numbers if each not in {0, 1, -1}]
+    # In nearly all manuals, a gain of 10 means that the register holds ten times the value. A
+    # factor of 0.1 in the same column then means that it holds a tenth.
+    decisive = [
+        each for each, unit in found if unit_of(unit)[0] in FINE_RESOLUTION_UNITS and each != 1
+    ]
+    sides = [abs(each) > 1 for each in decisive or numbers if each not in {0, 1, -1}]
     return "by" if 2 * sum(sides) > len(sides) else "times"

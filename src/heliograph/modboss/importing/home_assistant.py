@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the `modbus` section of Home Assistant.
+"""Imports the `modbus` section of a Home Assistant configuration.
 
-What the words mean: https://www.home-assistant.io/integrations/modbus/
+Reference: https://www.home-assistant.io/integrations/modbus/
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
     from heliograph.modboss.transports import Transport
 
-_INTERVAL: Final = 15
-"""Seconds between two readings of a value that has no `scan_interval`."""
-_ABOUT: Final = re.compile(
+_DEFAULT_INTERVAL_S: Final = 15
+"""The polling interval of an entity without a `scan_interval`."""
+_SIGNATURE: Final = re.compile(
     r"\b(?:(?:modbus|input_type|data_type|write_type) *:|type: +(?:tcp|udp|rtuovertcp|serial)\b)"
 )
-_ELSEWHERE: Final = "another file has it; import that by itself"
-_DEEP: Final = 4
-"""How deep the section may lie: `homeassistant`, `packages`, the package's name, `modbus`."""
-_MOST_BITS: Final = 2000
-_MOST_BYTES: Final = 250
-"""What a request can read."""
-_KINDS: Final = {
+_INCLUDED_HINT: Final = "it is in another file; import that separately"
+_MAX_DEPTH: Final = 4
+"""Maximum depth of the section: `homeassistant`, `packages`, the package name, `modbus`."""
+_MAX_READ_BITS: Final = 2000
+_MAX_READ_BYTES: Final = 250
+"""The limits of a single Modbus read request."""
+_OBJECT_TYPES: Final = {
     "coil": "coil",
     "coils": "coil",
     "discrete_input": "discrete_input",
@@ -53,20 +53,20 @@ _SWAPS: Final = {
     "word": {"word_order": "little"},
     "word_byte": {"word_order": "little", "byte_order": "little"},
 }
-_CODES: Final = {
+_STRUCT_CODECS: Final = {
     "b": "int8", "h": "int16", "i": "int32", "l": "int32", "q": "int64",
     "B": "uint8", "H": "uint16", "I": "uint32", "L": "uint32", "Q": "uint64",
     "e": "float16", "f": "float32", "d": "float64",
 }  # fmt: skip
-"""Code of Python's `struct` -> the codec."""
-_CHANGING: Final = {
+"""`struct` format character -> codec."""
+_UNSUPPORTED_KEYS: Final = {
     "min_value": "lower values are not raised to it",
     "max_value": "higher values are not lowered to it",
     "zero_suppress": "values near 0 stay as they are",
 }
-"""Keys that change some values, and what happens without them."""
-# Keys that change no value that is read.
-_OTHERS: Final = {
+"""Unsupported keys that modify values, and the effect of dropping them."""
+# Other documented keys, which are either supported or don't affect the value.
+_KNOWN_KEYS: Final = {
     "name", "unique_id", "icon", "device_class", "state_class", "unit_of_measurement",
     "slave", "device_address", "address", "input_type", "count", "scan_interval",
     "data_type", "structure", "swap", "scale", "offset", "precision", "nan_value",
@@ -75,23 +75,23 @@ _OTHERS: Final = {
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
-    """Return the devices of a file; None if it has none of Home Assistant's."""
-    if path.suffix.lower() not in {".yaml", ".yml"} or _ABOUT.search(text) is None:
+    """Return a file's devices, or None if it is not a Home Assistant Modbus configuration."""
+    if path.suffix.lower() not in {".yaml", ".yml"} or _SIGNATURE.search(text) is None:
         return None
     tree = read_yaml(text, path)
     devices = [device for hub in _hubs(tree, path) for device in _Hub(hub).devices()]
     for device in devices[:1]:
-        for line, what, why in _beside(tree):
+        for line, what, why in _skipped_sections(tree):
             device.leave_out(line, what, why)
     return [each.device() for each in devices] or None
 
 
-def _beside(tree: Any) -> Iterator[tuple[int, str, str]]:
-    """Find connections in other files, and templates, which often scale or add what is read."""
+def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
+    """Yield included hubs and templates, which often scale or sum values but aren't imported."""
     hubs = tree.get("modbus") if isinstance(tree, Table) else tree
     for each in hubs if isinstance(hubs, Items) else ():
         if isinstance(each, Tagged):
-            yield each.line, str(each), _ELSEWHERE
+            yield each.line, str(each), _INCLUDED_HINT
     why = "Home Assistant computes these from other values"
     for key, given in tree.items() if isinstance(tree, Table) else ():
         if key == "template":
@@ -102,16 +102,16 @@ def _beside(tree: Any) -> Iterator[tuple[int, str, str]]:
 
 
 def _hubs(node: Any, path: Path, depth: int = 0) -> Iterator[Table]:
-    """Find the connections: in the whole configuration, in a package, or in a file of their own."""
+    """Yield the hubs in a full configuration, a package, or an included file."""
     if isinstance(node, Items):
         tables = [each for each in node if isinstance(each, Table)]
-        if any(map(_is_entity, tables)):  # what `sensors: !include sensors.yaml` names
+        if any(map(_is_entity, tables)):  # the target of `sensors: !include sensors.yaml`
             yield _as_hub(tables)
         else:
             yield from filter(_is_hub, tables)
     elif isinstance(node, Table) and _is_hub(node):
         yield node
-    elif isinstance(node, Table) and depth < _DEEP:
+    elif isinstance(node, Table) and depth < _MAX_DEPTH:
         for key, each in node.items():
             if key == "modbus" and isinstance(each, Tagged):
                 text = f"{path}:{node.line_of(key)}: modbus is {each}; import that file itself"
@@ -149,7 +149,7 @@ def _as_hub(entities: list[Table]) -> Table:
 
 
 class _Hub:
-    """One connection, and the devices behind it: one for each unit."""
+    """One Modbus connection and its devices, one per unit ID."""
 
     def __init__(self, hub: Table) -> None:
         self._hub = hub
@@ -169,7 +169,7 @@ class _Hub:
                 elif isinstance(entity, Tagged):
                     elsewhere.append((entity.line, f"{key} has {entity}"))
         for line, what in elsewhere:
-            self._unit(next(iter(self._units), 1)).leave_out(line, what, _ELSEWHERE)
+            self._unit(next(iter(self._units), 1)).leave_out(line, what, _INCLUDED_HINT)
         for unit, device in self._units.items():
             device.name = name if len(self._units) == 1 else f"{name} {unit}"
             device.address = address
@@ -177,7 +177,7 @@ class _Hub:
                 device.remarks.insert(0, remark)
             if isinstance(unit, int):
                 device.unit = unit
-            device.waits(**self._waits())
+            device.set_timing(**self._timing_options())
         return [*self._units.values()]
 
     def _unit(self, unit: int | str) -> Collected:
@@ -198,14 +198,14 @@ class _Hub:
             if entity.get("name") is None:
                 raise UnknownValueError(entity.line, "it has no name")
             if "<<" in entity:
-                text = f"another file has more of it: {entity['<<']}"
+                text = f"part of it is in another file: {entity['<<']}"
                 raise UnknownValueError(entity.line_of("<<"), text)
             reader(entity, device)
         except UnknownValueError as error:
             device.leave_out(error.line, str(entity.get("name")), str(error))
 
     def _address(self) -> tuple[str | None, str | None]:
-        """Return the address of the connection, or why it is unknown."""
+        """Return the hub's transport URL, or None and a remark that explains why it is unknown."""
         hub = self._hub
         line = f"line {hub.line_of('port' if hub.get('type') == 'serial' else 'host')}"
         host, port = hub.get("host"), hub.get("port")
@@ -232,7 +232,7 @@ class _Hub:
             return None, f"{line}: {error}; add the address to the gateway's file"
         return full_url(made), None
 
-    def _waits(self) -> dict[str, Any]:
+    def _timing_options(self) -> dict[str, Any]:
         keys = (
             ("timeout", "timeout", 1),
             ("connect_delay", "delay", 1),
@@ -247,15 +247,15 @@ class _Hub:
 
 
 def _sensor(entity: Table, device: Collected) -> None:
-    """Take a value of registers, and the virtual ones that follow it."""
+    """Import a sensor and the virtual sensors that follow it."""
     name, line = str(entity["name"]), entity.line
     options: dict[str, Any] = {**_numbers(entity, "scale", "offset")}
     if unit := entity.get("unit_of_measurement"):
         options["unit"] = str(unit)
     for key in entity:
-        if why := _CHANGING.get(key):
+        if why := _UNSUPPORTED_KEYS.get(key):
             device.leave_out(entity.line_of(key), f"{name}: {key}", why)
-        elif key not in _OTHERS:
+        elif key not in _KNOWN_KEYS:
             why = "Home Assistant's documentation has no such key"
             device.leave_out(entity.line_of(key), f"{name}: {key}", why)
     for more, codec, registers in _parts(entity):
@@ -269,19 +269,18 @@ def _sensor(entity: Table, device: Collected) -> None:
         }
         if registers and (missing := _missing(entity, codec["codec"], name, device)):
             mapping["missing"] = missing
-        device.take(line, mapping, _every(entity))
+        device.take(line, mapping, _scan_interval(entity))
 
 
 def _parts(entity: Table) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
-    """Find the values of an entity.
+    """Yield ((index, register offset), codec options, size) for each of an entity's values.
 
-    Each has its number and its first register, from 0, then its codec, and how many registers it
-    has; 0 for a text.
+    The index and offset are zero-based. The size is 0 for a string, and positive otherwise.
     """
     kind, count = str(entity.get("data_type", "int16")), entity.whole("count")
     swap = entity.get("swap")
     if swap not in {None, "none", *_SWAPS}:
-        raise UnknownValueError(entity.line_of("swap"), f"swap is {swap}, which has no meaning")
+        raise UnknownValueError(entity.line_of("swap"), f"swap is {swap}, which is not recognized")
     order = _SWAPS.get(str(swap), {})
     if kind == "custom":
         yield from _structure(entity, count or 1, order)
@@ -292,10 +291,10 @@ def _parts(entity: Table) -> Iterator[tuple[tuple[int, int], dict[str, Any], int
             codec["byte_order"] = "little"
         yield (0, 0), codec, 0
         return
-    if kind in {"int", "uint", "float"}:  # as files of 2021 say it
+    if kind in {"int", "uint", "float"}:  # the syntax of 2021
         kind = f"{kind}{16 * (count or 1)}"
-    if kind not in _CODES.values() or kind.endswith("int8"):
-        text = f"data_type is {kind}, which has no meaning"
+    if kind not in _STRUCT_CODECS.values() or kind.endswith("int8"):
+        text = f"data_type is {kind}, which is not recognized"
         raise UnknownValueError(entity.line_of("data_type"), text)
     size = int(kind.lstrip("uintfloa")) // 16
     if count not in {None, size}:
@@ -303,32 +302,36 @@ def _parts(entity: Table) -> Iterator[tuple[tuple[int, int], dict[str, Any], int
         raise UnknownValueError(entity.line_of("count"), text)
     if size == 1:
         order = {key: each for key, each in order.items() if key != "word_order"}
-    for number in range(_virtual(entity) + 1):
+    for number in range(_virtual_count(entity) + 1):
         yield (number, number * size), {"codec": kind, **order}, size
 
 
 def _structure(
     entity: Table, count: int, order: dict[str, str]
 ) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
-    """Take the structure of a custom value apart. Its numbers are values of their own."""
+    """Split a custom `structure` into one value per number, in the format of `_parts`."""
     text, line = str(entity.get("structure", "")), entity.line_of("structure")
     found = re.fullmatch(r"([@=<>!]?)((?:\s*[0-9]*[A-Za-z?])+)\s*", text)
     if found is None:
-        raise UnknownValueError(line, f"structure is {text!r}, which is none of Python's `struct`")
+        raise UnknownValueError(
+            line, f"structure is {text!r}, which is not a valid `struct` format"
+        )
     sign = found[1] or "@"
-    little = sign not in {">", "!"}  # computers that run Home Assistant are little-endian
+    little = sign not in {">", "!"}  # Home Assistant hosts are little-endian
     at, parts = 0, []
     for times, code in re.findall(r"([0-9]*)([A-Za-z?])", found[2]):
-        size = struct.calcsize(f"={code}") if code in {*_CODES, "x"} else 0
+        size = struct.calcsize(f"={code}") if code in {*_STRUCT_CODECS, "x"} else 0
         if (
             not size
-            or int(times or 1) > _MOST_BYTES
+            or int(times or 1) > _MAX_READ_BYTES
             or (sign == "@" and size > 1 and len(found[2].strip()) > 1)
         ):
-            raise UnknownValueError(line, f"structure is {text!r}, which a device file cannot say")
+            raise UnknownValueError(
+                line, f"structure is {text!r}, which device files don't support"
+            )
         for _ in range(int(times or 1)):
             if code != "x":
-                parts.append((at, size, _CODES[code]))
+                parts.append((at, size, _STRUCT_CODECS[code]))
             at += size
     if at != 2 * count:
         text = f"structure is {text!r}, which has {at} bytes, and count is {count}"
@@ -338,24 +341,23 @@ def _structure(
     for number, (start, size, codec) in enumerate(parts):
         if size > 1 and start % 2:
             raise UnknownValueError(
-                line, f"structure is {text!r}: a value begins within a register"
+                line, f"structure is {text!r}: a value starts in the middle of a register"
             )
-        said = {"codec": codec}
-        # A byte's place is the same in all orders: the first one is the high half of a register.
+        given = {"codec": codec}
+        # Byte order doesn't move single bytes: the first is always the register's high byte.
         if size == 1:
-            said |= {"byte_order": "little"} if start % 2 == 0 else {}
+            given |= {"byte_order": "little"} if start % 2 == 0 else {}
         else:
             for key in ("word_order", "byte_order"):
                 if little != (key in order) and (key == "byte_order" or size > 2):
-                    said[key] = "little"
-        yield (number, start // 2), said, size
+                    given[key] = "little"
+        yield (number, start // 2), given, size
 
 
 def _missing(entity: Table, codec: str, name: str, device: Collected) -> list[int]:
-    """Return the numbers that mean no value.
+    """Return the sentinels for a missing value.
 
-    Home Assistant compares the number that it has read, with its sign, to `nan_value` and to its
-    negative.
+    Home Assistant compares the decoded, signed number with both `nan_value` and its negation.
     """
     missing = entity.whole("nan_value")
     if missing is None:
@@ -368,31 +370,31 @@ def _missing(entity: Table, codec: str, name: str, device: Collected) -> list[in
     if not found:
         text = (
             f"line {entity.line_of('nan_value')}: {name}: nan_value is {missing}, which {codec} "
-            "never has; if the device says so for no value, add `missing` to the device file"
+            "never has; if the device uses it as a sentinel, add `missing` to the device file"
         )
         device.remarks.append(text)
     return found
 
 
 def _binary_sensor(entity: Table, device: Collected) -> None:
-    """Take a bit, and the virtual ones that follow it. Of a register, it is the lowest bit."""
+    """Import a binary sensor and its virtual sensors. For a register, the lowest bit is used."""
     kind = _kind(entity, "input_type", "coil")
     codec = {"bit": 0} if kind.endswith("register") else {"codec": "boolean"}
-    for number in range(_virtual(entity) + 1):
+    for number in range(_virtual_count(entity) + 1):
         name = f"{entity['name']} {number}" if number else str(entity["name"])
         address = _address(entity) + number
         mapping = {"name": name, "type": kind, "address": address, **codec}
-        device.take(entity.line, mapping, _every(entity))
+        device.take(entity.line, mapping, _scan_interval(entity))
 
 
 def _switch(entity: Table, device: Collected) -> None:
-    """Take the state of a switch, a light or a fan, if Home Assistant reads it, too."""
+    """Import the state of a switch, light or fan, provided that Home Assistant reads it back."""
     name = str(entity["name"])
     for key in ("brightness_address", "color_temp_address"):
         if key in entity:
-            device.leave_out(entity.line_of(key), f"{name}: {key}", "it is there to be written")
+            device.leave_out(entity.line_of(key), f"{name}: {key}", "it is write-only")
     if "verify" not in entity:
-        device.leave_out(entity.line, name, "it is only written, and an import writes nothing")
+        device.leave_out(entity.line, name, "it is write-only, and imports are read-only")
         return
     verify = entity["verify"] if isinstance(entity["verify"], Table) else Table(entity.line)
     kind = (
@@ -401,9 +403,9 @@ def _switch(entity: Table, device: Collected) -> None:
         else _kind(entity, "write_type", "holding")
     )
     states: dict[Any, str] = {}
-    for state, key, usual in (("off", "command_off", 0), ("on", "command_on", 1)):
-        said = verify.get(f"state_{state}", entity.get(key, usual))
-        states |= dict.fromkeys(_codes(said, entity.line), state)
+    for state, key, default in (("off", "command_off", 0), ("on", "command_on", 1)):
+        given = verify.get(f"state_{state}", entity.get(key, default))
+        states |= dict.fromkeys(_codes(given, entity.line), state)
     address = verify.whole("address")
     mapping = {
         "name": name,
@@ -417,11 +419,11 @@ def _switch(entity: Table, device: Collected) -> None:
     else:
         device.leave_out(entity.line, name, "it is on while its bit is 0")
         return
-    device.take(entity.line, mapping, _every(entity))
+    device.take(entity.line, mapping, _scan_interval(entity))
 
 
 def _climate(entity: Table, device: Collected) -> None:
-    """Take the temperatures of a thermostat, and its states."""
+    """Import a thermostat's temperatures and modes."""
     name, target = str(entity["name"]), entity.get("target_temp_register")
     ((_, codec, _),) = [*_parts(entity)][:1]
     if isinstance(target, Items) and all(each == target[0] for each in target):
@@ -438,14 +440,14 @@ def _climate(entity: Table, device: Collected) -> None:
             device.leave_out(line, f"{name} target", "its register depends on the mode")
             continue
         unit = "[degF]" if entity.get("temperature_unit") == "F" else "Cel"
-        said = {"name": f"{name} {which}", "type": kind, "address": address, **codec}
-        device.take(entity.line, {**said, **options, "unit": unit}, _every(entity))
+        given = {"name": f"{name} {which}", "type": kind, "address": address, **codec}
+        device.take(entity.line, {**given, **options, "unit": unit}, _scan_interval(entity))
     for key in entity:
         states = entity[key]
         if re.fullmatch("(hvac_mode|hvac_action|fan_mode|swing_mode)_register", key):
             _states(states, f"{name} {key.removesuffix('_register')}", entity, device)
         elif key in {"hvac_onoff_register", "hvac_onoff_coil"}:
-            why = "it overrules the mode, which a device file cannot say"
+            why = "it overrides the mode, which device files don't support"
             device.leave_out(entity.line_of(key), f"{name}: {key}", why)
 
 
@@ -465,11 +467,11 @@ def _states(states: Any, name: str, entity: Table, device: Collected) -> None:
         "enum": enum,
         "unlisted": "number",
     }
-    device.take(states.line, mapping, _every(entity))
+    device.take(states.line, mapping, _scan_interval(entity))
 
 
 def _cover(entity: Table, device: Collected) -> None:
-    """Take the state of a shutter."""
+    """Import the state of a cover."""
     kind, address = _kind(entity, "input_type", "holding"), _address(entity)
     if status := entity.whole("status_register"):
         kind, address = _kind(entity, "status_register_type", "holding"), status
@@ -478,31 +480,31 @@ def _cover(entity: Table, device: Collected) -> None:
         states = {"closed": 0, "open": 1, "opening": 2, "closing": 3}
         enum = {
             number: state
-            for state, usual in states.items()
-            for number in _codes(entity.get(f"state_{state}", usual), entity.line)
+            for state, default in states.items()
+            for number in _codes(entity.get(f"state_{state}", default), entity.line)
         }
         mapping |= {"codec": "uint16", "enum": enum, "unlisted": "number"}
     else:
         mapping["codec"] = "boolean"
-    device.take(entity.line, mapping, _every(entity))
+    device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _virtual(entity: Table) -> int:
-    """Return how many more values follow, with the same options."""
+def _virtual_count(entity: Table) -> int:
+    """Return the number of virtual entities that follow with the same options."""
     for key in ("slave_count", "virtual_count"):
         if more := entity.whole(key):
-            if more > _MOST_BITS:
-                text = f"{key} is {more}, and a request has at most {_MOST_BITS} bits"
+            if more > _MAX_READ_BITS:
+                text = f"{key} is {more}, and a request has at most {_MAX_READ_BITS} bits"
                 raise UnknownValueError(entity.line_of(key), text)
             return more
     return 0
 
 
-def _codes(said: Any, line: int) -> list[int]:
-    """Return the numbers that mean a state: one, or a list."""
-    numbers = said if isinstance(said, Items) else [said]
+def _codes(given: Any, line: int) -> list[int]:
+    """Return the numeric codes of a state, which are given as one number or a list."""
+    numbers = given if isinstance(given, Items) else [given]
     if not all(isinstance(each, int) for each in numbers):
-        raise UnknownValueError(line, "a state of it is no number")
+        raise UnknownValueError(line, "one of its states is not a number")
     return numbers
 
 
@@ -513,16 +515,16 @@ def _address(entity: Table) -> int:
     return address
 
 
-def _kind(entity: Table, key: str, usual: str) -> str:
-    kind = _KINDS.get(str(entity.get(key, usual)))
+def _kind(entity: Table, key: str, default: str) -> str:
+    kind = _OBJECT_TYPES.get(str(entity.get(key, default)))
     if kind is None:
-        text = f"{key} is {entity[key]}, which has no meaning"
+        text = f"{key} is {entity[key]}, which is not recognized"
         raise UnknownValueError(entity.line_of(key), text)
     return kind
 
 
 def _numbers(entity: Table, *keys: str) -> dict[str, float]:
-    """Return the numbers that change a value: a scale that is not 1, an offset that is not 0."""
+    """Return the scales and offsets among `keys`, omitting scales of 1 and offsets of 0."""
     found = {key: entity.number(key) for key in keys}
     return {
         key: int(value) if value == int(value) else value
@@ -531,10 +533,10 @@ def _numbers(entity: Table, *keys: str) -> dict[str, float]:
     }
 
 
-def _every(entity: Table) -> float | None:
-    """Return the seconds between two readings. With 0, Home Assistant reads only at its start."""
+def _scan_interval(entity: Table) -> float | None:
+    """Return the polling interval in seconds. An interval of 0 means only once, at startup."""
     seconds = entity.whole("scan_interval")
-    return _INTERVAL if seconds is None else seconds or math.inf
+    return _DEFAULT_INTERVAL_S if seconds is None else seconds or math.inf
 
 
 _READERS: Final[dict[str, Callable[[Table, Collected], None]]] = {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The values of a table, and what their neighbours say of them: halves, lengths and sizes."""
+"""Register table entries, and inference from adjacent rows: word pairs, sizes and scale factors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.importing.cells import SMALL, name_of
+from heliograph.modboss.importing.cells import FINE_RESOLUTION_UNITS, name_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -24,61 +24,61 @@ class TableEntry:
     """One value of the table."""
 
     row: int
-    """Its row, from 1."""
+    """The one-based row number."""
     title: str
-    """What the table calls it."""
+    """The value's name as printed in the table."""
     object_type: ObjectType | None
     address: int
-    """As printed."""
+    """The address as printed in the table."""
     count: int | None
-    """Its registers."""
+    """The number of registers, if known."""
     codec: str | None
     options: dict[str, Any] = field(default_factory=dict)
     notes: str = ""
     doubts: list[str] = field(default_factory=list)
-    """What the table says of it that is not understood, or was found in a sentence."""
+    """Details that were not understood or were inferred from prose, for the user to review."""
     beside: list[str] = field(default_factory=list)
-    """Lines of plain text above and below it, which may belong to it."""
+    """Adjacent lines of plain text that may belong to this entry."""
     length: int | None = None
-    """The number in the type of a text, such as 16 in `STRING16`: characters, or registers."""
+    """The length in a string type, such as 16 in `STRING16`, in characters or in registers."""
     sized: bool = True
-    """Whether the type says how many bits a number has; `INT` does not."""
+    """Whether the type specifies a bit width, which `INT` does not."""
     usual: str | None = None
-    """The codec that the text above the table names for its numbers."""
+    """The default codec, if the text above the table specifies one."""
     factor: str | None = None
-    """What stands in place of its scale, such as the name of another value."""
+    """Non-numeric content of the scale cell, such as the name of a scale factor register."""
 
     @property
     def registers(self) -> int:
-        """How many registers it has, as far as its type and the table say."""
+        """The number of registers: the count if known, or else the size of the codec."""
         size = re.search("[0-9]+", self.codec or "")
         return self.count or (max(1, int(size[0]) // 16) if size else 1)
 
     def doubt(self, text: str) -> None:
-        """Note once what a person should look at."""
+        """Add a note for the user to review, unless it is a duplicate."""
         if text not in self.doubts:
             self.doubts.append(text)
 
 
 @dataclass(slots=True)
 class FoundTable:
-    """What a sheet holds."""
+    """The entries and notes extracted from one sheet."""
 
     entries: list[TableEntry] = field(default_factory=list)
     guesses: dict[str, None] = field(default_factory=dict)
-    """What was guessed, in the order in which it came up."""
+    """The assumptions made, as an ordered set."""
     left_out: list[str] = field(default_factory=list)
     others: list[int] = field(default_factory=list)
-    """The addresses of rows that gave no value."""
+    """The addresses of rows that produced no entry."""
     unused: dict[str, None] = field(default_factory=dict)
-    """Headings of columns that nothing here understands."""
+    """The headings of unrecognized columns."""
     word_order: str | None = None
-    """What the text around the table says of it."""
+    """The word order, if the surrounding text specifies it."""
     on_wire: bool = False
-    """Whether the table says that its addresses are those of requests."""
+    """Whether the table is known to use protocol addresses."""
 
     def guess(self, text: str) -> None:
-        """Note once what was guessed."""
+        """Record an assumption, unless it is a duplicate."""
         self.guesses[text] = None
 
 
@@ -88,27 +88,30 @@ _LOW: Final = re.compile(_HALF.format("l|lo|low|lsb|lsw"), re.IGNORECASE)
 
 
 def _join_halves(found: FoundTable) -> None:
-    """Make one value of two rows for the halves of a number."""
+    """Merge adjacent rows that hold the high and low words of one number."""
     joined: list[TableEntry] = []
     for entry in found.entries:
         last = joined[-1] if joined else None
-        if last is None or entry.address != last.address + 1 or not _are_halves(last, entry):
+        if last is None or entry.address != last.address + 1 or not _merge_if_halves(last, entry):
             joined.append(entry)
             continue
         found.guesses["rows for the high and the low half of a number are one value"] = None
     found.entries = joined
 
 
-def _are_halves(last: TableEntry, entry: TableEntry) -> bool:
-    """Say whether two entries are halves of a number; the first one then is the number."""
+def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
+    """If two entries are the halves of one number, merge them into `last` and return True."""
     for first, second, order in ((_HIGH, _LOW, "big"), (_LOW, _HIGH, "little")):
         one, two = first.fullmatch(last.title), second.fullmatch(entry.title)
         if (
             one
             and two
             and re.sub(r"[\W_]", "", one[1].lower()) == re.sub(r"[\W_]", "", two[1].lower())
-            # `Vac low` and `Vac high` are limits: 16 bits are enough for volts.
-            and not (one[2].lower() in {"low", "high"} and last.options.get("unit") in SMALL)
+            # `Vac low` and `Vac high` are thresholds, because a voltage fits in 16 bits.
+            and not (
+                one[2].lower() in {"low", "high"}
+                and last.options.get("unit") in FINE_RESOLUTION_UNITS
+            )
         ):
             signed = (last.codec or "uint16").startswith("int")
             last.title, last.count, last.sized = one[1].strip(" [("), 2, True
@@ -125,9 +128,9 @@ _SCALE: Final = re.compile(r"(.+?)[ _-]*(?:s[ _]?f|scale factor) ?\d?", re.IGNOR
 
 
 def find_factors(found: FoundTable) -> None:
-    """Find the scales that stand in registers of their own, if the table has no others.
+    """Link values to their scale factor registers, if the table specifies no other scales.
 
-    `I_AC_Current_SF` holds that of `I_AC_CurrentA`.
+    For example, `I_AC_Current_SF` holds the scale factor of `I_AC_CurrentA`.
     """
     held = {
         each.title: match[1].lower()
@@ -152,15 +155,15 @@ def find_factors(found: FoundTable) -> None:
 
 
 def fill_sizes(found: FoundTable, *, shorts: bool, signed: bool) -> None:
-    """Find out how many registers the values have, of which two rows may be the halves of one.
+    """Infer missing types and register counts, after merging high and low word rows.
 
-    `signed` is whether the text above the table says that they have a sign. Where the table calls
-    16 bits `SHORT`, `INT` has 32.
+    `signed` means that the text above the table declares all values signed. `shorts` means that the
+    table calls 16-bit integers `SHORT`, in which case `INT` has 32 bits.
     """
     _join_halves(found)
     entries = [each for each in found.entries if "bit" not in each.options]
-    step = _step(entries)
-    # The number in the type of a text is of characters, unless most next addresses show others.
+    step = _address_step(entries)
+    # A string type's length is in characters, unless most address gaps suggest registers.
     texts = [
         (each.length, gap)
         for each, gap in _with_gaps(found)
@@ -174,7 +177,7 @@ def fill_sizes(found: FoundTable, *, shorts: bool, signed: bool) -> None:
         if entry.codec == "text":
             _measure_text(entry, gap, 1 if registers > characters else 2)
         elif entry.codec is None:
-            codec = _guessed(entry, step, gap)
+            codec = _guess_codec(entry, step, gap)
             has_sign = signed or re.search(r"\bsigned\b", entry.notes, re.IGNORECASE) is not None
             entry.codec = codec.removeprefix("u") if has_sign else codec
             if codec == entry.usual:
@@ -186,15 +189,15 @@ def fill_sizes(found: FoundTable, *, shorts: bool, signed: bool) -> None:
             found.guesses["an INT has 32 bits" if shorts else "an INT has all its registers"] = None
 
 
-def _step(entries: list[TableEntry]) -> int:
-    """Find the smallest step between addresses, if all others are a multiple of it."""
+def _address_step(entries: list[TableEntry]) -> int:
+    """Return the smallest address step if it divides all other steps, or else 1."""
     steps = {two.address - one.address for one, two in itertools.pairwise(entries)}
     step = min((each for each in steps if each > 0), default=1)
     return 1 if any(each % step for each in steps) else step
 
 
 def _with_gaps(found: FoundTable) -> Iterator[tuple[TableEntry, int | None]]:
-    """Give each entry, and the registers until the next row; None if that is not known."""
+    """Yield each entry with the number of registers until the next row, or None if unknown."""
     others = sorted(found.others)
     for entry, after in itertools.zip_longest(found.entries, found.entries[1:]):
         at = bisect.bisect(others, entry.address)
@@ -206,18 +209,18 @@ def _with_gaps(found: FoundTable) -> Iterator[tuple[TableEntry, int | None]]:
 
 
 def _measure_text(entry: TableEntry, gap: int | None, characters: int) -> None:
-    """Find out how many registers a text has; `characters` are in one by the number in its type."""
+    """Set a string's register count. `characters` is the number of length units per register."""
     if entry.count is None and entry.length is not None:
         entry.count = -(-entry.length // characters)
     if entry.count is None:
         entry.count = gap or 1
-        entry.doubt("the table does not say how long this text is")
+        entry.doubt("the length of this string, which the table omits")
     elif gap is not None and entry.count > gap:
-        entry.count = min(gap, (entry.count + 1) // 2)  # it was a number of characters
+        entry.count = min(gap, (entry.count + 1) // 2)  # the count was in characters
 
 
-def _guessed(entry: TableEntry, step: int, gap: int | None) -> str:
-    """Choose a codec by how many registers there are."""
+def _guess_codec(entry: TableEntry, step: int, gap: int | None) -> str:
+    """Guess a codec from the register count."""
     if entry.count is None:
         entry.count = min(2, gap or 2) if entry.usual else step if step in {2, 4} else 1
     sizes = {1: "uint16", 2: entry.usual or "uint32", 4: "uint64"}
@@ -227,7 +230,7 @@ def _guessed(entry: TableEntry, step: int, gap: int | None) -> str:
 
 
 def names_in(entries: Iterable[TableEntry]) -> list[str]:
-    """Make a name for each entry, none twice."""
+    """Generate a unique name for each entry."""
     names: list[str] = []
     taken: set[str] = {"all"}
     for entry in entries:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds out whose configuration a file is, and reads its devices."""
+"""Detects which tool a configuration file belongs to, and imports its devices."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _PROGRAMS: Final[dict[str, Callable[[str, Path], list[ConfiguredDevice] | None]]
 
 
 def read_configuration(path: str | Path) -> tuple[str, list[ConfiguredDevice]] | None:
-    """Return the program whose configuration a file is, and its devices; None if it is a table.
+    """Return the tool's name and the file's devices, or None if no tool recognizes the file.
 
     Raises:
-        TableError: The file has a fault; the error names its line and the fix.
+        TableError: The file is invalid. The message includes the line and a suggested fix.
     """
     path = Path(path)
     try:
         raw = read_bytes(path)
     except (OSError, ValueError):
-        return None  # the reader of tables says why
+        return None  # the table reader will report the error
     try:
         text = decoded(raw)
     except UnicodeDecodeError:
@@ -43,5 +43,5 @@ def read_configuration(path: str | Path) -> tuple[str, list[ConfiguredDevice]] |
         if devices := read(text, path):
             return program, devices
         if devices is not None:
-            raise TableError(f"{path}: {program} reads no Modbus value by this file; name another")
+            raise TableError(f"{path}: {program} reads no Modbus values in this file")
     return None

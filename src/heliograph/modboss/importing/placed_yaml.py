@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the YAML of other programs, and keeps the line of each key.
+"""A YAML loader for other tools' configurations that preserves line numbers.
 
-Device files and catalogs are read by `_util.files.yaml_tree`, which refuses tags and merge
-keys. Other programs live by them: `!include`, `!secret`, `!lambda`, `<<: *common`.
+Device files and catalogs use `_util.files.yaml_tree`, which rejects tags and merge keys. Other
+tools depend on those: `!include`, `!secret`, `!lambda`, `<<: *common`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class UnknownValueError(ValueError):
-    """The value of a key is none that an import can use. `line` is where the key stands."""
+    """A key has a value that cannot be imported. `line` is the key's line number."""
 
     def __init__(self, line: int, text: str) -> None:
         super().__init__(text)
@@ -29,7 +29,7 @@ class UnknownValueError(ValueError):
 
 
 class Table(dict[str, Any]):
-    """A mapping. `line` is where it begins, and `lines` has the line of each key, from 1."""
+    """A YAML mapping. `line` is its first line and `lines` has each key's line, both one-based."""
 
     def __init__(self, line: int) -> None:
         super().__init__()
@@ -41,10 +41,10 @@ class Table(dict[str, Any]):
         return self.lines.get(key, self.line)
 
     def number(self, key: str) -> float | None:
-        """Return the number of a key, which may be a text such as `0x10`; None if it has no value.
+        """Return a key's value as a number, or None if unset. Strings such as `0x10` are parsed.
 
         Raises:
-            UnknownValueError: It has another value, such as one that another file has.
+            UnknownValueError: The value is not a number, for example because it is an include.
         """
         value = self.get(key)
         if value is None:
@@ -55,24 +55,24 @@ class Table(dict[str, Any]):
                 with suppress(ValueError):
                     number = convert(str(value))
         if number is None or not isfinite(number):
-            text = f"{key} is {_shown(value)}, which is no number"
+            text = f"{key} is {_shown(value)}, which is not a number"
             raise UnknownValueError(self.line_of(key), text)
         return number
 
     def whole(self, key: str) -> int | None:
-        """Return the integer of a key; None if it has no value.
+        """Return a key's value as an integer, or None if unset.
 
         Raises:
-            UnknownValueError: It has another value.
+            UnknownValueError: The value is not an integer.
         """
         value = self.number(key)
         if value is None or int(value) == value:
             return None if value is None else int(value)
-        raise UnknownValueError(self.line_of(key), f"{key} is {value}, which is no whole number")
+        raise UnknownValueError(self.line_of(key), f"{key} is {value}, which is not an integer")
 
 
 class Items(list[Any]):
-    """A list. `lines` has the line of each item, from 1."""
+    """A YAML sequence. `lines` has the one-based line number of each item."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -81,7 +81,7 @@ class Items(list[Any]):
 
 @dataclass(frozen=True, slots=True)
 class Tagged:
-    """A value with a tag of the program's own, such as `!secret`; only that program knows it."""
+    """A value with a custom tag, such as `!secret`, that only the owning tool can resolve."""
 
     tag: str
     value: Any
@@ -92,17 +92,17 @@ class Tagged:
 
 
 def read_yaml(text: str, path: Path) -> Any:
-    """Return what a text holds: `Table`, `Items`, `Tagged` and scalars, by the rules of YAML 1.1.
+    """Parse YAML 1.1 into `Table`, `Items`, `Tagged` and scalar values.
 
     Raises:
-        TableError: It is not YAML; the error has the line and the fix.
+        TableError: The text is not valid YAML.
     """
     with Extra("modbus", "reading YAML"):
         import yaml
 
     try:
         loader = yaml.SafeLoader(text.removeprefix("\ufeff"))
-        return _Reading(loader, path).value(loader.get_single_node())
+        return _Constructor(loader, path).value(loader.get_single_node())
     except TableError:
         raise
     except yaml.MarkedYAMLError as error:
@@ -123,24 +123,24 @@ def _shown(value: Any) -> str:
     return "a list or a mapping" if isinstance(value, Table | Items) else str(value)
 
 
-class _Reading:
-    """Makes values of the parser's nodes. An alias gives the same object again."""
+class _Constructor:
+    """Constructs values from parser nodes. An alias yields the same object as its anchor."""
 
     def __init__(self, loader: Any, path: Path) -> None:
         self._loader = loader
         self._path = path
-        self._made: dict[int, Any] = {}
+        self._constructed: dict[int, Any] = {}
 
     def value(self, node: Any) -> Any:
         if node is None:
             return None
-        if id(node) in self._made:
-            made = self._made[id(node)]
+        if id(node) in self._constructed:
+            made = self._constructed[id(node)]
             if made is _UNFINISHED:
                 line = node.start_mark.line + 1
-                raise TableError(f"{self._path}:{line}: a value holds itself; remove the alias")
+                raise TableError(f"{self._path}:{line}: a value contains itself; remove the alias")
             return made
-        self._made[id(node)] = _UNFINISHED
+        self._constructed[id(node)] = _UNFINISHED
         if node.id == "mapping":
             made = self._table(node)
         elif node.id == "sequence":
@@ -154,11 +154,11 @@ class _Reading:
             made = node.value
         if not node.tag.startswith("tag:yaml.org,2002:"):
             made = Tagged(node.tag, made, node.start_mark.line + 1)
-        self._made[id(node)] = made
+        self._constructed[id(node)] = made
         return made
 
     def _table(self, node: Any) -> Table:
-        """Take the keys of a mapping; those that it merges come first, so that its own ones win."""
+        """Construct a mapping. Merged keys are applied first so that its own keys override them."""
         made = Table(node.start_mark.line + 1)
         for key, each in node.value:
             if key.tag == "tag:yaml.org,2002:merge":
@@ -167,7 +167,7 @@ class _Reading:
                     if isinstance(table, Table):
                         made |= table
                         made.lines |= table.lines
-                    else:  # such as `<<: !include common.yaml`, of which a reader must tell
+                    else:  # such as `<<: !include common.yaml`, which the importer must report
                         made["<<"] = table
                         made.lines["<<"] = key.start_mark.line + 1
         for key, each in node.value:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the headings of a table of registers say, and its columns as a whole, of all its rows."""
+"""Table-wide conventions, inferred from a register table's headings and entire columns."""
 
 from __future__ import annotations
 
@@ -16,41 +16,41 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.headings import Columns, Role
     from heliograph.modboss.importing.neighbouring_rows import FoundTable
 
-# What makers call the first register of a kind.
-_FIRST: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})
+# Numbers that vendors assign to the first object of a type.
+_FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})
 
 
 @dataclass(slots=True)
 class RegisterTable:
-    """How the rows of one table are to be read."""
+    """The columns and conventions with which to parse one table's rows."""
 
     columns: Columns = field(default_factory=dict)
     hexadecimal: bool = False
-    """Whether its addresses are."""
+    """Whether the addresses are hexadecimal."""
     scaling: Scaling = "times"
     registers: float = 1.0
-    """What a count of 1 means: a register, or a byte or a bit of one."""
+    """Registers per unit of the count column, which may be in registers, bytes or bits."""
     units_have_steps: bool = False
-    """Whether some units stand behind a number, as in `0.1 V`."""
+    """Whether some units include a resolution, as in `0.1 V`."""
     yes_is_writable: bool = False
-    """Whether a `yes` below the heading of the access allows writing."""
+    """Whether `yes` in the access column means writable."""
     types_are_numbered: bool = False
-    """Whether a number in place of a type is the maker's own, and no function that reads."""
+    """Whether a numeric type is a vendor-specific code instead of a function code."""
     shorts: bool = False
     """Whether some types are called `short`."""
 
     def cells(self, row: list[str], role: Role) -> list[str]:
-        """Return what a row has in the columns of a kind; no cell twice."""
+        """Return a row's distinct, non-empty cells in the columns with this role."""
         places = [at for at in self.columns.get(role, []) if at < len(row)]
         return [*dict.fromkeys(row[at] for at in places if row[at])]
 
     def cell(self, row: list[str], role: Role) -> str:
-        """Return the first text that a row has in the columns of a kind; empty if there is none."""
+        """Return a row's first non-empty cell with this role, or an empty string."""
         return next(iter(self.cells(row, role)), "")
 
 
 def table_of(headings: list[str], rows: list[list[str]], found: FoundTable) -> RegisterTable:
-    """Look at whole columns before their rows are read; `found` gets what was guessed."""
+    """Infer a table's conventions from its columns, recording assumptions in `found`."""
     rows = [row for row in rows if len({*row} - {""}) > 1]  # others are text between tables
     below = [[row[at] for row in rows if at < len(row)] for at in range(len(headings))]
     columns, unused = columns_of(headings, below)
@@ -64,7 +64,7 @@ def table_of(headings: list[str], rows: list[list[str]], found: FoundTable) -> R
 
     names, others = column("name")[1], column("description")[1]
     codes = [each for each in names if not re.search(r"[^\W\d_]{2}", each)]
-    # The first of both may be a group, or a number such as `21 01`.
+    # Use the descriptions if the name column mostly holds groups or codes such as `21 01`.
     if 2 * len({*names}) < len({*others}) or (others and 2 * len(codes) > len(names)):
         columns["name"] = columns["description"]
     units = [(table.cell(row, "scale"), table.cell(row, "unit")) for row in rows]
@@ -76,12 +76,12 @@ def table_of(headings: list[str], rows: list[list[str]], found: FoundTable) -> R
     heading, types = column("type")
     table.types_are_numbered = "data" in heading.lower()
     table.shorts = any("short" in each.lower() for each in types)
-    _take_addresses(table, headings, rows, found, *column("address"))
-    table.registers = _registers(table, rows, *column("count"))
+    _infer_address_format(table, headings, rows, found, *column("address"))
+    table.registers = _registers_per_count(table, rows, *column("count"))
     return table
 
 
-def _take_addresses(
+def _infer_address_format(
     table: RegisterTable,
     headings: list[str],
     rows: list[list[str]],
@@ -89,23 +89,23 @@ def _take_addresses(
     heading: str,
     cells: list[str],
 ) -> None:
-    """Find out in which notation the addresses are, and whether they are those of requests."""
+    """Infer whether the addresses are hexadecimal, and whether they are protocol addresses."""
     plain = [each for each in cells if re.fullmatch("[0-9A-Fa-f]{2,5}", each)]
-    # In a manual's text, codes such as `E12` may stand below decimal addresses.
+    # Require a digit before the letter, because a decimal column may contain codes such as `E12`.
     table.hexadecimal = "hex" in heading.lower() or any(
         re.search("[0-9][A-Fa-f]", each) for each in plain
     )
-    _prefer_requested(table, headings, rows, found)
+    _prefer_protocol_addresses(table, headings, rows, found)
     if table.hexadecimal and "hex" not in heading.lower():
         found.guess("addresses are hexadecimal, since some have letters")
     if re.search(r"physical|protocol|wire|pdu", heading, re.IGNORECASE):
         found.on_wire = True
 
 
-def _prefer_requested(
+def _prefer_protocol_addresses(
     table: RegisterTable, headings: list[str], rows: list[list[str]], found: FoundTable
 ) -> None:
-    """Of two columns of addresses, take that of requests: `0` beside `40001`."""
+    """Given two address columns, such as `0` and `40001`, select the protocol addresses."""
     places = table.columns.get("address", [])
     for one, other in itertools.permutations(places, 2):
         numbers = [
@@ -113,25 +113,25 @@ def _prefer_requested(
             for at in (one, other)
         ]
         ahead = {two[0] - zero[0] for zero, two in zip(*numbers, strict=True) if zero and two}
-        if len(ahead) == 1 and ahead <= _FIRST:
+        if len(ahead) == 1 and ahead <= _FIRST_ADDRESSES:
             table.columns["address"] = [one]
             found.on_wire = True
             return
 
 
-def _registers(
+def _registers_per_count(
     table: RegisterTable, rows: list[list[str]], heading: str, cells: list[str]
 ) -> float:
     """Return how many registers a count of 1 stands for."""
     sizes = {each for each in cells if each.isdecimal()}
-    said = " ".join([heading, *cells[:1]]).lower()  # or each cell has it, as in `2 bytes`
-    if "byte" in said or "char" in said or _is_in_bytes(table, rows):
+    label = " ".join([heading, *cells[:1]]).lower()  # the cells may have the unit, as in `2 bytes`
+    if "byte" in label or "char" in label or _is_in_bytes(table, rows):
         return 1 / 2
-    return 1 / 16 if "bit" in said or (sizes and sizes <= {"8", "16", "32", "64"}) else 1.0
+    return 1 / 16 if "bit" in label or (sizes and sizes <= {"8", "16", "32", "64"}) else 1.0
 
 
 def _is_in_bytes(table: RegisterTable, rows: list[list[str]]) -> bool:
-    """Say whether most values have half as many registers as the table gives them."""
+    """Return whether the address gaps suggest that the counts are in bytes."""
     sizes = [
         (place[0], int(size))
         for row in rows

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the types of a table mean: `U16`, `Float32 CDAB`, `uint32sw`, `String32`, `0x03 0x06`."""
+"""Parses data types (`U16`, `Float32 CDAB`, `String32`), function codes and access modes."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
 
-# -- Numbers and texts ----------------------------------------------------------------------------
+# -- Numbers and strings --------------------------------------------------------------------------
 
 
 class Encoding(NamedTuple):
-    """What a cell says of a type; None for what it leaves open."""
+    """The encoding that a type cell specifies. Unspecified attributes are None."""
 
     codec: str | None
     word_order: str | None = None
     byte_order: str | None = None
     characters: int | None = None
-    """How long a text is, by the type's own number; of digits, their bits."""
+    """The length in a string type's name, or the bit width of a BCD type."""
     sized: bool = True
-    """Whether it says how many bits a number has."""
+    """Whether the bit width is known."""
 
 
 _ORDERS: Final = {
@@ -30,7 +30,7 @@ _ORDERS: Final = {
     "badc": ("big", "little"),
     "dcba": ("little", "little"),
 }
-# Behind a type: big-endian, little-endian, swapped words, swapped bytes.
+# Type suffixes for big-endian, swapped words, swapped bytes and little-endian.
 _SUFFIXES: Final = {"be": "abcd", "sw": "cdab", "r": "cdab", "sb": "badc", "le": "dcba"}
 _SUFFIX: Final = re.compile(
     r"((?:int ?\d+|float|double|real|string(?:16)?) ?|word_|fp32_)(be|le|sw|sb|r)\b"
@@ -41,9 +41,9 @@ _FLOAT: Final = re.compile(r"float|real|ieee|single|^fp?32")
 _UNSIGNED: Final = re.compile(
     r"^u|unsigned|^[dlq]?word|^byte|^bit|bit ?(field|map)|enum|hex|acc ?\d|u$|ohne vorz"
 )
-# Misprints are common: `in16`.
+# Also accepts the common typo `in16`.
 _SIGNED: Final = re.compile(r"^[si][ _]?[0-9dw]|signed|int|^in ?[0-9]|short|long|sunssf|mit vorz")
-# By their names in PLCs and in C.
+# Bit widths of PLC and C type names.
 _SIZES: Final = {
     "dword": 32, "lword": 64, "qword": 64, "dint": 32, "lint": 64, "long": 32, "word": 16,
     "short": 16, "byte": 8, "sunssf": 16,
@@ -59,14 +59,14 @@ _TYPE: Final = re.compile(
 
 
 def is_type(text: str) -> bool:
-    """Say whether a text is a type, and could be nothing else."""
+    """Return whether `text` is unmistakably a data type."""
     return len(text) > 1 and text[:1].isalpha() and _TYPE.fullmatch(text) is not None
 
 
 def encoding_of(text: str, count: int | None) -> Encoding:
-    """Return the codec that a type means, such as `U16`, `Float32 CDAB` or `Signed`.
+    """Parse a data type such as `U16`, `Float32 CDAB` or `Signed`.
 
-    `count` is how many registers the value has, if the table says so.
+    `count` is the number of registers, if the table specifies it.
     """
     plain = _SUFFIX.sub(lambda found: f"{found[1]} {_SUFFIXES[found[2]]}", text.lower())
     order: tuple[str | None, str | None] = (order_of(plain), None)
@@ -85,13 +85,13 @@ def encoding_of(text: str, count: int | None) -> Encoding:
         return Encoding("boolean")
     size = re.search(r"(?<![0-9])(8|16|24|32|48|64)(?![0-9])", plain)
     if re.search("(?<![0-9])8(?![0-9]).*(?:ms|hi|/ *[uis])", plain):
-        return Encoding(None)  # the high byte, as in `u8 (MSB)`, or two of them
+        return Encoding(None)  # a high byte, as in `u8 (MSB)`, or a pair of bytes
     if "bcd" in plain:
         return Encoding("bcd", *order, int(size[0]) if size else None)
     bits = int(size[0]) if size else next((_SIZES[each] for each in _SIZES if each in plain), None)
     sized = bits is not None
     if bits is None or (count is not None and bits < 16 * count <= 64 and size is None):
-        bits = 16 * (count if count and count <= 4 else 1)  # more are a list of numbers
+        bits = 16 * (count if count and count <= 4 else 1)  # anything longer is an array
     sign = "u" if _UNSIGNED.search(plain) else "" if _SIGNED.search(plain) else None
     if sign is None or bits not in {8, 16, 24, 32, 48, 64}:
         return Encoding(None, *order)
@@ -99,7 +99,7 @@ def encoding_of(text: str, count: int | None) -> Encoding:
 
 
 def order_of(text: str) -> str | None:
-    """Find the order of words that a text states."""
+    """Return the word order that `text` specifies, if any."""
     plain = text.lower()
     if re.search(
         r"low(er)? (order )?word first|little|word[ -]?swap|mixed endian|lsw first|\blw, ?hw", plain
@@ -112,16 +112,16 @@ def order_of(text: str) -> str | None:
     )
 
 
-# -- Kinds of objects, and access -----------------------------------------------------------------
+# -- Object types and access modes ----------------------------------------------------------------
 
-_KINDS: Final[dict[ObjectType, str]] = {
+_OBJECT_TYPE_NAMES: Final[dict[ObjectType, str]] = {
     "input_register": r"input ?(reg|and hold|/ ?hold)|read ?input|^input$",
     "discrete_input": r"discrete|input ?(status|bit|contact)",
     "coil": r"(?<!/)\bcoils?\b(?!/)",
     "holding_register": r"holding|^hold\b",
 }
-# Kinds of objects by the number of a function, or by the first digit of addresses.
-_NUMBERS: Final[dict[ObjectType, str]] = {
+# Patterns that identify an object type by function code or Modicon prefix.
+_OBJECT_TYPE_CODES: Final[dict[ObjectType, str]] = {
     "input_register": r"\bfc? ?0?4\b|code:? ?0?4\b|^0?4h?$|0x04|\b3x|^i$",
     "discrete_input": r"\bfc? ?0?2\b|code:? ?0?2\b|^0?2$|0x02|^1x",
     "coil": r"\bfc? ?0?1\b|code:? ?0?1\b|^(0?[15]|15)(\W+(0?5|15))*$|0x0[15f]|^0x$",
@@ -134,38 +134,43 @@ _ACCESS: Final = re.compile(
 )
 
 
-def is_kind(text: str) -> bool:
-    """Say whether a text names a kind of objects in words, such as `MODBUS_INPUT_REGISTER`."""
-    return len(_named(text)) == 1
+def is_object_type(text: str) -> bool:
+    """Return whether `text` spells out exactly one object type, as `MODBUS_INPUT_REGISTER` does."""
+    return len(_named_object_types(text)) == 1
 
 
-def kind_of(text: str) -> ObjectType | None:
-    """Find the kind of objects that a cell or a title means; None if it speaks of several."""
-    if named := _named(text):
+def parse_object_type(text: str) -> ObjectType | None:
+    """Return the object type in a cell or title, or None if it names none or several."""
+    if named := _named_object_types(text):
         return named[0] if len(named) == 1 else None
-    return next((kind for kind, words in _NUMBERS.items() if re.search(words, _plain(text))), None)
+    return next(
+        (kind for kind, words in _OBJECT_TYPE_CODES.items() if re.search(words, _normalize(text))),
+        None,
+    )
 
 
-def kind_in(title: str) -> ObjectType | None:
-    """Find the kind of objects that a line above a table means, by name or by its function."""
-    if _named(title):
-        return kind_of(title)
+def object_type_in_title(title: str) -> ObjectType | None:
+    """Return the object type that a table's title specifies by name or function code."""
+    if _named_object_types(title):
+        return parse_object_type(title)
     found = re.search(
         r"(?:\bfc\W?|function codes?\W{0,3}|function\W{0,3}(?=0))(?:0x)?0?([1-4])\b|\b([0134]x)\b",
         title,
         re.IGNORECASE,
     )
-    return kind_of(found[2] or f"fc{found[1]}") if found else None
+    return parse_object_type(found[2] or f"fc{found[1]}") if found else None
 
 
-def _named(text: str) -> list[ObjectType]:
-    return [kind for kind, words in _KINDS.items() if re.search(words, _plain(text))]
+def _named_object_types(text: str) -> list[ObjectType]:
+    return [
+        kind for kind, words in _OBJECT_TYPE_NAMES.items() if re.search(words, _normalize(text))
+    ]
 
 
-def _plain(text: str) -> str:
+def _normalize(text: str) -> str:
     return text.lower().replace("_", " ").strip()
 
 
 def is_access(text: str) -> bool:
-    """Say whether a text says whether something can be read or written."""
+    """Return whether `text` is an access mode, such as `RO` or `R/W`."""
     return _ACCESS.fullmatch(text) is not None

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads workbooks, CSV files and plain text as rows of cells; merged ones are filled in."""
+"""Reads Excel workbooks, CSV files and plain text as rows of cells, expanding merged cells."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph._util.import_errors import Extra
-from heliograph.modboss.importing.headings import headings_of
+from heliograph.modboss.importing.headings import count_header_rows
 from heliograph.modboss.importing.text_tables import aligned, divided
 
 if TYPE_CHECKING:
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.text_tables import Aligned
 
 MAX_ROWS: Final = 10_000
-"""Most rows of a sheet that are read. Ours to choose; the longest manuals have 3,000."""
+"""Maximum number of rows read per sheet. The longest known manuals have 3,000."""
 MAX_COLUMNS: Final = 200
-"""Most columns of a sheet that are read. Ours to choose; those made of a PDF have up to 70."""
+"""Maximum number of columns read per sheet. Sheets converted from PDFs have up to 70."""
 MAX_UNPACKED: Final = 64 * 1024 * 1024
-"""Largest workbook, unpacked. Ours to choose; it takes several times that in memory."""
+"""Maximum uncompressed workbook size in bytes. Loading takes several times as much memory."""
 
 _DELIMITERS: Final = ",;\t|"
-_LINE: Final = re.compile(r"\|[ :|-]*-[ :|-]*")
+_MARKDOWN_RULE: Final = re.compile(r"\|[ :|-]*-[ :|-]*")
 
 
 class TableError(ValueError):
-    """A file holds no table that can be read; the text says why."""
+    """A file cannot be imported. The message explains why."""
 
 
 class Sheet(NamedTuple):
@@ -44,9 +44,9 @@ class Sheet(NamedTuple):
     name: str
     rows: list[list[str]]
     text: Aligned | None = None
-    """What is unclear of plain text."""
+    """For plain text, the rows whose layout is ambiguous."""
     begins: frozenset[int] = frozenset()
-    """The places of lines with a line such as `|---|` below: another table begins there."""
+    """Indexes of the lines above a Markdown rule such as `|---|`, where a new table starts."""
 
 
 def read_sheets(path: str | Path) -> list[Sheet]:
@@ -65,11 +65,13 @@ def read_sheets(path: str | Path) -> list[Sheet]:
     try:
         text = decoded(raw)
     except UnicodeDecodeError:
-        text = raw.decode("cp1252", "replace")  # what spreadsheets save by default
+        text = raw.decode("cp1252", "replace")  # the default encoding of spreadsheet exports
     lines = text.splitlines(keepends=True)[:MAX_ROWS]
-    begins = frozenset(at - 1 for at, each in enumerate(lines) if _LINE.fullmatch(each.strip()))
+    begins = frozenset(
+        at - 1 for at, each in enumerate(lines) if _MARKDOWN_RULE.fullmatch(each.strip())
+    )
     try:
-        # Lines such as `|---|:--|` and `+----+---+` are none of the table.
+        # Blank out rules such as `|---|:--|` and `+----+---+`.
         table = _table(path.stem, [each if each.strip("|+:=- \t\r\n") else "" for each in lines])
         return [table._replace(begins=begins)] if table.text is None else [table]
     except csv.Error as error:
@@ -77,18 +79,18 @@ def read_sheets(path: str | Path) -> list[Sheet]:
 
 
 def _table(name: str, lines: list[str]) -> Sheet:
-    """Divide lines by what gives most cells, in rows that have as many as most others."""
+    """Split lines with the delimiter that yields the most cells in rows of a consistent length."""
 
     def cells(rows: Iterable[list[str]]) -> int:
         counts = Counter(map(len, rows))
-        return max(((count - 1) * often for count, often in counts.items()), default=0)
+        return max(((count - 1) * frequency for count, frequency in counts.items()), default=0)
 
     def is_table(rows: list[list[str]]) -> bool:
         pairs = itertools.pairwise([*rows, []])
-        return any(len(row) > 1 and headings_of(row, below) for row, below in pairs)
+        return any(len(row) > 1 and count_header_rows(row, below) for row, below in pairs)
 
     readings = [[*csv.reader(lines, delimiter=each)] for each in _DELIMITERS]
-    # Manuals have programs as well, whose lines have more commas than the table has columns.
+    # Prefer a split with a header, because sample code in a manual may be full of commas.
     rows = max(readings, key=lambda rows: (is_table(rows), cells(rows)))
     is_text = cells(map(divided, lines)) > cells(rows) or not is_table(rows)
     text = aligned(lines) if is_text else None
@@ -121,7 +123,7 @@ def _sheet(sheet: Any) -> Sheet:
         (at for row in cells for at, each in enumerate(row, 1) if each is not None), default=0
     )
     rows = [[_text(value) for value in row[:width]] for row in cells]
-    for left, top, right, bottom in _merged(sheet):
+    for left, top, right, bottom in _merged_ranges(sheet):
         merged = rows[top - 1 : bottom]
         text = [each for row in merged[:1] for each in row[left - 1 : left]]
         for row in merged:
@@ -129,11 +131,11 @@ def _sheet(sheet: Any) -> Sheet:
     return Sheet(sheet.title, rows)
 
 
-def _merged(sheet: Any) -> Iterator[tuple[Any, ...]]:
-    """Find where merged cells begin and end.
+def _merged_ranges(sheet: Any) -> Iterator[tuple[Any, ...]]:
+    """Yield the boundaries of merged cells.
 
-    openpyxl gives them only to those that load all styles, which takes minutes for a workbook that
-    was made of a PDF.
+    openpyxl only exposes them when it also loads all styles, which takes minutes for a workbook
+    converted from a PDF.
     """
     from openpyxl.utils import range_boundaries
 
@@ -142,11 +144,11 @@ def _merged(sheet: Any) -> Iterator[tuple[Any, ...]]:
             yield range_boundaries(found[1].decode())
 
 
-# Chinese keyboards have wide brackets, colons and digits; all else here looks for the usual ones.
+# Chinese input methods produce full-width brackets, colons and digits, but the parsers need ASCII.
 _FULL_WIDTH: Final = {0xFEE0 + each: each for each in range(0x21, 0x7F)}
-# Programs that take a column for one of fractions save 40001 so.
 _MARKUP: Final = re.compile("<!--.*?-->|`|[*]{2}")
-_WHOLE: Final = re.compile(r"[0-9]+\.0+|[0-9](\.[0-9]+)?[Ee]\+[0-9]{1,2}")
+# Tools that treat a column as floating-point export 40001 as `40001.0` or `4.0001E+04`.
+_INTEGRAL_FLOAT: Final = re.compile(r"[0-9]+\.0+|[0-9](\.[0-9]+)?[Ee]\+[0-9]{1,2}")
 
 
 def _text(value: Any) -> str:
@@ -157,4 +159,4 @@ def _text(value: Any) -> str:
     text = unicodedata.normalize("NFC", str(value)).translate(_FULL_WIDTH)
     text = _MARKUP.sub("", re.sub("<br ?/?>", "\n", html.unescape(text)))
     text = " ".join(text.replace("\n", " ; ").split())
-    return f"{float(text):.0f}" if _WHOLE.fullmatch(text) else text
+    return f"{float(text):.0f}" if _INTEGRAL_FLOAT.fullmatch(text) else text

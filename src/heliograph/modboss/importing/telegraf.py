@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the devices of Telegraf's `[[inputs.modbus]]`, in its three styles.
+"""Imports Telegraf's `[[inputs.modbus]]` plugin, in all three of its configuration styles.
 
-What a word means is said in Telegraf's documentation of that plugin.
+The keys are described in the plugin's documentation.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
     from heliograph.modboss.transports import Transport
 
-_LINE: Final = "line in the file"
+_LINE_KEY: Final = "line in the file"
 _HEADER: Final = r"^[ \t]*\[\[[ \t]*inputs[ \t]*\.[ \t]*modbus\b[^\n]*"
-_PLACES: Final = re.compile(
-    # Texts and comments may have braces of their own.
+_TOKENS: Final = re.compile(
+    # Match strings and comments first, because they may contain braces.
     r'"""(?:\\.|[^\\])*?"""|' + r"'''.*?'''|" + r'"(?:\\.|[^"\\\n])*"|' + r"'[^'\n]*'|#[^\n]*"
     r"|(?P<variable>\$\{[^}\n]*\}|\$\w+)|(?P<table>\{)(?!\s*\})|(?P<header>" + _HEADER + ")",
     re.DOTALL | re.MULTILINE,
 )
 _PROCESSOR: Final = re.compile(r"\s*\[\[\s*((?:processors|aggregators)\.\w+)\s*\]\]")
-_INTERVAL: Final = 10
-"""Seconds between two readings, if neither the plugin nor `[agent]` says."""
+_DEFAULT_INTERVAL_S: Final = 10
+"""The polling interval if neither the plugin nor `[agent]` specifies one."""
 _ORDERS: Final = {
     **dict.fromkeys(("AB", "ABCD", "ABCDEFGH", "MSW-BE", "MSW"), ("big", "big")),
     **dict.fromkeys(("BADC", "BADCFEHG", "MSW-LE"), ("big", "little")),
     **dict.fromkeys(("CDAB", "GHEFCDAB", "LSW-BE"), ("little", "big")),
     **dict.fromkeys(("BA", "DCBA", "HGFEDCBA", "LSW-LE", "LSW"), ("little", "little")),
 }
-"""What Telegraf calls the order of bytes -> the order of words, and of bytes in a word."""
+"""Telegraf's byte order name -> (word order, byte order)."""
 _STYLES: Final = ("register", "request", "metric")
 _SECTIONS: Final = {
     "coils": "coil",
@@ -56,18 +56,18 @@ _REGISTERS: Final = {
     "holding": "holding_register",
     "input": "input_register",
 }
-_FRAMED: Final[dict[str, Any]] = {"RTUoverTCP": "rtu", "ASCIIoverTCP": "ascii", "ASCII": "ascii"}
+_FRAMINGS: Final[dict[str, Any]] = {"RTUoverTCP": "rtu", "ASCIIoverTCP": "ascii", "ASCII": "ascii"}
 _QUIRKS: Final = {
     "one_request_per_field": "heliograph joins neighbors in one request",
-    "read_coils_starting_at_zero": "heliograph begins with the first coil that it needs",
+    "read_coils_starting_at_zero": "heliograph starts at the first coil that it needs",
     "string_register_location": "one character a register is read if the other halves are 0",
     "close_connection_after_gather": "the connection stays open; `close_after` would close it",
 }
-"""What a device may need, and heliograph has no option of the same meaning for."""
-_WHOLE: Final = (
-    "Telegraf cuts off its decimals, since its type is an integer; heliograph keeps them"
+"""Workarounds that have no equivalent heliograph option, and what happens instead."""
+_TRUNCATION_NOTE: Final = (
+    "Telegraf truncates its decimals, since its type is an integer; heliograph keeps them"
 )
-_OLD_FLOAT: Final = (
+_LEGACY_FLOAT_NOTE: Final = (
     "FLOAT32 is the old name of a scaled integer, but Telegraf's newest releases read a float; "
     "compare the value, and write FLOAT32-IEEE for a float"
 )
@@ -75,36 +75,36 @@ _OLD_FLOAT: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """A value, alike in all styles."""
+    """A field, normalized across the configuration styles."""
 
     plugin: dict[str, Any]
     line: int
     unit: Any
     path: tuple[str, ...]
-    """What tells it from others of the same name, and its name."""
+    """Qualifiers that distinguish fields with the same name, followed by the name."""
     tags: dict[str, Any]
-    """The table that has its tags, if it has any."""
+    """The table that holds the field's tags, if any."""
     object_type: str
     address: Any
     count: int
     kind: str
-    """Its type, as the styles `request` and `metric` call it."""
+    """The data type, as spelled in the `request` and `metric` styles."""
     order: str
     scale: Any
     bit: int
-    doubt: str
-    """What a person should look at; empty if nothing."""
+    note: str
+    """A note for the user to review, or an empty string."""
 
     def mapping(self) -> dict[str, Any]:
-        """Return the options of a mapping but its name; a ValueError says why there are none."""
+        """Return a mapping's options without its name. Raise ValueError if it is unsupported."""
         mapping: dict[str, Any] = {"type": self.object_type, "address": self.address}
         if self.object_type in {"coil", "discrete_input"}:
             return {**mapping, "codec": "boolean"}
         if self.order not in _ORDERS:
-            raise ValueError(f"the byte order {self.order!r} is none of Telegraf's")
+            raise ValueError(f"the byte order {self.order!r} is not valid in Telegraf")
         words, octets = _ORDERS[self.order]
         kind = self.kind.lower()
-        if kind in {"int8h", "uint8h"}:  # the half that a codec takes from swapped bytes
+        if kind in {"int8h", "uint8h"}:  # 8-bit codecs read the high byte if bytes are swapped
             octets = "little" if octets == "big" else "big"
         if kind == "string":
             mapping |= {"count": self.count, "codec": "text"}
@@ -122,24 +122,26 @@ class _Field:
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
-    """Return the devices of a configuration, one for each address and unit; None without any."""
+    """Return one device per address and unit ID, or None if the file has no Modbus input."""
     if not re.search(_HEADER, text, re.MULTILINE):
         return None
     try:
-        # Telegraf puts in variables of the environment before it parses; here they become texts.
-        text = _PLACES.sub(lambda at: json.dumps(at[0]) if at["variable"] else at[0], text)
+        # Telegraf expands environment variables before parsing. Quote them to get valid TOML.
+        text = _TOKENS.sub(lambda at: json.dumps(at[0]) if at["variable"] else at[0], text)
         parse_toml(text.encode())
         tables = parse_toml(_with_lines(text).encode())
     except ValueError as error:
         raise TableError(f"{path}: not TOML: {error}; correct that line") from None
-    # A file in `telegraf.d` has no `[agent]`; `telegraf.conf` may say another interval for it.
-    every = _table(tables, "agent").get("interval", _INTERVAL) if "agent" in tables else None
+    # A file in `telegraf.d` has no `[agent]`, so its interval may be set in `telegraf.conf`.
+    every = (
+        _table(tables, "agent").get("interval", _DEFAULT_INTERVAL_S) if "agent" in tables else None
+    )
     devices: dict[tuple[str, str], list[_Field]] = {}
     for plugin in tables["inputs"]["modbus"]:
         plugin.setdefault("interval", every)
         if (style := str(plugin.setdefault("configuration_type", "register"))) not in _STYLES:
             text = f"configuration_type is {style!r}; it must be {', '.join(_STYLES)}"
-            raise TableError(f"{path}:{plugin[_LINE]}: {text}")
+            raise TableError(f"{path}:{plugin[_LINE_KEY]}: {text}")
         for each in _fields(plugin):
             place = (str(plugin.get("controller")), str(each.unit))
             devices.setdefault(place, []).append(each)
@@ -150,7 +152,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     ]
     for line, written in enumerate(text.split("\n"), 1):
         if made and (found := _PROCESSOR.match(written)):
-            made[0].leave_out(line, found[1], "values arrive without what it makes of them")
+            made[0].leave_out(line, found[1], "values are reported without this processing")
         elif made and _table(tables, "global_tags") and written.strip() == "[global_tags]":
             why = "write those that you need as `tags` of each device in the gateway's file"
             made[0].leave_out(line, "global_tags", why)
@@ -162,7 +164,7 @@ def _name(plugin: dict[str, Any]) -> str:
 
 
 def _with_lines(text: str) -> str:
-    """Give each table of the plugin, and each in braces, a key with its line."""
+    """Inject a line number key into each of the plugin's tables and each inline table."""
     line, seen = 1, 0
 
     def marked(found: re.Match[str]) -> str:
@@ -170,22 +172,22 @@ def _with_lines(text: str) -> str:
         line += text.count("\n", seen, found.start())
         seen = found.start()
         if found["table"]:
-            return f'{{"{_LINE}" = {line}, '
-        return f'{found[0]}\n"{_LINE}" = {line}' if found["header"] else found[0]
+            return f'{{"{_LINE_KEY}" = {line}, '
+        return f'{found[0]}\n"{_LINE_KEY}" = {line}' if found["header"] else found[0]
 
-    return _PLACES.sub(marked, text)
+    return _TOKENS.sub(marked, text)
 
 
 def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
-    """Yield the values of a plugin; its style says where they are."""
+    """Yield a plugin's fields, according to its configuration style."""
     style = plugin["configuration_type"]
     if style == "register":
         for section, object_type in _SECTIONS.items():
             for each in _tables(plugin, section):
-                yield _of_register(plugin, each, object_type)
+                yield _register_style_field(plugin, each, object_type)
         return
     for part in _tables(plugin, style):
-        tags = [str(tag) for key, tag in _table(part, "tags").items() if key != _LINE]
+        tags = [str(tag) for key, tag in _table(part, "tags").items() if key != _LINE_KEY]
         for each in _tables(part, "fields"):
             if each.get("omit"):
                 continue
@@ -193,7 +195,7 @@ def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
             measurement = each.get("measurement") or part.get("measurement") or "modbus"
             yield _Field(
                 plugin=plugin,
-                line=each[_LINE],
+                line=each[_LINE_KEY],
                 unit=part.get("slave_id", 0),
                 path=(_name(plugin), str(register), *tags, str(measurement), str(each.get("name"))),
                 tags=part if "tags" in part else plugin,
@@ -204,39 +206,47 @@ def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
                 order=str(part.get("byte_order") or "ABCD"),
                 scale=each.get("scale"),
                 bit=each.get("bit", 0),
-                doubt=_WHOLE if "INT" in str(each.get("output")) and _cuts(each) else "",
+                note=_TRUNCATION_NOTE
+                if "INT" in str(each.get("output")) and _has_fractional_scale(each)
+                else "",
             )
 
 
-def _of_register(plugin: dict[str, Any], field: dict[str, Any], object_type: str) -> _Field:
-    """Read a value of the original style, which has other names for types."""
+def _register_style_field(
+    plugin: dict[str, Any], field: dict[str, Any], object_type: str
+) -> _Field:
+    """Parse a field in the original `register` style, which has different type names."""
     addresses = field.get("address")
     if not isinstance(addresses, list) or not addresses:
         addresses = [addresses]
-    said = str(field.get("data_type", ""))
+    declared = str(field.get("data_type", ""))
     # FLOAT32 is the old name of UFIXED; an IEEE float is FLOAT32-IEEE.
-    integer = {"FIXED": "INT", "UFIXED": "UINT", "FLOAT32": "UINT"}.get(said)
+    integer = {"FIXED": "INT", "UFIXED": "UINT", "FLOAT32": "UINT"}.get(declared)
     measurement = str(field.get("measurement", "modbus"))
-    doubt = _WHOLE if integer is None and "INT" in said and _cuts(field) else ""
+    note = (
+        _TRUNCATION_NOTE
+        if integer is None and "INT" in declared and _has_fractional_scale(field)
+        else ""
+    )
     return _Field(
         plugin=plugin,
-        line=field[_LINE],
+        line=field[_LINE_KEY],
         unit=plugin.get("slave_id", 0),
         path=(_name(plugin), object_type, measurement, str(field.get("name"))),
         tags=plugin,
         object_type=object_type,
         address=addresses[0],
         count=len(addresses),
-        kind=f"{integer}{16 * len(addresses)}" if integer else said.removesuffix("-IEEE"),
+        kind=f"{integer}{16 * len(addresses)}" if integer else declared.removesuffix("-IEEE"),
         order=str(field.get("byte_order")),
         scale=field.get("scale"),
         bit=field.get("bit", 0),
-        doubt=_OLD_FLOAT if said == "FLOAT32" and len(addresses) > 1 else doubt,
+        note=_LEGACY_FLOAT_NOTE if declared == "FLOAT32" and len(addresses) > 1 else note,
     )
 
 
-def _cuts(field: dict[str, Any]) -> bool:
-    """Say whether the scale gives decimals."""
+def _has_fractional_scale(field: dict[str, Any]) -> bool:
+    """Return whether the field's scale produces fractional values."""
     scale = field.get("scale")
     return isinstance(scale, float) and not scale.is_integer()
 
@@ -252,62 +262,62 @@ def _tables(table: dict[str, Any], key: str) -> list[dict[str, Any]]:
 
 
 def _device(name: str, fields: list[_Field]) -> Collected:
-    """Make the device of one unit. Several plugins may read it, such as one more often."""
+    """Build the device for one unit ID. Several plugin instances may poll the same device."""
     plugin = fields[0].plugin
     device = Collected(name)
-    device.answers_as(fields[0].line, fields[0].unit)
+    device.set_unit_id(fields[0].line, fields[0].unit)
     try:
         device.address = full_url(_transport(plugin))
     except (TypeError, ValueError) as error:
-        device.remarks.append(f"line {plugin[_LINE]}: controller: {error}")
+        device.remarks.append(f"line {plugin[_LINE_KEY]}: controller: {error}")
     quirks = {
         key: quirk for each in fields for key, quirk in _table(each.plugin, "workarounds").items()
     }
     device.options = _limits(quirks)
-    device.waits(
+    device.set_timing(
         timeout=_seconds(plugin.get("timeout")),
         spacing=_seconds(quirks.get("pause_between_requests")),
         connect_delay=_seconds(quirks.get("pause_after_connect")),
     )
     if tagged := [each.tags for each in fields if "tags" in each.tags]:
         why = "write those that you need as `tags` of the device in the gateway's file"
-        device.leave_out(tagged[0][_LINE], "tags", why)
-    if unsaid := [each.plugin for each in fields if not _seconds(each.plugin["interval"])]:
+        device.leave_out(tagged[0][_LINE_KEY], "tags", why)
+    if unscheduled := [each.plugin for each in fields if not _seconds(each.plugin["interval"])]:
         device.remarks.append(
-            f"line {unsaid[0][_LINE]}: this file does not say the interval, so it is Telegraf's "
-            f"usual {_INTERVAL} s; compare it with `[agent]` in telegraf.conf"
+            f"line {unscheduled[0][_LINE_KEY]}: this file has no interval, so it is Telegraf's "
+            f"default {_DEFAULT_INTERVAL_S} s; compare it with `[agent]` in telegraf.conf"
         )
     for key in [key for key in _QUIRKS if quirks.get(key)]:
-        device.leave_out(plugin[_LINE], key, _QUIRKS[key])
+        device.leave_out(plugin[_LINE_KEY], key, _QUIRKS[key])
     names = distinct_names([each.path for each in fields])
-    # The measurement is often the only word that says where a meter is.
+    # The measurement name is often the only indication of a meter's location.
     lost = [each for each, called in zip(fields, names, strict=True) if each.path[-2] not in called]
-    if said := [each for each in lost if each.path[-2] != "modbus"]:
-        words = ", ".join(dict.fromkeys(each.path[-2] for each in said))
+    if named := [each for each in lost if each.path[-2] != "modbus"]:
+        words = ", ".join(dict.fromkeys(each.path[-2] for each in named))
         why = f"to keep {words}, name the device so or give it `tags` in the gateway's file"
-        device.leave_out(said[0].line, "measurement", why)
+        device.leave_out(named[0].line, "measurement", why)
     for each, called in zip(fields, names, strict=True):
         try:
             mapping = each.mapping()
         except ValueError as error:
             device.leave_out(each.line, called, str(error))
         else:
-            every = _seconds(each.plugin["interval"]) or _INTERVAL
+            every = _seconds(each.plugin["interval"]) or _DEFAULT_INTERVAL_S
             device.take(each.line, {"name": called, **mapping}, every)
-    for doubt in dict.fromkeys(each.doubt for each in fields if each.doubt):
-        alike = [each for each in fields if each.doubt == doubt]
+    for note in dict.fromkeys(each.note for each in fields if each.note):
+        alike = [each for each in fields if each.note == note]
         more = f" and {len(alike) - 1} more" if alike[1:] else ""
-        device.remarks.append(f"line {alike[0].line}: {alike[0].path[-1]}{more}: {doubt}")
+        device.remarks.append(f"line {alike[0].line}: {alike[0].path[-1]}{more}: {note}")
     return device
 
 
 def _seconds(duration: Any) -> float | None:
-    """Return the seconds of a duration, which Telegraf also takes as a number."""
+    """Return a duration in seconds. Telegraf also accepts a bare number."""
     return seconds_in(duration) or seconds_in(f"{duration}s")
 
 
 def _limits(quirks: dict[str, Any]) -> dict[str, Any]:
-    """Return the options of the schema that keep requests as short as the device needs."""
+    """Convert request size workarounds to the schema option `max_batch_reads`."""
     registers = quirks.get("max_word_registers_per_request")
     bits = quirks.get("max_bit_registers_per_request")
     limits = {
@@ -318,11 +328,11 @@ def _limits(quirks: dict[str, Any]) -> dict[str, Any]:
 
 
 def _transport(plugin: dict[str, Any]) -> Transport:
-    """Return how the device is reached; a ValueError says why that is not known."""
+    """Return the device's transport. Raise ValueError if it cannot be determined."""
     controller = str(plugin.get("controller", ""))
     if not controller or "$" in controller:
         raise ValueError(f"{controller!r} is not in this file; name the device's URL")
-    framing = _FRAMED.get(str(plugin.get("transmission_mode")))
+    framing = _FRAMINGS.get(str(plugin.get("transmission_mode")))
     parts = urlsplit(controller)
     if parts.scheme == "tcp":
         if framing:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tables whose columns are divided by spaces, as they come out of a PDF."""
+"""Parses whitespace-aligned plain-text tables, such as text extracted from a PDF."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ import re
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from heliograph.modboss.importing.cells import numbers_of
-from heliograph.modboss.importing.headings import headings_of, roles_of
+from heliograph.modboss.importing.cells import is_numeric
+from heliograph.modboss.importing.headings import count_header_rows, roles_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 _TEXT: Final = re.compile(r"\S+(?: \S+)*")
-_MOST: Final = 0.9
-"""The share of rows in which a place between two columns has to be blank. Ours to choose: a long
-cell may reach into the next column."""
-_HEADING_LINES: Final = 6
-"""Most lines that headings take. Ours to choose; those of narrow columns are broken often."""
+_MIN_BLANK_FRACTION: Final = 0.9
+"""The fraction of rows in which a position must be blank to separate two columns. It is below 1
+because a long cell may overflow into the next column."""
+_MAX_HEADER_LINES: Final = 6
+"""Maximum number of header lines. Headings of narrow columns often wrap several times."""
 
 
 class _Cell(NamedTuple):
@@ -27,53 +27,53 @@ class _Cell(NamedTuple):
     text: str = ""
 
     def shared(self, other: _Cell) -> int:
-        """Count how many places both have; below 0, how far they are apart."""
+        """Return the overlap in characters. A negative result is the distance between the cells."""
         return min(self.end, other.end) - max(self.begin, other.begin)
 
 
 def divided(line: str) -> list[str]:
-    """Return the texts of a line that several spaces divide."""
+    """Split a line at runs of two or more spaces."""
     return [each.text for each in _cells(line)]
 
 
 class Aligned(NamedTuple):
-    """Lines as rows, which have a cell for each column of a table."""
+    """Lines of text split into rows, with one cell per table column."""
 
     rows: list[list[str]]
     between: set[int]
-    """The places of lines that may belong to the row above or below."""
+    """Indexes of lines that may belong to the row above or the row below."""
     foreign: set[int]
-    """The places of rows that have other columns than the headings above, or no headings."""
+    """Indexes of rows that have no header or don't match the preceding header."""
     shifted: set[int]
-    """The places of rows on a page that has fewer columns than the headings above."""
+    """Indexes of rows on a page that has fewer columns than the preceding header."""
 
 
 def aligned(lines: Sequence[str]) -> Aligned:
     """Find the columns of tables in plain text."""
-    cut = [_cells(line) for line in lines]
-    rows = [[" ".join(each.text for each in row)] for row in cut]
+    line_cells = [_cells(line) for line in lines]
+    rows = [[" ".join(each.text for each in row)] for row in line_cells]
     between: set[int] = set()
     foreign: set[int] = set()
     shifted: set[int] = set()
     columns: list[_Cell] = []
-    after = 0  # the last value so far
-    for begin, end in _parts(lines, cut):
-        values = [at for at in range(begin, end) if _is_value(cut[at])]
+    after = 0  # the line after the last data row so far
+    for begin, end in _sections(lines, line_cells):
+        values = [at for at in range(begin, end) if _is_data_row(line_cells[at])]
         if not values:
             continue
-        found = _columns([cut[at] for at in values])
-        first = next(at for at in range(begin, end) if _is_row(cut[at]))
-        above, titles = _headings(cut[max(after, first - _HEADING_LINES) : first], found)
+        found = _columns([line_cells[at] for at in values])
+        first = next(at for at in range(begin, end) if _is_row(line_cells[at]))
+        above, titles = _headings(line_cells[max(after, first - _MAX_HEADER_LINES) : first], found)
         after = values[-1] + 1
         if above:
             columns = found
             rows[first - above : first] = [titles, *[[""]] * (above - 1)]
-        places = _same(found, columns)
+        places = _match_columns(found, columns)
         if places is not None:
-            between |= _fill(rows, cut, range(first, end), places)
+            between |= _fill(rows, line_cells, range(first, end), places)
             shifted |= {*values} if len(found) < len(columns) else set()
         else:
-            foreign |= {at for at in range(first, end) if _is_row(cut[at])}
+            foreign |= {at for at in range(first, end) if _is_row(line_cells[at])}
     return Aligned(rows, between, foreign, shifted)
 
 
@@ -81,38 +81,38 @@ def _cells(line: str) -> list[_Cell]:
     return [_Cell(each.start(), each.end(), each[0]) for each in _TEXT.finditer(line.expandtabs())]
 
 
-def _is_value(row: list[_Cell]) -> bool:
-    return len(row) > 1 and any(numbers_of(each.text) for each in row)
+def _is_data_row(row: list[_Cell]) -> bool:
+    return len(row) > 1 and any(is_numeric(each.text) for each in row)
 
 
 def _is_row(row: list[_Cell]) -> bool:
-    """Say whether a line may be a row.
+    """Return whether a line may be a table row.
 
-    A single space may divide its address from its name, or the address has a line of its own.
+    Its address may be separated from its name by only one space, or be alone on the line.
     """
     begins = bool(row) and re.match(r"[0-9]" if len(row) > 2 else r"[0-9]{3,}\.?$", row[0].text)
-    return bool(begins) or _is_value(row)
+    return bool(begins) or _is_data_row(row)
 
 
-def _parts(lines: Sequence[str], cut: list[list[_Cell]]) -> Iterator[tuple[int, int]]:
-    """Find where pages and tables begin and end: their columns have places of their own."""
+def _sections(lines: Sequence[str], line_cells: list[list[_Cell]]) -> Iterator[tuple[int, int]]:
+    """Yield the line range of each page or table, because each has its own column positions."""
     begin = above = 0  # the first line after the last value
-    for at, row in enumerate(cut):
-        if "\f" in lines[at] or (at and not row and not cut[at - 1]):
+    for at, row in enumerate(line_cells):
+        if "\f" in lines[at] or (at and not row and not line_cells[at - 1]):
             yield begin, at
             begin = above = at
-        elif _is_value(row):
-            between = cut[max(above, at - _HEADING_LINES) : at]
+        elif _is_data_row(row):
+            between = line_cells[max(above, at - _MAX_HEADER_LINES) : at]
             roles = roles_of([each.text for cells in between for each in cells])
             if above > begin and "address" in roles and len(roles) > 2:
                 yield begin, above
                 begin = above
             above = at + 1
-    yield begin, len(cut)
+    yield begin, len(line_cells)
 
 
 def _columns(rows: list[list[_Cell]]) -> list[_Cell]:
-    """Find where columns begin and end: between them, hardly a row has anything."""
+    """Find the column boundaries: positions that are blank in almost every row."""
     filled = [0] * max(row[-1].end for row in rows)
     for row in rows:
         for cell in row:
@@ -120,10 +120,12 @@ def _columns(rows: list[list[_Cell]]) -> list[_Cell]:
                 filled[at] += 1
     found: list[_Cell] = []
     at = 0
-    for is_blank, places in groupby(filled, lambda count: count <= (1 - _MOST) * len(rows)):
+    for is_blank, places in groupby(
+        filled, lambda count: count <= (1 - _MIN_BLANK_FRACTION) * len(rows)
+    ):
         length = len([*places])
         if not is_blank:
-            # A single space is one between words.
+            # A single space separates words, not columns.
             begin = found.pop().begin if found and found[-1].end == at - 1 else at
             found.append(_Cell(begin, at + length))
         at += length
@@ -131,21 +133,21 @@ def _columns(rows: list[list[_Cell]]) -> list[_Cell]:
 
 
 def _headings(rows: list[list[_Cell]], columns: list[_Cell]) -> tuple[int, list[str]]:
-    """Count the lines above a table that are its headings, and return these; 0 for none."""
-    # A single space may divide those of narrow columns.
+    """Return the number of header lines above a table (0 if none) and the headings."""
+    # Headings of narrow columns may be separated by a single space.
     words = [[word for cell in row for word in _words(cell)] for row in rows]
     best: tuple[int, list[str]] = (0, [])
     for size in range(1, len(rows) + 1):
         for cells, least in ((rows, len(rows[-size]) < 2), (words, 1)):
             placed = [
-                _placed(texts, columns)
+                _assign_to_columns(texts, columns)
                 for row, texts in zip(rows[-size:], cells[-size:], strict=True)
-                # A line of one text goes on with them if it is a word such as `Address`.
+                # A line with one cell only continues the header if it is a keyword like `Address`.
                 if len(row) != 1 or (len(row[0].text.split()) < 3 and roles_of([row[0].text]))
             ]
             titles = [" ".join(filter(None, each)) for each in zip(*placed, strict=True)]
             more = len(roles_of(titles)) - len(roles_of(best[1]))
-            if headings_of(titles, []) and more >= least:  # a line of one text is a title
+            if count_header_rows(titles, []) and more >= least:  # a lone cell must add a role
                 best = size, titles
     return best
 
@@ -157,8 +159,8 @@ def _words(cell: _Cell) -> list[_Cell]:
     ]
 
 
-def _same(found: list[_Cell], columns: list[_Cell]) -> list[_Cell] | None:
-    """Put a page's columns in the order of those below the headings; None if they differ."""
+def _match_columns(found: list[_Cell], columns: list[_Cell]) -> list[_Cell] | None:
+    """Align a page's columns with the header's columns, or return None if they don't match."""
     below = [[each for each in found if each.shared(column) > 0] for column in columns]
     if [each for cells in below for each in cells] == found and max(map(len, below)) == 1:
         return [cells[0] if cells else one for cells, one in zip(below, columns, strict=True)]
@@ -166,21 +168,23 @@ def _same(found: list[_Cell], columns: list[_Cell]) -> list[_Cell] | None:
 
 
 def _fill(
-    rows: list[list[str]], cut: list[list[_Cell]], places: range, columns: list[_Cell]
+    rows: list[list[str]], line_cells: list[list[_Cell]], places: range, columns: list[_Cell]
 ) -> set[int]:
-    """Put the lines of a table into columns; give those that may belong to either neighbour.
+    """Assign lines to columns, and return the lines that could belong to either adjacent row.
 
-    A line without numbers goes on with the one above if each such line has texts only where the
-    one above has them as well. If not, a row's first line may stand above its address.
+    Lines without numbers continue the previous row if all of them only fill columns that their
+    previous row also fills. Otherwise, a row may start on the line above its address.
     """
     above: list[str] = []
     fits: dict[int, bool] = {}
     last = places[0]
     for at in places:
-        row = _placed(cut[at], columns)
-        if _is_row(cut[at]) or numbers_of(row[0]):
+        row = _assign_to_columns(line_cells[at], columns)
+        if _is_row(line_cells[at]) or is_numeric(row[0]):
             above, last = row, at
-        elif not cut[at] or (len(cut[at]) == 1 and cut[at][0].begin < columns[0].end):
+        elif not line_cells[at] or (
+            len(line_cells[at]) == 1 and line_cells[at][0].begin < columns[0].end
+        ):
             above = []  # a blank line or a title ends the row
             continue
         else:
@@ -190,8 +194,8 @@ def _fill(
     return {at for at in fits if not (is_clear and fits[at])}
 
 
-def _placed(row: list[_Cell], columns: list[_Cell]) -> list[str]:
-    """Put the texts of a row into columns: each into the one that it covers most or is nearest."""
+def _assign_to_columns(row: list[_Cell], columns: list[_Cell]) -> list[str]:
+    """Assign each of a row's cells to the column that it overlaps most or is nearest to."""
     placed: list[list[str]] = [[] for _ in columns]
     for cell in row:
         shared = [cell.shared(column) for column in columns]

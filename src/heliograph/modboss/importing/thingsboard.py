@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the devices of `modbus.json`, the file of the Modbus connector of ThingsBoard's gateway.
+"""Imports `modbus.json`, the configuration of the ThingsBoard IoT Gateway's Modbus connector.
 
-What a word means is said in the connector's documentation, and by what release 3.8 of the gateway
-makes of registers.
+The semantics follow the connector's documentation and the behavior of gateway release 3.8.
 """
 
 from __future__ import annotations
@@ -20,37 +19,37 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
-_OURS: Final = re.compile(r'"(?:slaves|devices)"\s*:')
+_SIGNATURE: Final = re.compile(r'"(?:slaves|devices)"\s*:')
 _TYPES: Final = {1: "coil", 2: "discrete_input", 3: "holding_register", 4: "input_register"}
-"""The function that reads -> what it reads."""
+"""Read function code -> object type."""
 _SIZED: Final = re.compile("(8|16|32|64)(int|uint|float)")
 _BY_COUNT: Final = {
     **dict.fromkeys(("int", "long", "integer"), "int"),
     "uint": "uint",
     **dict.fromkeys(("double", "float"), "float"),
 }
-"""Types that have as many bits as their registers."""
-_PLAIN: Final = {"string": "text", "bytes": "bytes"}
+"""Types whose bit width is determined by the register count."""
+_UNORDERED_TYPES: Final = {"string": "text", "bytes": "bytes"}
 _CONVERTERS: Final = ("converter", "uplink_converter")
-"""Keys that name a class of the user's, which decodes in place of the gateway."""
-_PERIOD: Final = 5000
-"""Milliseconds between two readings, if the file does not say."""
-_LAST: Final = 65_535
-_FRAMED: Final = {"rtu", "ascii"}
+"""Keys that name a custom class, which replaces the gateway's decoder."""
+_DEFAULT_PERIOD_MS: Final = 5000
+"""The polling period if the file doesn't specify one."""
+_MAX_ADDRESS: Final = 65_535
+_SERIAL_FRAMINGS: Final = {"rtu", "ascii"}
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     """Return the devices that the connector reads."""
-    if not _OURS.search(text):
+    if not _SIGNATURE.search(text):
         return None
-    # JSON is YAML but for tabs, which JSON has between values only.
+    # JSON is valid YAML except for tabs, which JSON only allows as whitespace.
     tree = read_yaml(text.replace("\t", " "), path)
     if not isinstance(tree, Table):
         return None
-    tree = tree.get("configurationJson", tree)  # as ThingsBoard's pages show a connector
+    tree = tree.get("configurationJson", tree)  # the wrapper used by ThingsBoard's web UI
     master, server = tree.get("master"), tree.get("server")
     shared: dict[str, Any] = {}
-    if isinstance(server, Table):  # the older format, whose values have an order of their own
+    if isinstance(server, Table):  # the legacy format, in which each value has its own byte order
         shared = {"byteOrder": None, "wordOrder": None, **server}
         slaves = server.get("devices")
     else:
@@ -66,10 +65,10 @@ def _items(table: Table, key: str) -> list[Table]:
 
 
 def _device(slave: Table, shared: dict[str, Any]) -> ConfiguredDevice:
-    """Make the device of one slave; of the older format, the server has some of its keys."""
+    """Build the device for one slave. In the legacy format, `shared` holds the server's keys."""
     settings = {**shared, **{key: each for key, each in slave.items() if each or key not in shared}}
     device = Collected(str(slave.get("deviceName", "modbus")))
-    device.answers_as(slave.line_of("unitId"), slave.get("unitId"))
+    device.set_unit_id(slave.line_of("unitId"), slave.get("unitId"))
     try:
         device.address = _address(settings)
     except (TypeError, ValueError) as error:
@@ -77,8 +76,10 @@ def _device(slave: Table, shared: dict[str, Any]) -> ConfiguredDevice:
     if settings.get("tls"):
         device.remarks.append(f"line {slave.line}: name the certificates of TLS in the address")
     if isinstance(pause := settings.get("delayBetweenRequestsMs"), int):
-        device.waits(spacing=pause / 1000)
-    period = settings.get("pollPeriod") or settings.get("timeseriesPollPeriod") or _PERIOD
+        device.set_timing(spacing=pause / 1000)
+    period = (
+        settings.get("pollPeriod") or settings.get("timeseriesPollPeriod") or _DEFAULT_PERIOD_MS
+    )
     every = period / 1000 if isinstance(period, int) else None
     values = [
         (section, value)
@@ -98,14 +99,14 @@ def _device(slave: Table, shared: dict[str, Any]) -> ConfiguredDevice:
             if own and str(own).upper() != (used := _order(key, value, settings)):
                 device.remarks.append(
                     f"line {value.line_of(key)}: {name} has the {key} {own}, "
-                    f"but its device {used}, by which release 3.8 of the gateway goes"
+                    f"but release 3.8 of the gateway uses the device's {used}"
                 )
     for key in [key for key in _CONVERTERS if slave.get(key)]:
-        why = "values arrive as the gateway's own converter makes them, not as this class does"
+        why = "values are decoded as by the default converter, not by this class"
         device.leave_out(slave.lines[key], f"{key} is {slave[key]}", why)
     for section in ("attributeUpdates", "rpc"):
         if slave.get(section):
-            device.leave_out(slave.lines[section], section, "it writes, and an import only reads")
+            device.leave_out(slave.lines[section], section, "it writes, and imports are read-only")
     return device.device()
 
 
@@ -114,18 +115,18 @@ def _order(key: str, value: Table, settings: dict[str, Any]) -> str:
 
 
 def _mappings(name: str, value: Table, settings: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yield a mapping, or one for each value of a range; a ValueError says why there is none."""
+    """Yield one mapping, or one per address in a range. Raise ValueError if it is unsupported."""
     function = value.get("functionCode")
     if not isinstance(function, int) or function not in _TYPES:
-        raise ValueError(f"the function {function} reads nothing")
+        raise ValueError(f"function code {function} is not a read")
     count = value.get("objectsCount", value.get("registersCount", value.get("registerCount", 1)))
     if not isinstance(count, int) or count < 1:
         raise ValueError(f"the count {count!r}")
     mapping = {"name": name, "type": _TYPES[function], "address": value.get("address")}
     if function in {1, 2}:
-        mapping |= _of_bits(value, count)
+        mapping |= _bit_options(value, count)
     else:
-        mapping |= _of_registers(value, count, settings)
+        mapping |= _register_options(value, count, settings)
     addresses = re.fullmatch(r"(\d+)-(\d+)", str(mapping["address"]))
     if addresses is None:
         yield mapping
@@ -134,11 +135,11 @@ def _mappings(name: str, value: Table, settings: dict[str, Any]) -> Iterator[dic
     known = {**value, "unitId": settings.get("unitId"), "objectsCount": count}
     for key in ("unitId", "functionCode", "type", "objectsCount"):
         called = called.replace(f"${{{key}}}", str(known.get(key)))
-    for address in range(int(addresses[1]), min(int(addresses[2]), _LAST) + 1, count):
+    for address in range(int(addresses[1]), min(int(addresses[2]), _MAX_ADDRESS) + 1, count):
         yield {**mapping, "name": called.replace("${address}", str(address)), "address": address}
 
 
-def _of_bits(value: Table, count: int) -> dict[str, Any]:
+def _bit_options(value: Table, count: int) -> dict[str, Any]:
     """Return the options of coils and discrete inputs."""
     if value.get("type") not in ("bit", "bits"):
         raise ValueError(f"the type {value.get('type')} of single bits")
@@ -147,27 +148,27 @@ def _of_bits(value: Table, count: int) -> dict[str, Any]:
     return {"codec": "boolean"} if count == 1 else {"codec": "bits", "count": count}
 
 
-def _of_registers(value: Table, count: int, settings: dict[str, Any]) -> dict[str, Any]:
+def _register_options(value: Table, count: int, settings: dict[str, Any]) -> dict[str, Any]:
     """Return the options of registers."""
-    said = str(value.get("type")).lower()
-    if said in _PLAIN:  # always in the order of the registers
-        return {"codec": _PLAIN[said], "count": count}
-    if said in _BY_COUNT:
-        said = f"{16 * count}{_BY_COUNT[said]}"
-    found = _SIZED.fullmatch(said)
+    type_name = str(value.get("type")).lower()
+    if type_name in _UNORDERED_TYPES:  # unaffected by word and byte order
+        return {"codec": _UNORDERED_TYPES[type_name], "count": count}
+    if type_name in _BY_COUNT:
+        type_name = f"{16 * count}{_BY_COUNT[type_name]}"
+    found = _SIZED.fullmatch(type_name)
     if found is None:
-        if said in {"bit", "bits"}:
+        if type_name in {"bit", "bits"}:
             raise ValueError(
                 "the gateway begins with bit 8 of a register; write `bit: 0` if you mean bit 0"
             )
-        raise ValueError(f"the type {said}")
+        raise ValueError(f"the type {type_name}")
     size, kind = int(found[1]), found[2]
     if size > 16 * count:
-        raise ValueError(f"{said} does not fit {count} registers, which the gateway reads")
+        raise ValueError(f"{type_name} does not fit {count} registers, which the gateway reads")
     options: dict[str, Any] = {"codec": f"{kind}{size}"}
     if size > 16 and _order("wordOrder", value, settings) == "LITTLE":
         options["word_order"] = "little"
-    if size == 8 or _order("byteOrder", value, settings) == "LITTLE":  # 8 bits are the high half
+    if size == 8 or _order("byteOrder", value, settings) == "LITTLE":  # 8 bits use the high byte
         options["byte_order"] = "little"
     if divider := float(str(value.get("divider") or 0)):
         options["scale"] = 1 / divider
@@ -184,7 +185,7 @@ def _of_registers(value: Table, count: int, settings: dict[str, Any]) -> dict[st
 
 
 def _address(settings: dict[str, Any]) -> str:
-    """Return how a device is reached, as heliograph writes it."""
+    """Return the device's transport URL."""
     kind, framing = settings.get("type") or "tcp", str(settings.get("method")).lower()
     host, port = str(settings.get("host")), settings.get("port")
     if kind == "serial":
@@ -196,6 +197,6 @@ def _address(settings: dict[str, Any]) -> str:
         return full_url(Udp(host, port or 502))
     if kind == "tls":
         return full_url(Tls(host, port or 802))
-    if framing in _FRAMED:
+    if framing in _SERIAL_FRAMINGS:
         return full_url(RtuOverTcp(host, port or 502, framing=framing))  # type: ignore[arg-type]
     return full_url(Tcp(host, port or 502))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Asks a device where a table leaves a doubt. It only reads."""
+"""Resolves ambiguous word order and address numbering by probing a device. It never writes."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from heliograph.modboss.device import AsyncDevice
     from heliograph.modboss.importing.proposed_device_file import Proposal
 
-PROBES: Final = 16
-"""Most values that are read for each possibility."""
+_MAX_PROBED_VALUES: Final = 16
+"""Maximum number of values read for each combination of options."""
 
-# What a value with a unit is on a device that runs. A wrong order or address rarely gives it.
-_LIKELY: Final[dict[str, tuple[float, float]]] = {
+# Plausible ranges by unit. A wrong word order or address rarely produces a value in range.
+_PLAUSIBLE_RANGES: Final[dict[str, tuple[float, float]]] = {
     "V": (1, 1500),
     "Hz": (45, 65),
     "A": (-5000, 5000),
@@ -34,14 +34,14 @@ _LIKELY: Final[dict[str, tuple[float, float]]] = {
 
 
 async def settle(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
-    """Read some values in each way that the table leaves open, and take the way that makes sense.
+    """Read some values with each combination of open options, and choose the most plausible.
 
-    The device's own schema does not matter.
+    The schema of `device` is ignored.
     """
     doubts = dict(proposal.doubts)
     if not doubts:
         return proposal
-    names = _telling(proposal)
+    names = _probe_names(proposal)
     scores = {}
     for choice in itertools.product(*doubts.values()):
         options = dict(zip(doubts, choice, strict=True))
@@ -49,33 +49,33 @@ async def settle(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
     ranked = sorted(scores, key=lambda each: scores[each], reverse=True)
     best, second = ranked[:2]
     if scores[best] <= 0 or scores[best] == scores[second]:
-        reason = "the device's values do not tell which of the doubtful settings are right"
+        reason = "the device's values do not resolve the ambiguous settings"
         return proposal.settled({}, [reason])
     found = dict(zip(doubts, best, strict=True))
-    said = ", ".join(f"{option} is {value}" for option, value in found.items())
-    return proposal.settled(found, [f"{said}, since the device's values make sense so"])
+    summary = ", ".join(f"{option} is {value}" for option, value in found.items())
+    return proposal.settled(found, [f"{summary}, since that makes the device's values plausible"])
 
 
-def _telling(proposal: Proposal) -> list[str]:
-    """Choose the values that decide most: those with a known unit, and of several registers."""
+def _probe_names(proposal: Proposal) -> list[str]:
+    """Select the most informative values: those with a known unit and several registers."""
 
     def worth(mapping: dict[str, Any]) -> tuple[bool, bool]:
         wide = re.search("24|32|48|64", str(mapping.get("codec"))) is not None
-        return mapping.get("unit") in _LIKELY, wide
+        return mapping.get("unit") in _PLAUSIBLE_RANGES, wide
 
     mappings = [each for each in proposal.mappings if "codec" in each and each["codec"] != "text"]
-    return [each["name"] for each in sorted(mappings, key=worth, reverse=True)[:PROBES]]
+    return [each["name"] for each in sorted(mappings, key=worth, reverse=True)[:_MAX_PROBED_VALUES]]
 
 
 async def _score(
     proposal: Proposal, options: dict[str, Any], names: list[str], device: AsyncDevice[Any]
 ) -> int:
-    """Count the values that make sense, less those that do not."""
+    """Return the number of plausible values minus the implausible and unreadable ones."""
     from heliograph.modboss.operations import aread
 
     try:
         schema = proposal.schema(**options)
-    except SchemaError:  # an address lies before the first one
+    except SchemaError:  # an address is below `first_address`
         return -len(names)
     try:
         values = await aread(
@@ -87,17 +87,18 @@ async def _score(
         return -len(names)
     refused = len(names) - len(values)
     return (
-        sum(_sense(value, schema.mappings[name].unit) for name, value in values.items()) - refused
+        sum(_plausibility(value, schema.mappings[name].unit) for name, value in values.items())
+        - refused
     )
 
 
-def _sense(value: Any, unit: str | None) -> int:
-    """1 for a likely value, -1 for an unlikely one, 0 if it is neither."""
+def _plausibility(value: Any, unit: str | None) -> int:
+    """Return 1 for a plausible value, -1 for an implausible one, and 0 if inconclusive."""
     if not isinstance(value, int | float) or isinstance(value, bool) or value == 0:
         return 0
     if isinstance(value, float) and not (math.isfinite(value) and 1e-6 < abs(value) < 1e12):
         return -1
-    if unit not in _LIKELY:
+    if unit not in _PLAUSIBLE_RANGES:
         return 0
-    low, high = _LIKELY[unit]
+    low, high = _PLAUSIBLE_RANGES[unit]
     return 1 if low <= value <= high else -1

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whether the values of a device can be right, and which change of its map would make them so."""
+"""Plausibility checks: detect implausible readings and suggest corrections to the register map."""
 
 from heliograph.modboss.plausibility.checks import Doubt, Plausibility, doubts, summaries
 from heliograph.modboss.plausibility.watch import Watch, inspect, lasting

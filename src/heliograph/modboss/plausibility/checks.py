@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The doubts about one reading, and the change of the device file that would end them.
+"""Plausibility warnings for a single reading, with the device file change that would fix each.
 
-Where only a comparison of two values is strange, there is a doubt only if one change of the map
-explains it, and makes other values fit.
+If values are merely inconsistent with each other, a warning is only issued when a change to the
+register map resolves the inconsistency and other values support that change.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from heliograph.modboss.plausibility.map_changes import (
     registers,
 )
 from heliograph.modboss.plausibility.roles import (
-    UNRELATED,
+    MAX_RATIO_UNRELATED,
     Circuit,
     circuits_of,
     flows_of,
     roles_of,
     sums_of,
 )
-from heliograph.modboss.plausibility.rules import EMPTY, SIZES, judge
+from heliograph.modboss.plausibility.rules import MAGNITUDES, REASON_EMPTY_LOW_WORD, evaluate_rules
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -44,17 +44,17 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Doubt:
-    """A value that cannot be right.
+    """A plausibility warning about one value.
 
     Attributes:
         name: The value's name.
-        value: What was read.
-        reason: Why it cannot be right.
-        unit: Its unit, if it has one.
-        change: The change of the device file that would make it right, such as `swapped words`;
-            empty if there is none, as of a broken sensor.
-        fitting: What the value would be then.
-        otherwise: Another change that fits as well, such as `energy needs a scale 10 times larger`.
+        value: The value that was read.
+        reason: Why the value is implausible.
+        unit: The value's unit, if any.
+        change: The device file change that would fix the value, such as `swapped words`. Empty if
+            there is none, as with a broken sensor.
+        fitting: The value after that change.
+        otherwise: An equally good alternative, such as `energy needs a scale 10 times larger`.
     """
 
     name: str
@@ -75,19 +75,21 @@ class Doubt:
 
 
 class Plausibility:
-    """The rules for the values of one device file."""
+    """The plausibility rules that apply to one device file."""
 
     def __init__(self, mappings: MappingOf[str, Mapping]) -> None:
         self._mappings = mappings
         self._roles = roles_of(mappings)
         self._circuits = [*circuits_of(self._roles)]
-        self._by_units()
+        self._infer_from_units()
         self._sums = [*sums_of(self._roles)]
-        self._plain = {name: role._replace(units=(1,)) for name, role in self._roles.items()}
+        self._base_unit_roles = {
+            name: role._replace(units=(1,)) for name, role in self._roles.items()
+        }
         self.flows: dict[str, Flow] = dict(flows_of(self._roles))
 
-    def _by_units(self) -> None:
-        """Take values of any name for those of a meter, if no other value has their unit."""
+    def _infer_from_units(self) -> None:
+        """Infer a meter's frequency and circuit from units, where only one value has the unit."""
         named: dict[str, list[str]] = {}
         for name, role in self._roles.items():
             named.setdefault(role.measured, []).append(name)
@@ -95,17 +97,19 @@ class Plausibility:
         if "V" in named and "Hz" in only and not self._roles[only["Hz"]].quantity:
             self._roles[only["Hz"]] = self._roles[only["Hz"]]._replace(quantity="hertz")
         if {"W", "V", "A"} <= only.keys() and not self._circuits:
-            self._circuits.append(Circuit(only["W"], ((only["V"], only["A"]),), UNRELATED))
+            self._circuits.append(
+                Circuit(only["W"], ((only["V"], only["A"]),), MAX_RATIO_UNRELATED)
+            )
 
     @property
     def compared(self) -> set[str]:
-        """The names of the values that one reading compares with others."""
+        """The names of the values that are cross-checked within a single reading."""
         groups = [(each.power, each.factor, *chain(*each.pairs)) for each in self._circuits]
         groups += [(each.total, *each.phases) for each in self._sums]
         return {name for group in groups for name in group if name}
 
     def __bool__(self) -> bool:
-        """Say whether any rule is about any value."""
+        """Return whether any rule applies to any value."""
         return bool(self._roles)
 
     def doubts(
@@ -114,133 +118,142 @@ class Plausibility:
         sound: MappingOf[str, Any] | None = None,
         still: str | None = None,
     ) -> list[Doubt]:
-        """Give the values of one reading that cannot be right.
+        """Return the plausibility warnings for one reading.
 
         Args:
             values: The reading.
-            sound: An earlier reading that broke no rule. No change is proposed that would spoil it.
-            still: The name of a value that stands still as that of a broken sensor does.
+            sound: An earlier reading that passed all rules. Changes that would make it less
+                plausible are not suggested.
+            still: The name of a value that is frozen, which suggests a broken sensor.
         """
         read = self.numbers(values)
-        verdict = self._judge(read)
+        verdict = self._evaluate(read)
         if not verdict.problems:
             return []
-        found = self._explained(read, verdict, values, sound)
-        # A change that several values need is a mistake of the file, whatever one of them does.
+        found = self._explain(read, verdict, values, sound)
+        # If several values need a change, the file is wrong even if one of them is frozen.
         if still is None or sum(bool(each.change) for each in found) > 1:
             return found
-        if self._judge({name: each for name, each in read.items() if name != still}).problems:
+        if self._evaluate({name: each for name, each in read.items() if name != still}).problems:
             return found
         reason = verdict.problems.get(still, f"it does not fit {next(iter(verdict.problems))}")
-        return [self.doubt(still, read, f"{reason}, {STILL}")]
+        return [self.doubt(still, read, f"{reason}, {REASON_FROZEN}")]
 
     def lively(self, values: MappingOf[str, Any]) -> dict[str, float]:
-        """Give the values with four digits or more, in base units; a working sensor varies them."""
+        """Return values expected to fluctuate (4 or more significant digits), in base units."""
         return {
             name: value
             for name, value in self.numbers(values).items()
-            if {self._roles[name].measured, self._roles[name].quantity} & _MOVING
-            and abs(value) > _NOISE
+            if {self._roles[name].measured, self._roles[name].quantity} & _FLUCTUATING
+            and abs(value) > _NOISE_FLOOR
             and not isclose(value, float(f"{value:.3g}"), rel_tol=1e-6)
         }
 
     def changed(self, name: str, change: Change, values: MappingOf[str, Any]) -> float | None:
-        """Give what a value would be after a change, in base units; None if that is unknown."""
+        """Return a value after applying `change`, in base units, or None if it is unknown."""
         held = registers(self._mappings, values)
         return self._changed(self.numbers(values), change, [name], held).get(name)
 
     def confirms(self, power: str) -> bool:
-        """Say whether voltages and currents would show that a power has a wrong scale."""
-        return any(each.power == power and each.most != UNRELATED for each in self._circuits)
+        """Return whether voltages and currents would reveal a wrong scale in this power."""
+        return any(
+            each.power == power and each.most != MAX_RATIO_UNRELATED for each in self._circuits
+        )
 
     def verdict(self, values: MappingOf[str, Any]) -> Verdict:
-        """Say which rules are kept, and which are broken, perhaps for a harmless reason."""
-        return self._judge(self.numbers(values))
+        """Evaluate the rules. The violations in the result may have a harmless cause."""
+        return self._evaluate(self.numbers(values))
 
     def numbers(self, values: MappingOf[str, Any]) -> dict[str, float]:
-        """Give the values that rules are about, in base units."""
+        """Return the values that rules apply to, converted to base units."""
         return {
             name: found * role.factor
             for name, role in self._roles.items()
             if (found := number(values.get(name))) is not None
         }
 
-    def _judge(self, read: MappingOf[str, float]) -> Verdict:
-        return judge(self._roles, self._circuits, self._sums, read)
+    def _evaluate(self, read: MappingOf[str, float]) -> Verdict:
+        return evaluate_rules(self._roles, self._circuits, self._sums, read)
 
-    def _plain_proofs(self, read: MappingOf[str, float]) -> int:
-        """Say how much shows that values are right, if those without a unit are in W, V and A."""
-        return judge(self._plain, self._circuits, self._sums, read).proofs
+    def _score_in_base_units(self, read: MappingOf[str, float]) -> int:
+        """Return the consistency score, assuming that unitless values are in W, V and A."""
+        return evaluate_rules(self._base_unit_roles, self._circuits, self._sums, read).proofs
 
-    # -- Explaining -------------------------------------------------------------------------------
+    # -- Searching for corrections ----------------------------------------------------------------
 
-    def _explained(
+    def _explain(
         self,
         read: dict[str, float],
         verdict: Verdict,
         values: MappingOf[str, Any],
         sound: MappingOf[str, Any] | None,
     ) -> list[Doubt]:
-        """Find the changes after which less is strange, one after the other."""
+        """Greedily apply the changes that reduce violations, and return the resulting warnings."""
         held = registers(self._mappings, values)
         found: dict[str, Doubt] = {}
         now = read
-        while verdict.problems and (best := self._best(verdict, now, held)) is not None:
+        while verdict.problems and (best := self._best_change(verdict, now, held)) is not None:
             change, then, after = best
             changed = [name for name, value in then.items() if value != now[name]]
-            cured = [name for name in verdict.problems if name not in after.problems]
-            if sound and self._spoils(change, changed, sound):
-                for name in cured:
-                    found[name] = self.doubt(name, read, f"{verdict.problems[name]}, {FITTED}")
+            resolved = [name for name in verdict.problems if name not in after.problems]
+            if sound and self._would_worsen(change, changed, sound):
+                for name in resolved:
+                    found[name] = self.doubt(
+                        name, read, f"{verdict.problems[name]}, {REASON_PREVIOUSLY_VALID}"
+                    )
                 break
-            other = _OTHERS if verdict.problems.keys() & changed else f"it does not fit {cured[0]}"
+            other = (
+                _REASON_OTHER_VALUES
+                if verdict.problems.keys() & changed
+                else f"it does not fit {resolved[0]}"
+            )
             for name in changed:
                 shown = name in verdict.problems or change.factor == 1
-                if name not in found and (shown or self._shows(name, now, then, after)):
+                if name not in found and (shown or self._needs_rescaling(name, now, then, after)):
                     reason = verdict.problems.get(name, other)
                     doubt = self.doubt(name, read, reason, change, then[name])
-                    otherwise = self._otherwise(name, change, now, changed, after)
+                    otherwise = self._alternatives(name, change, now, changed, after)
                     found[name] = replace(doubt, otherwise=otherwise)
             now, verdict = then, after
         for name in verdict.absurd - found.keys():
-            found[name] = self._unproven(name, read, verdict.problems[name], held)
+            found[name] = self._unconfirmed_warning(name, read, verdict.problems[name], held)
         return [found[name] for name in read if name in found]
 
-    def _spoils(self, change: Change, names: list[str], sound: MappingOf[str, Any]) -> bool:
-        """Say whether a reading that broke no rule would fit worse after a change."""
+    def _would_worsen(self, change: Change, names: list[str], sound: MappingOf[str, Any]) -> bool:
+        """Return whether `change` would make an earlier, valid reading less plausible."""
         read = self.numbers(sound)
         then = self._changed(read, change, names, registers(self._mappings, sound))
-        before = self._judge({name: read[name] for name in then})
-        return not self._judge(then).is_as_good_as(before)
+        before = self._evaluate({name: read[name] for name in then})
+        return not self._evaluate(then).is_as_good_as(before)
 
-    def _otherwise(
+    def _alternatives(
         self, name: str, change: Change, now: dict[str, float], changed: list[str], after: Verdict
     ) -> str:
-        """Name the scales of other values that do what that of a power or a voltage does."""
+        """Describe scale changes to other values that fit as well as this power's or voltage's."""
         other, unit = opposite(change), self._roles[name].measured
         if other is None or unit not in {"W", "V"}:
             return ""
         if unit == "V":
             alone = all(self._roles[each].measured == "V" for each in changed)
-            return self._instead_of_voltage(name, change, other, now, after) if alone else ""
+            return self._voltage_alternatives(name, change, other, now, after) if alone else ""
         needs = []
         for circuit in self._circuits:
             if circuit.power == name and (factor := circuit.factor or "") in now:
-                then = self._judge(now | {factor: now[factor] * other.factor})
-                if not then.problems and then.proofs > self._judge(now).proofs:
+                then = self._evaluate(now | {factor: now[factor] * other.factor})
+                if not then.problems and then.proofs > self._evaluate(now).proofs:
                     needs.append(f"{factor} needs")
         parts = {self._roles[each].part for each in changed}
         circuits = [each for each in self._circuits if self._roles[each.power].part in parts]
         own = [each for each in circuits if each.power == name]
-        # Only a nominal value shows that a voltage is right, and a battery has none.
+        # Only a nominal value can confirm a voltage, and a battery has none.
         for place, what, least in (
-            (1, "currents", self._judge(now).proofs + 1),
+            (1, "currents", self._evaluate(now).proofs + 1),
             (0, "voltages", after.proofs),
         ):
-            for chosen in (circuits, own):  # all phases or strings, or else this one alone
+            for chosen in (circuits, own):  # all phases or PV strings first, then only this one
                 names = {pair[place] for each in chosen for pair in each.pairs} & now.keys()
-                then = self._judge(now | {each: now[each] * other.factor for each in names})
-                # Ten times a usual current is that of a larger site. A thousand times is not.
+                then = self._evaluate(now | {each: now[each] * other.factor for each in names})
+                # Ten times a typical current may just be a larger site, but not a thousand times.
                 possible = other.factor < 1e3 or then.signs >= after.signs
                 fits = then.proofs >= least and len(then.problems) <= len(after.problems)
                 if names and possible and fits:
@@ -248,11 +261,11 @@ class Plausibility:
                     break
         return ", or ".join(f"{each} {other.text}" for each in needs)
 
-    def _instead_of_voltage(
+    def _voltage_alternatives(
         self, name: str, change: Change, other: Change, now: dict[str, float], after: Verdict
     ) -> str:
-        """Name the scales that fit as well as that of a voltage; `other` is the opposite change."""
-        # Only a nominal value shows that a voltage is wrong, and direct current has none.
+        """Describe alternatives to rescaling a voltage. `other` is the inverse of `change`."""
+        # Only a nominal value can refute a voltage, and a DC circuit has none.
         tried = {
             f"{each} needs {scale.text}": now | {each: now[each] * scale.factor}
             for circuit in self._circuits
@@ -260,63 +273,67 @@ class Plausibility:
             for each, scale in ((current, change), (circuit.power, other))
             if voltage == name and circuit.factor == "" and each in now
         }
-        tried[_ALL] = {each: value * change.factor for each, value in now.items()}
+        tried[_ALL_NEED_SCALE] = {each: value * change.factor for each, value in now.items()}
         return ", or ".join(
-            text for text, then in tried.items() if self._judge(then).is_as_good_as(after)
+            text for text, then in tried.items() if self._evaluate(then).is_as_good_as(after)
         )
 
-    def _unproven(self, name: str, read: dict[str, float], reason: str, held: Registers) -> Doubt:
-        """Doubt a value for whose change no other value speaks, as that of a broken sensor.
+    def _unconfirmed_warning(
+        self, name: str, read: dict[str, float], reason: str, held: Registers
+    ) -> Doubt:
+        """Warn about a value whose correction no other value supports, such as a broken sensor's.
 
-        Only the device file itself can speak for one: no device counts a share in tenths.
+        A correction is only suggested for a ratio with a resolution of 0.1, which no device uses.
         """
         role, mapping = self._roles[name], self._mappings[name]
         step = abs(getattr(mapping.codec, "scale", 1)) * role.factor * min(role.units)
         tenths = role.measured == "1" and isclose(step, 0.1) and not is_stuck(mapping, held)
-        if not tenths or self._judge({name: read[name] / 10}).problems:
+        if not tenths or self._evaluate({name: read[name] / 10}).problems:
             return self.doubt(name, read, reason)
         doubt = self.doubt(name, read, reason, SCALES[0])
-        then = self._judge({other: value / 10 for other, value in read.items()})
-        if then.problems or then.proofs < self._judge(read).proofs or len(read) == 1:
+        then = self._evaluate({other: value / 10 for other, value in read.items()})
+        if then.problems or then.proofs < self._evaluate(read).proofs or len(read) == 1:
             return doubt
-        return replace(doubt, otherwise=_ALL)
+        return replace(doubt, otherwise=_ALL_NEED_SCALE)
 
-    def _best(
+    def _best_change(
         self, verdict: Verdict, now: dict[str, float], held: Registers
     ) -> tuple[Change, dict[str, float], Verdict] | None:
-        """Give the change that explains most, the values after it, and the verdict on them."""
+        """Return the best-supported change, the values after it, and their evaluation."""
         found = []
         stuck = {name for name in now if is_stuck(self._mappings[name], held)}
         for change, names in self._candidates(verdict, now, held):
             then = self._changed(now, change, names, held)
-            after = self._judge(then)
+            after = self._evaluate(then)
             if not after.problems.keys() < verdict.problems.keys():
                 continue
-            cured = {why for name, why in verdict.problems.items() if name not in after.problems}
-            if change.factor != 1 and cured == {EMPTY}:
+            resolved = {why for name, why in verdict.problems.items() if name not in after.problems}
+            if change.factor != 1 and resolved == {REASON_EMPTY_LOW_WORD}:
                 continue
             changed = [name for name, value in then.items() if value != now[name]]
-            # One value may be that of a broken sensor: sound ones have to prove its change.
+            # A single bad value may be a broken sensor, so other values must confirm its change.
             alone = len(changed) == 1
-            # A change that leaves most of its values strange has cured the others by chance.
+            # If most changed values remain implausible, the others were fixed by coincidence.
             if 2 * len(after.problems.keys() & changed) > len(changed):
                 continue
-            # At another address, some values are unknown. They count for neither side.
+            # Values that are unknown at a shifted address count neither for nor against.
             easy = alone or change.factor != 1
             known = [name for name in then if not (easy and name in stuck)]
-            old, new = (self._judge({name: each[name] for name in known}) for each in (now, then))
+            old, new = (
+                self._evaluate({name: each[name] for name in known}) for each in (now, then)
+            )
             proofs, signs = new.proofs - old.proofs, new.signs - old.signs
-            # Two sensors hardly break at once.
+            # Two sensors rarely break at the same time.
             signs += len(verdict.absurd - stuck) > 1 and not after.absurd
-            # A scale makes any value usual. An order or an address does not do so by chance.
+            # Rescaling can make any magnitude typical, so that only counts for other changes.
             evidence = proofs + (0 if easy else signs)
-            if evidence < _CONVINCING:
+            if evidence < _MIN_EVIDENCE:
                 continue
-            plain = self._plain_proofs(then)
+            plain = self._score_in_base_units(then)
             if self._may_be_hundredfold(change, changed, now, plain):
                 continue
             strange = any(name in verdict.problems for name in names)
-            # Without units, 1000 fits wherever 10 does, if the power factor is taken for percent.
+            # Without units, 1000 fits wherever 10 does if the power factor is read as a percentage.
             near = change.factor not in {1e-3, 1e3}
             rank = (-len(after.problems), evidence, strange, signs, near, plain)
             found.append((rank, change, then, after))
@@ -324,21 +341,21 @@ class Plausibility:
             return None
         highest, best, values, after = max(found, key=lambda each: each[0])
         if best.factor != 1:
-            # Power and current fit each other at any common scale, so they may well be right.
+            # Power and current agree at any common scale, so try rescaling only the voltages.
             volts = now | {n: v for n, v in values.items() if self._roles[n].measured == "V"}
-            if (verdict := self._judge(volts)).is_as_good_as(after):
+            if (verdict := self._evaluate(volts)).is_as_good_as(after):
                 return best, volts, verdict
         texts = [best.text]
-        # The value at the next address is often that of the next phase, which fits as well. A
-        # grid's frequency has no such neighbour.
+        # The adjacent address often holds the next phase, which fits equally well. Grid frequency
+        # has no such neighbor, so it rules out a shifted address.
         hertz = {
             name: value for name, value in values.items() if self._roles[name].measured == "Hz"
         }
-        movable = (best.swap_words or best.offset) and not self._judge(hertz).proofs
+        movable = (best.swap_words or best.offset) and not self._evaluate(hertz).proofs
         for rank, change, then, _ in found:
             if not change.offset or (rank[0] < highest[0] and rank[1] < highest[1]):
                 continue
-            # Swapped words put the same register first as the next address does.
+            # Swapping words and shifting the address by one yield the same leading register.
             same = best.swap_words and all(
                 isclose(value, values.get(name, value), rel_tol=0.01)
                 for name, value in then.items()
@@ -350,13 +367,14 @@ class Plausibility:
     def _may_be_hundredfold(
         self, change: Change, changed: list[str], now: dict[str, float], plain: int
     ) -> bool:
-        """Say whether a factor of 100 has more plain proofs than a change by 10 the other way.
+        """Return whether an opposite factor of 100 scores higher than this factor of 10.
 
-        Without units, the change by 10 fits, too: it gives the values in kW or in mV.
+        Without units, the factor of 10 also fits, because it yields values in kW or mV.
         """
         groups = ([name for name in changed if self._roles[name].measured == u] for u in "WVA")
         return change.factor in {0.1, 10} and any(
-            self._plain_proofs(now | {name: now[name] / change.factor**2 for name in names}) > plain
+            self._score_in_base_units(now | {name: now[name] / change.factor**2 for name in names})
+            > plain
             for names in groups
             if names
         )
@@ -364,29 +382,29 @@ class Plausibility:
     def _candidates(
         self, verdict: Verdict, now: MappingOf[str, float], held: Registers
     ) -> Iterator[tuple[Change, Collection[str]]]:
-        """Give the changes that are tried, those that concern all values first."""
+        """Yield candidate changes and the names they apply to, file-wide changes first."""
         lowest = min(self._mappings[name].starting_address for name in verdict.problems)
         orders = [each for each in ORDERS if lowest + each.offset >= 0]
         for change in (*orders, *SCALES):
             yield change, now.keys()
-        for unit in SIZES:
+        for unit in MAGNITUDES:
             names = [name for name in now if self._roles[name].measured == unit]
-            for change in (*_OF_UNIT.get(unit, ()), *SCALES):
-                # A voltage without a unit is compared as one in mV and in kV already.
+            for change in (*_CHANGES_BY_UNIT.get(unit, ()), *SCALES):
+                # A unitless voltage is already evaluated as mV and as kV.
                 tried = unit == "V" and any(change.factor in self._roles[n].units for n in names)
                 if 0 < len(names) < len(now) and not tried:
                     yield change, names
-        for alike in dict.fromkeys(self._alike(name, now) for name in verdict.problems):
+        for alike in dict.fromkeys(self._sibling_names(name, now) for name in verdict.problems):
             if len(alike) > 1:
                 yield from ((change, alike) for change in SCALES)
         for name in verdict.problems:
             own = self._mappings[name]
-            for change in (*orders, *_OF_UNIT.get(self._roles[name].measured, ()), *SCALES):
+            for change in (*orders, *_CHANGES_BY_UNIT.get(self._roles[name].measured, ()), *SCALES):
                 entered = {each + change.offset for each in own.addresses} - {*own.addresses}
-                # One value alone cannot move into the registers of its neighbour.
+                # A single value cannot be shifted into its neighbor's registers.
                 if not any((own.object_type, each) in held for each in entered):
                     yield change, [name]
-        # The total shows that the power of a phase is right, so its voltage or current is wrong.
+        # The total confirms this phase's power, so its voltage or current must be wrong.
         phases = {name for each in self._sums for name in each.phases} & verdict.problems.keys()
         if len(phases) == 1:
             pairs = (each.pairs[0] for each in self._circuits if each.power in phases)
@@ -395,7 +413,7 @@ class Plausibility:
     def _changed(
         self, now: dict[str, float], change: Change, names: Collection[str], held: Registers
     ) -> dict[str, float]:
-        """Return what the values would be, as far as that is known."""
+        """Return the values after changing `names`, omitting those that become unknown."""
         then = {}
         for name, value in now.items():
             if name in names:
@@ -407,15 +425,15 @@ class Plausibility:
                 then[name] = value
         return then
 
-    def _shows(
+    def _needs_rescaling(
         self, name: str, now: dict[str, float], then: dict[str, float], after: Verdict
     ) -> bool:
-        """Say whether this value and its other phases fit worse without their new scale."""
-        kept = self._judge(then | {each: now[each] for each in self._alike(name, now)})
+        """Return whether this value and its other phases fit worse without their new scale."""
+        kept = self._evaluate(then | {each: now[each] for each in self._sibling_names(name, now)})
         return not kept.is_as_good_as(after)
 
-    def _alike(self, name: str, now: MappingOf[str, float]) -> tuple[str, ...]:
-        """Give a value and those of the other phases or strings, which have the same scale."""
+    def _sibling_names(self, name: str, now: MappingOf[str, float]) -> tuple[str, ...]:
+        """Return a name and its counterparts on other phases or PV strings, which share a scale."""
         own = self._roles[name]
         if own.place is None:
             return (name,)
@@ -434,7 +452,7 @@ class Plausibility:
         change: Change | None = None,
         then: float | None = None,
     ) -> Doubt:
-        """Describe a doubt about a value; all numbers are in base units."""
+        """Create a plausibility warning. `read` and `then` are in base units."""
         factor, unit = self._roles[name].factor, self._mappings[name].unit
         if change is None:
             return Doubt(name, read[name] / factor, reason, unit)
@@ -443,44 +461,46 @@ class Plausibility:
 
 
 def doubts(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) -> list[Doubt]:
-    """Give the values of one reading that cannot be right.
+    """Return the plausibility warnings for one reading.
 
     Args:
-        mappings: What the device file says of them.
-        values: What was read, by name. It is enough to have some of them.
+        mappings: The device file's mappings, by name.
+        values: The values that were read, by name. A subset is enough.
     """
     return Plausibility(mappings).doubts(values)
 
 
 def summaries(found: Iterable[Doubt]) -> list[tuple[Doubt, str]]:
-    """Give one doubt for each change, and a text that names the others that need it, too."""
+    """Return one warning per suggested change, with a message that lists the affected values."""
     groups: dict[str, list[Doubt]] = {}
     for each in found:
         groups.setdefault(each.change or each.name, []).append(each)
     made = []
     for group in groups.values():
-        first = next((each for each in group if each.reason != _OTHERS), group[0])
+        first = next((each for each in group if each.reason != _REASON_OTHER_VALUES), group[0])
         others = [each.name for each in group if each is not first]
-        more = f" and {len(others) - _NAMED} more" if len(others) > _NAMED else ""
-        also = f". The same is true of {', '.join(others[:_NAMED])}{more}" if others else ""
-        # Only values that rules know are named, and the first one before an address is unknown.
+        more = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
+        also = f". The same is true of {', '.join(others[:_MAX_LISTED])}{more}" if others else ""
+        # The list is incomplete: some values have no rule or are unknown at a shifted address.
         if first.change.startswith(tuple(each.text for each in ORDERS)):
             also += ". Check the other values for it, too"
         made.append((first, f"{first}{also}"))
     return made
 
 
-_OF_UNIT: Final = {"W": (SIGNED,), "A": (SIGNED,), "1": (PERCENT,), "Hz": (PERCENT,)}
-"""Base unit -> the changes that are tried for its values alone."""
-_OTHERS: Final = "other values that are read so cannot be right"
-STILL: Final = "and it stands still, so its sensor may be broken"
-FITTED: Final = "though the device file has fitted before, so a sensor may be broken"
-_MOVING: Final = {"W", "V", "A", "Hz", "power_factor"}
-"""The base units and quantities whose values differ from one reading to the next."""
-_NOISE: Final = 1e-3
-"""A smaller value may be a rounding error, which stands still though its sensor works."""
-_ALL: Final = "all values need that scale"
-_NAMED: Final = 3
-"""Most values that a text names beside the first one."""
-_CONVINCING: Final = 2
-"""How much evidence a change has to add."""
+_CHANGES_BY_UNIT: Final = {"W": (SIGNED,), "A": (SIGNED,), "1": (PERCENT,), "Hz": (PERCENT,)}
+"""Changes that are only tried for values of a particular base unit."""
+_REASON_OTHER_VALUES: Final = "other values decoded the same way are implausible"
+REASON_FROZEN: Final = "and it is frozen, so its sensor may be broken"
+REASON_PREVIOUSLY_VALID: Final = (
+    "although earlier readings were plausible, so a sensor may be broken"
+)
+_FLUCTUATING: Final = {"W", "V", "A", "Hz", "power_factor"}
+"""Base units and quantities whose values fluctuate between readings."""
+_NOISE_FLOOR: Final = 1e-3
+"""Smaller values may be rounding errors, which stay constant even if the sensor works."""
+_ALL_NEED_SCALE: Final = "all values need that scale"
+_MAX_LISTED: Final = 3
+"""Maximum number of additional values named in a summary."""
+_MIN_EVIDENCE: Final = 2
+"""Minimum score increase for a change to be suggested."""

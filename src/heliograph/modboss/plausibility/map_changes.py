@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Mistakes that people make in a device file, and what the same registers say without them."""
+"""Corrections for common register map mistakes: word order, byte order, address, type and scale."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping
 
 Registers: TypeAlias = "dict[tuple[str, int], int]"
-"""What a device holds, as far as its values tell, by type and address."""
+"""Raw registers reconstructed from decoded values, keyed by object type and address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of a device file.
+    """A candidate correction to a device file.
 
     Attributes:
-        text: What it is called, behind "with".
-        swap_words: Whether the order of a value's registers is turned round.
-        swap_bytes: Whether the order of the bytes in each register is.
-        offset: What is added to the address.
-        signed: Whether an unsigned integer is read as a signed one.
-        factor: By what the scale is multiplied.
-        codec: As what a number of 32 bits is read: `float32` or `int32`.
+        text: A description that can follow the word "with".
+        swap_words: Whether to reverse the order of a value's registers.
+        swap_bytes: Whether to swap the bytes in each register.
+        offset: The amount to add to the address.
+        signed: Whether to read an unsigned integer as signed.
+        factor: The multiplier for the scale.
+        codec: The codec with which to reinterpret a 32-bit number: `float32` or `int32`.
     """
 
     text: str
@@ -45,8 +45,8 @@ class Change:
     codec: str = ""
 
     def value(self, mapping: Mapping, held: Registers) -> float | None:
-        """Return what a value would be with another order or address; None if that is unknown."""
-        if not _is_plain(mapping):
+        """Decode a value with this change's order, address and codec, or return None if unknown."""
+        if not _is_reencodable(mapping):
             return None
         start = mapping.starting_address + self.offset
         places = range(start, start + mapping.address_count)
@@ -54,7 +54,7 @@ class Change:
         step, little, _ = number_range(mapping)
         if step:
             high, following = (-1, -2) if little else (0, 1)
-            if found[high] is None:  # most numbers are small, and some are negative
+            if found[high] is None:  # assume a small number, and sign-extend it
                 negative = mapping.codec_name.startswith("int") and (found[following] or 0) >> 15
                 found[high] = 0xFFFF if negative else 0
         registers = [each for each in found if each is not None]
@@ -79,7 +79,7 @@ def _decoded(mapping: Mapping, registers: list[int]) -> float | None:
 
 
 def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
-    """Return the float that has the bits of an integer, or the reverse; other values stay."""
+    """Reinterpret an integer's bits as a float, or vice versa. Other values are unchanged."""
     scale = float(getattr(mapping.codec, "scale", 1))
     try:
         if value and codec == "float32" and mapping.codec_name in {"int32", "uint32"}:
@@ -93,10 +93,10 @@ def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
 
 
 def _signed(mapping: Mapping, registers: list[int]) -> float | None:
-    """Return what the registers of an unsigned integer are in two's complement, in any order."""
+    """Reinterpret an unsigned integer as two's complement, for any word and byte order."""
     value = _decoded(mapping, registers)
     inverted = _decoded(mapping, [each ^ 0xFFFF for each in registers])
-    # With all bits set, a device means that it has no value.
+    # Devices set all bits to indicate a missing value.
     if not value or not inverted or abs(inverted) > abs(value):
         return value
     places = range(len(registers))
@@ -113,10 +113,10 @@ ORDERS: Final = (
     Change("the codec float32", codec="float32"),
     Change("the codec int32", codec="int32"),
 )
-"""Changes that concern all values of a device file, as a rule."""
+"""Changes that usually apply to every value in a device file."""
 
 SIGNED: Final = Change("a signed codec", signed=True)
-"""What a power or a current needs that seems huge while it flows the other way."""
+"""Corrects a power or current that appears huge when it flows in reverse."""
 
 SCALES: Final = (
     Change("a scale 10 times smaller", factor=1e-1),
@@ -124,30 +124,30 @@ SCALES: Final = (
     Change("a scale 10 times larger", factor=1e1),
     Change("a scale 1000 times larger", factor=1e3),
 )
-"""Changes that concern all values of a device file, or those of one unit."""
+"""Changes that apply to every value in a device file, or to all values of one unit."""
 
 PERCENT: Final = Change("a scale 100 times smaller", factor=1e-2)
-"""What a share needs that is read in percent."""
+"""Corrects a ratio that the device reports in percent."""
 
 
 def opposite(change: Change) -> Change | None:
-    """Return the change of scale that takes another one back; None for other changes."""
+    """Return the inverse of a scale change, or None if `SCALES` has none."""
     return next((each for each in SCALES if isclose(each.factor * change.factor, 1)), None)
 
 
 def number(value: Any) -> float | None:
-    """Return a value as a number; None if it is none."""
+    """Convert a value to a float, or return None if it is not a number."""
     return float(value) if type(value) in {int, float, Decimal} and value == value else None  # noqa: PLR0124 - NaN
 
 
 def registers(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) -> Registers:
-    """Return the registers that the device has given, made of the values that they were read as."""
+    """Reconstruct the device's raw registers by re-encoding the decoded values."""
     held: Registers = {}
     for name, value in values.items():
         mapping = mappings.get(name)
-        if mapping is None or value is None:  # several numbers may mean that there is no value
+        if mapping is None or value is None:  # several sentinels may decode to None
             continue
-        if not _is_plain(mapping):
+        if not _is_reencodable(mapping):
             continue
         try:
             encoded = mapping.encode(value)
@@ -161,21 +161,20 @@ def registers(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) ->
 
 
 def is_stuck(mapping: Mapping, held: Registers) -> bool:
-    """Say whether registers hold an end of a signed or unsigned range, as of a broken sensor."""
+    """Return whether the registers are saturated at a range limit, as with a broken sensor."""
     found = {held.get((mapping.object_type, address)) for address in mapping.addresses}
     return found != {0} and found <= {0, 0x7FFF, 0x8000, 0xFFFF}
 
 
 def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
-    """Say how the integers of a mapping lie in its registers.
+    """Probe how a mapping's integers are laid out in its registers.
 
     Returns:
-        What one count is worth, if it has several registers, else 0; whether the first register is
-        the least significant one; and the ends of its range, as far as they are not known to mean
-        that there is no value.
+        The value of one count (0 for a single register); whether the first register is the least
+        significant; and the limits of the range, except those declared as missing values.
     """
     count = mapping.address_count
-    if not _is_plain(mapping) or "int" not in mapping.codec_name:
+    if not _is_reencodable(mapping) or "int" not in mapping.codec_name:
         return 0.0, False, frozenset()
 
     def value(first: int, *others: int) -> float | None:
@@ -186,10 +185,10 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
     high, little = value(1, 0), True
     low = value(1, 0)
     little = high is not None and low is not None and abs(high) < abs(low)
-    # The least significant bit is in either byte of either end.
+    # The least significant bit may be in either byte of the first or last register.
     sizes = (high, low, _decoded(mapping, [0x100, *[0] * (count - 1)][:: 1 if little else -1]))
     step = min(abs(each or 0) for each in sizes)
-    # Of a signed number, these bits mean -1, which is a value like others.
+    # In a signed integer, all ones is -1, which is an ordinary value.
     last = value(0xFFFF, 0xFFFF)
     ends = {last}
     if last is not None and abs(last) <= 1.5 * step:
@@ -201,7 +200,7 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
     )
 
 
-def _is_plain(mapping: Mapping) -> bool:
-    """Say whether a value has all of its registers for itself, and can be turned back into them."""
+def _is_reencodable(mapping: Mapping) -> bool:
+    """Return whether a value owns its registers exclusively and can be re-encoded into them."""
     own = isinstance(mapping.codec, Codec) and not mapping.shares
     return own and mapping.object_type in REGISTERS

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rules of physics that the values of a meter, an inverter or a battery keep, if it is read right.
+"""Physical plausibility rules that correctly decoded meter, inverter and battery values satisfy.
 
-A right value must never be doubted. So all rules leave room for what devices do at night, in
-standby, with a failed phase and behind transformers. A value without a unit breaks a rule only if
-it does so in each unit that it may have.
+A correct value must never cause a warning, so every rule tolerates devices at night, in standby,
+with a failed phase, and behind transformers. A value without a unit only violates a rule if it
+does so in every unit that it might have.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from math import inf, isclose
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.plausibility.roles import (
-    ALL_PHASES,
-    DIRECT,
+    DC_PARTS,
+    MAX_RATIO_ALL_PHASES,
+    MAX_RATIO_UNRELATED,
     PHASES,
-    UNRELATED,
     quotients,
 )
 
@@ -26,23 +26,37 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.plausibility.roles import Circuit, Role, Sum
 
-# Nominal voltages between a phase and neutral, and between phases, up to 690 V; and those of
-# transformers for measuring.
-_NOMINAL: Final = (57.7, 63.5, 100, 110, 120, 127, 208, 230, 240, 277, 347, 400, 480, 690)
+# Nominal phase-to-neutral and phase-to-phase voltages up to 690 V, including the secondary
+# voltages of instrument transformers.
+_NOMINAL_VOLTAGES: Final = (57.7, 63.5, 100, 110, 120, 127, 208, 230, 240, 277, 347, 400, 480, 690)
+_PILOT_SIGNAL_HZ: Final = (980, 1020)
+"""The frequency range of an EV charger's control pilot signal."""
+_MAX_POWER_FACTOR: Final = 2
+"""Some devices encode capacitive loads as power factors above 1."""
+_MAX_FRACTION: Final = 1.2
+"""Some devices report a state of charge or health slightly above 100%."""
+_MIN_TEMPERATURE_C: Final = -100
+_MAX_TEMPERATURE_C: Final = 400
+_TENFOLD_VOLTAGE_MAX_RATIO: Final = 0.11
+"""The highest ratio of active to apparent power that a voltage 10 times too large can produce."""
+_FAR_BELOW_RATIO: Final = 0.2
+"""A power under this fraction of its expected value is implausible."""
+_UNITY_POWER_FACTOR: Final = 0.98
+"""A power factor of at least this value may be a constant 1 instead of a measurement."""
 
 
 @dataclass(slots=True)
 class Verdict:
-    """What speaks against some values, and for them."""
+    """The result of evaluating the rules: evidence against and for a set of values."""
 
     problems: dict[str, str] = field(default_factory=dict)
-    """Name -> why it is strange."""
+    """The reason why each value violates a rule, by name."""
     absurd: set[str] = field(default_factory=set)
-    """The names whose values no device has, whatever its other values are."""
+    """The names of values that are impossible regardless of the other values."""
     signs: int = 0
-    """How many values are of a usual size."""
+    """Weak evidence: a score for values of a typical magnitude."""
     proofs: int = 0
-    """How much shows that the values are right, as if phases add up to their total."""
+    """Strong evidence: a score for checks that passed, such as phases that sum to their total."""
 
     def refuse(self, name: str, reason: str, *, absurd: bool = False) -> None:
         self.problems.setdefault(name, reason)
@@ -53,7 +67,7 @@ class Verdict:
         return len(self.problems) <= len(other.problems) and self.proofs >= other.proofs
 
     def take_best(self, rule: Callable[..., None], cases: Sequence[tuple[Any, ...]]) -> None:
-        """Apply a rule to the case that keeps it best; there is one for each possible unit."""
+        """Apply a rule to each case (one per possible unit), and keep the most favorable result."""
         if len(cases) == 1:
             rule(self, *cases[0])
             return
@@ -67,32 +81,37 @@ class Verdict:
         self.proofs += best.proofs
 
 
-def judge(
+def evaluate_rules(
     roles: MappingOf[str, Role],
     circuits: Iterable[Circuit],
     sums: Iterable[Sum],
     read: MappingOf[str, float],
 ) -> Verdict:
-    """Compare values with the rules: in base units, or as they are read if they have no unit."""
+    """Evaluate all rules. Values are in base units, or unconverted if they declare no unit."""
     verdict, shifted = Verdict(), {}
     for name, value in read.items():
         if not value:
             continue
         role = roles[name]
         if role.quantity and value / role.factor in role.ends:
-            verdict.refuse(name, "devices mean by this number that they have no value", absurd=True)
+            verdict.refuse(name, "devices use this number to mean 'no value'", absurd=True)
             continue
-        verdict.take_best(_value, [(name, role, value * each) for each in role.units])
+        verdict.take_best(_check_value, [(name, role, value * each) for each in role.units])
         if role.step:
             counts = round(abs(value) / role.factor / role.step)
-            if counts >= _WORD and counts % _WORD in {0, _WORD - 1}:
+            if counts >= _REGISTER_MODULUS and counts % _REGISTER_MODULUS in {
+                0,
+                _REGISTER_MODULUS - 1,
+            }:
                 shifted[name] = counts
-            elif counts < _WORD << 10 and counts % 256:  # swapped bytes leave the last byte empty
+            elif (
+                counts < _REGISTER_MODULUS << 10 and counts % 256
+            ):  # swapped bytes leave the last byte empty
                 verdict.signs += 1
     for name in shifted:
-        # A counter may stand at such a number by chance, but a power moves on.
+        # A counter may rest at such a number by chance, but a power fluctuates.
         if len({*shifted.values()}) > 1 or roles[name].quantity == "power":
-            verdict.refuse(name, EMPTY)
+            verdict.refuse(name, REASON_EMPTY_LOW_WORD)
     for circuit in circuits:
         verdict.take_best(_compare_power, _cases_of_circuit(roles, circuit, read))
     for given in sums:
@@ -105,27 +124,27 @@ def judge(
 def _cases_of_circuit(
     roles: MappingOf[str, Role], circuit: Circuit, read: MappingOf[str, float]
 ) -> list[tuple[Any, ...]]:
-    """Give what the power and the power factor may have to be multiplied by, for lack of units."""
+    """Return one case for each combination of possible units of the power and power factor."""
     apparent = [
         volts * amperes
         for voltage, current in circuit.pairs
         for volts in roles[voltage].units
-        if volts <= 1 or read.get(voltage, 0) < _NOMINAL[0]  # 230 does not mean kV
+        if volts <= 1 or read.get(voltage, 0) < _NOMINAL_VOLTAGES[0]  # 230 does not mean kV
         for amperes in roles[current].units
     ]
     return [
-        (circuit, read, power, share)
+        (circuit, read, power, power_factor)
         for power in quotients(roles[circuit.power].units, apparent)
-        for share in (roles[circuit.factor].units if circuit.factor else (1,))
+        for power_factor in (roles[circuit.factor].units if circuit.factor else (1,))
     ]
 
 
-EMPTY: Final = "its last register is empty"
-"""A reason that is about registers, so that no scale ends it."""
-_WORD: Final = 1 << 16
+REASON_EMPTY_LOW_WORD: Final = "its low word is empty"
+"""A violation in the raw registers, which no scale change can resolve."""
+_REGISTER_MODULUS: Final = 1 << 16
 
-# Base unit -> the least and the greatest size that a device has, and what is usual.
-SIZES: Final[dict[str, tuple[float, float, tuple[float, float]]]] = {
+# Base unit -> (minimum nonzero magnitude, maximum magnitude, typical range).
+MAGNITUDES: Final[dict[str, tuple[float, float, tuple[float, float]]]] = {
     "W": (1e-9, 1e11, (1, 1e5)),
     "V": (1e-9, 1e6, (10, 1000)),
     "A": (1e-9, 1e6, (0.05, 100)),
@@ -136,19 +155,19 @@ SIZES: Final[dict[str, tuple[float, float, tuple[float, float]]]] = {
 }
 
 
-def _value(verdict: Verdict, name: str, role: Role, value: float) -> None:
-    least, most, usual = SIZES[role.measured]
+def _check_value(verdict: Verdict, name: str, role: Role, value: float) -> None:
+    minimum, most, usual = MAGNITUDES[role.measured]
     if abs(value) > most:
-        verdict.refuse(name, "no device has so much", absurd=True)
-    elif abs(value) < least:  # it may be what is left of a sum
-        verdict.refuse(name, "no device has so little, but for 0")
+        verdict.refuse(name, "it is implausibly large", absurd=True)
+    elif abs(value) < minimum:  # not absurd, because it may be a rounding residue of a sum
+        verdict.refuse(name, "it is implausibly close to 0")
     elif usual[0] <= abs(value) <= usual[1]:
         verdict.signs += 1
     if role.quantity in _RULES:
         _RULES[role.quantity](verdict, name, role, value)
 
 
-def _frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_grid_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
     if 49 <= value <= 51 or 59 <= value <= 61:
         verdict.proofs += 3
     elif not (15 <= value <= 70 or 380 <= value <= 420):  # railways, and ships and aircraft
@@ -156,62 +175,66 @@ def _frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
         verdict.refuse(name, reason, absurd=value < 0 or value > 1000)
 
 
-def _hertz(verdict: Verdict, name: str, _role: Role, value: float) -> None:
-    """Judge a frequency that is known by its unit alone: a drive has any low one."""
+def _check_any_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+    """Check a frequency that may not be the grid's. A motor drive can have any low frequency."""
     if 49 <= value <= 51 or 59 <= value <= 61:
         verdict.proofs += 3
-    elif abs(value) > 420 and not 980 <= value <= 1020:  # the pilot signal of a wallbox
+    elif abs(value) > 420 and not _PILOT_SIGNAL_HZ[0] <= value <= _PILOT_SIGNAL_HZ[1]:
         verdict.refuse(name, "a grid has 50 or 60 Hz")
 
 
-def _misnamed(verdict: Verdict, name: str, _role: Role, _value: float) -> None:
-    reason = "its `meaning` is no name of profiles; write one such as voltage_l1, or other"
+def _misnamed(verdict: Verdict, name: str, _role: Role, _check_value: float) -> None:
+    reason = "its `meaning` is not a standard name; use one such as voltage_l1, or other"
     verdict.refuse(name, reason, absurd=True)
 
 
-def _voltage(verdict: Verdict, name: str, role: Role, value: float) -> None:
-    if role.part in DIRECT:
+def _check_voltage(verdict: Verdict, name: str, role: Role, value: float) -> None:
+    if role.part in DC_PARTS:
         return
     if value < 0:
-        alternates = bool(role.part or role.place in PHASES)  # `voltage` may be a direct one
-        verdict.refuse(name, "an alternating voltage is not negative", absurd=alternates)
+        alternates = bool(role.part or role.place in PHASES)  # a bare `voltage` may be DC
+        verdict.refuse(name, "an AC voltage cannot be negative", absurd=alternates)
     elif _is_nominal(value):
         verdict.proofs += 1
 
 
 def _is_nominal(voltage: float) -> bool:
-    return any(0.9 * each <= voltage <= 1.1 * each for each in _NOMINAL)
+    return any(0.9 * each <= voltage <= 1.1 * each for each in _NOMINAL_VOLTAGES)
 
 
-def _power_factor(verdict: Verdict, name: str, _role: Role, value: float) -> None:
-    if abs(value) > 2:  # some devices count on above 1 where the load is capacitive
+def _check_power_factor(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+    if abs(value) > _MAX_POWER_FACTOR:
         verdict.refuse(name, "a power factor is between -1 and 1", absurd=True)
 
 
-def _share(verdict: Verdict, name: str, _role: Role, value: float) -> None:
-    if not 0 <= value <= 1.2:  # some devices show a little more than all
-        verdict.refuse(name, "a share is between 0 and 100 %", absurd=True)
+def _check_fraction(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+    if not 0 <= value <= _MAX_FRACTION:
+        verdict.refuse(name, "a percentage is between 0 and 100 %", absurd=True)
 
 
-def _temperature(verdict: Verdict, name: str, _role: Role, value: float) -> None:
-    if not -100 <= value <= 400:
-        verdict.refuse(name, "no device has this temperature", absurd=True)
+def _check_temperature(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+    if not _MIN_TEMPERATURE_C <= value <= _MAX_TEMPERATURE_C:
+        verdict.refuse(name, "this temperature is implausible", absurd=True)
 
 
 _RULES: Final[dict[str, Callable[[Verdict, str, Role, float], None]]] = {
-    "frequency": _frequency,
-    "hertz": _hertz,
+    "frequency": _check_grid_frequency,
+    "hertz": _check_any_frequency,
     "misnamed": _misnamed,
-    "voltage": _voltage,
-    "power_factor": _power_factor,
-    "charge": _share,
-    "health": _share,
-    "temperature": _temperature,
+    "voltage": _check_voltage,
+    "power_factor": _check_power_factor,
+    "charge": _check_fraction,
+    "health": _check_fraction,
+    "temperature": _check_temperature,
 }
 
 
 def _compare_power(
-    verdict: Verdict, circuit: Circuit, read: MappingOf[str, float], unit: float, share_unit: float
+    verdict: Verdict,
+    circuit: Circuit,
+    read: MappingOf[str, float],
+    unit: float,
+    power_factor_unit: float,
 ) -> None:
     power = abs(read.get(circuit.power, 0.0)) * unit
     apparent = 0.0
@@ -219,28 +242,45 @@ def _compare_power(
         if voltage not in read or current not in read:
             return
         apparent += abs(read[voltage] * read[current])
-    if apparent < _LEAST:
+    if apparent < _NOISE_FLOOR_W:
         return
     ratio, first = power / apparent, circuit.pairs[0][0]
-    alternating = circuit.factor != "" and circuit.most != UNRELATED
-    share = 1.0 if circuit.factor == "" else abs(read.get(circuit.factor or "", inf)) * share_unit
-    if abs(ratio - share) <= _AGREES:
-        exact = share > 0 and isclose(ratio, share, rel_tol=_AGREES)
-        # Little is near any other little.
-        verdict.proofs += 2 if exact else (share > 0.01) + (share > 0.1)
-    elif power >= _LEAST and ratio < 0.11 and alternating and _is_tenfold(read[first]):
-        verdict.refuse(first, "it is near no nominal voltage, and does not fit power and current")
-    elif share > 1:  # it is not known
-        # One phase may stand for three.
-        three = circuit.most == ALL_PHASES and len(circuit.pairs) == 1
+    alternating = circuit.factor != "" and circuit.most != MAX_RATIO_UNRELATED
+    power_factor = (
+        1.0
+        if circuit.factor == ""
+        else abs(read.get(circuit.factor or "", inf)) * power_factor_unit
+    )
+    if abs(ratio - power_factor) <= _POWER_FACTOR_TOLERANCE:
+        exact = power_factor > 0 and isclose(ratio, power_factor, rel_tol=_POWER_FACTOR_TOLERANCE)
+        # Any two small numbers are close, so they are weaker evidence.
+        verdict.proofs += 2 if exact else (power_factor > 0.01) + (power_factor > 0.1)
+    elif (
+        power >= _NOISE_FLOOR_W
+        and ratio < _TENFOLD_VOLTAGE_MAX_RATIO
+        and alternating
+        and _is_tenfold(read[first])
+    ):
+        verdict.refuse(first, "it matches neither a nominal voltage nor the power and current")
+    elif power_factor > 1:  # the power factor is unknown
+        # The device may report only one of its three phases.
+        three = circuit.most == MAX_RATIO_ALL_PHASES and len(circuit.pairs) == 1
         verdict.proofs += 2 * (0.3 <= ratio <= 1.05 or (three and 2.4 <= ratio <= 3.1))
-    # Some inverters always show 1, also while they take almost nothing but reactive power.
-    elif power >= _MUCH and ratio < 0.2 * share and (share < 0.98 or circuit.factor == ""):
+    # Some inverters always report a power factor of 1, even when they mostly draw reactive power.
+    elif (
+        power >= _MAX_STANDBY_POWER_W
+        and ratio < _FAR_BELOW_RATIO * power_factor
+        and (power_factor < _UNITY_POWER_FACTOR or circuit.factor == "")
+    ):
         verdict.refuse(circuit.power, "it is far below voltage times current")
-    if ratio > circuit.most and power >= _LEAST:
+    if ratio > circuit.most and power >= _NOISE_FLOOR_W:
         verdict.refuse(circuit.power, "it is far above voltage times current")
-    elif power >= _LEAST and ratio > _AGREES and isclose(ratio, 1000 * share, rel_tol=_AGREES):
-        verdict.refuse(circuit.power, "it is far above what the power factor says")
+    elif (
+        power >= _NOISE_FLOOR_W
+        and ratio > _POWER_FACTOR_TOLERANCE
+        and isclose(ratio, 1000 * power_factor, rel_tol=_POWER_FACTOR_TOLERANCE)
+    ):
+        verdict.refuse(circuit.power, "it is far above what the power factor implies")
 
 
 def _is_tenfold(voltage: float) -> bool:
@@ -250,23 +290,23 @@ def _is_tenfold(voltage: float) -> bool:
 def _compare_sum(verdict: Verdict, given: Sum, read: MappingOf[str, float], unit: float) -> None:
     phases = [read[name] for name in given.phases if name in read]
     total = abs(read.get(given.total, 0.0)) * unit
-    # Where one phase gives what another one takes, little is left of the total.
+    # If one phase exports what another imports, the total is too small to compare.
     if len(phases) < len(given.phases) or min(phases) < 0 < max(phases) or not total:
         return
     added = abs(sum(phases))
-    if max(total, added) < _LEAST or not added:
+    if max(total, added) < _NOISE_FLOOR_W or not added:
         return
     if 0.97 <= total / added <= 1.03:
         verdict.proofs += 2
     elif sum(abs(each) < 1 for each in phases) == 1:
-        return  # the sensor of that phase may be broken, which no change of the map would fix
-    elif max(total, added) >= _MUCH and not 0.2 <= total / added <= 5:
+        return  # that phase's sensor may be broken, which no change to the map would fix
+    elif max(total, added) >= _MAX_STANDBY_POWER_W and not 0.2 <= total / added <= 5:
         verdict.refuse(given.total, "the phases do not add up to it")
 
 
-_LEAST: Final = 50.0
-"""Watts and volt-amperes from which on they are compared: above what noise makes."""
-_AGREES: Final = 0.05
-"""By how much a power factor may differ from power by voltage and current."""
-_MUCH: Final = 300.0
-"""Watts from which on a power is no standby."""
+_NOISE_FLOOR_W: Final = 50.0
+"""Powers (in W or VA) below this level are noise and are not compared."""
+_POWER_FACTOR_TOLERANCE: Final = 0.05
+"""Tolerance between the reported power factor and power / (voltage * current)."""
+_MAX_STANDBY_POWER_W: Final = 300.0
+"""Powers below this level may be standby consumption."""

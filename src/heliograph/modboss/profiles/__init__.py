@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Device files that come with heliograph: a schema by the name of its device."""
+"""Device profiles: bundled register maps for common meters, inverters and batteries."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    # Looking a profile up must not load what talks to devices.
+    # Import lazily, so that looking up a profile doesn't load the Modbus client.
     if name == "format_reference":
         from heliograph.modboss.profiles.lookup import format_reference
 

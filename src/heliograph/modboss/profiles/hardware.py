@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reports values of devices by the names that OpenTelemetry has for hardware, such as `hw.power`.
+"""Reports device values as OpenTelemetry hardware metrics, such as `hw.power`.
 
-A gateway's file attaches it:
+Attach the handler in a gateway configuration:
 
     handlers:
       - id: hardware
         events: [gateway.device.value, gateway.value.ended]
         handler: heliograph.modboss.profiles.hardware:instead
 
-With `:report` the gateway exports its own metric `gateway.device.value`, too.
+Use `:report` instead of `:instead` to also export the gateway's own `gateway.device.value` metric.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ _EVENTS: Final[dict[str, tuple[Any, str]]] = {
     "hw.battery.charge": (BATTERY_CHARGE, "charge"),
     "hw.energy": (ENERGY, "energy"),
 }
-_SERIES: Final = 10_000
-"""How many counters of energy are remembered. Ours to choose: a device has about ten."""
-_counted: Final[dict[tuple[str, str], float]] = {}
+_MAX_COUNTERS: Final = 10_000
+"""Maximum number of energy counters tracked. A device has about ten."""
+_last_totals: Final[dict[tuple[str, str], float]] = {}
 
 
 def report(
     _event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], _config: object
 ) -> None:
-    """Execute the event of `catalogs/hw.yaml` for a value that has one."""
+    """Emit the matching event from `catalogs/hw.yaml` for a device value, if there is one."""
     device: str = metadata["device"]
     name: str | None = metadata.get("mapping")
     if "value" not in measurements:
@@ -59,13 +59,13 @@ def report(
     event, measurement = _EVENTS[metric]
     value = measurements["value"] * QUANTITIES[found.quantity].factor
     if metric == "hw.energy":
-        # The metric counts what is added; the device says how much there is. While it sleeps, it
-        # may say 0: counted from there, the next value would add all energy since its installation.
+        # The metric sums deltas, but the device reports a cumulative total. A sleeping device may
+        # report 0, and using that as the baseline would add its lifetime energy a second time.
         if not value:
             return
-        before = _counted.get((device, name))
-        if before is not None or len(_counted) < _SERIES:
-            _counted[device, name] = value
+        before = _last_totals.get((device, name))
+        if before is not None or len(_last_totals) < _MAX_COUNTERS:
+            _last_totals[device, name] = value
         if before is None or value <= before:
             return
         value -= before
@@ -76,10 +76,10 @@ def report(
 def instead(
     event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: object
 ) -> None:
-    """Do what `report` does; a gateway then leaves out its own metric."""
+    """Like `report`, but also suppresses the gateway's own metric."""
     report(event, measurements, metadata, config)
 
 
 def _type(part: str | None) -> str:
-    """Find the kind of component that a part is; of these, the conventions know batteries alone."""
+    """Return the `hw.type` of a part. Only `battery` is defined by the semantic conventions."""
     return "device" if part is None else "battery" if part == "battery" else part

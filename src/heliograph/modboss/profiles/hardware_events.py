@@ -7,7 +7,7 @@
 # pylint: skip-file
 """Events of the catalog `hw`.
 
-Energy devices by OpenTelemetry's names for hardware.
+Energy device values as OpenTelemetry hardware metrics.
 """
 
 from typing import Final, NotRequired, TypedDict
@@ -26,11 +26,11 @@ class PowerMeasurements(TypedDict):
 
 class PowerMetadata(TypedDict):
     id: str
-    """The device, and what of it was measured."""
+    """Device name and value name joined by a dot."""
     type: str
-    """What kind of component it is."""
+    """Component type."""
     name: str
-    """Name of what was measured."""
+    """Name of the measured value."""
     parent: str
     """Name of the device."""
 
@@ -47,19 +47,19 @@ class TemperatureMeasurements(TypedDict):
 
 class BatteryChargeMeasurements(TypedDict):
     charge: float
-    """Charge of a battery, from 0 to 1 (`1`)."""
+    """Battery state of charge, from 0 to 1 (`1`)."""
 
 
 class EnergyMeasurements(TypedDict):
     energy: float
-    """Energy since the value before (`J`)."""
+    """Energy since the previous reading (`J`)."""
 
 
 class EndedMetadata(TypedDict):
     parent: str
     """Name of the device."""
     name: NotRequired[str]
-    """Name of what was measured."""
+    """Name of the measured value."""
 
 
 VoltageMetadata = PowerMetadata
@@ -68,14 +68,14 @@ BatteryChargeMetadata = PowerMetadata
 EnergyMetadata = PowerMetadata
 EndedMeasurements = Nothing
 POWER: Final = Event[PowerMeasurements, PowerMetadata]("hw.power")
-"""A power was read."""
+"""A power value was read."""
 VOLTAGE: Final = Event[VoltageMeasurements, PowerMetadata]("hw.voltage")
 """A voltage was read."""
 TEMPERATURE: Final = Event[TemperatureMeasurements, PowerMetadata]("hw.temperature")
 """A temperature was read."""
 BATTERY_CHARGE: Final = Event[BatteryChargeMeasurements, PowerMetadata]("hw.battery.charge")
-"""The charge of a battery was read."""
+"""A battery's state of charge was read."""
 ENERGY: Final = Event[EnergyMeasurements, PowerMetadata]("hw.energy")
-"""A counter of energy has grown."""
+"""An energy counter increased."""
 ENDED: Final = Event[Nothing, EndedMetadata]("hw.ended")
-"""A value is no longer the present one."""
+"""A value is no longer current."""

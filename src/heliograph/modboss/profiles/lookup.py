@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the profiles, which are ordinary device files in folders of their makers."""
+"""Profile lookup. Profiles are ordinary device files, stored in one directory per vendor."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from heliograph._util.files.problems import did_you_mean
 if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema
 
-_FOLDER: Final = Path(__file__).parent
+_PROFILES_DIR: Final = Path(__file__).parent
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*")
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A device file that comes with heliograph.
+    """A device file that is bundled with heliograph.
 
     Attributes:
-        name: Maker and model, as in `eastron/sdm630`.
-        path: The file.
+        name: The vendor and model, as in `eastron/sdm630`.
+        path: The path of the file.
     """
 
     name: str
@@ -42,28 +42,28 @@ class Profile:
 
     @property
     def kind(self) -> str:
-        """What it is: `meter`, `inverter`, `battery` or `system`."""
+        """The device category: `meter`, `inverter`, `battery` or `system`."""
         return str(self._about("kind", ""))
 
     @property
     def also(self) -> tuple[str, ...]:
-        """Other names that the profile goes by."""
+        """Aliases for the profile."""
         return tuple(self._about("also", ()))
 
     @property
     def sources(self) -> tuple[str, ...]:
-        """Where the registers are from."""
+        """The sources of the register map."""
         return tuple(self._about("sources", ()))
 
     @property
     def tried_on(self) -> str | None:
-        """The device whose registers it was tried on; None if it was not tried on any."""
+        """The device whose register values the profile was tested against, or None if untested."""
         found: str | None = self._about("tried_on", None)
         return found
 
     @property
     def doubts(self) -> tuple[str, ...]:
-        """What to know before it is used, and what is not certain."""
+        """Caveats: prerequisites and known uncertainties."""
         return tuple(self._about("doubts", ()))
 
     def _about(self, key: str, default: Any) -> Any:
@@ -80,13 +80,13 @@ def _read(path: Path, name: str) -> type[Schema]:
 
 @cache
 def _names() -> tuple[str, ...]:
-    files = _FOLDER.glob("*/*.yaml")
+    files = _PROFILES_DIR.glob("*/*.yaml")
     return tuple(sorted(f"{each.parent.name}/{each.stem}" for each in files))
 
 
 def profiles(word: str = "") -> list[Profile]:
-    """Give the profiles that a word is about: a name, a part of one, or a kind."""
-    found = [Profile(name, _FOLDER / f"{name}.yaml") for name in _names()]
+    """Return the profiles that match a name, part of a name, or a category; by default, all."""
+    found = [Profile(name, _PROFILES_DIR / f"{name}.yaml") for name in _names()]
     if not word:
         return found
     word = word.lower()
@@ -100,14 +100,14 @@ def profiles(word: str = "") -> list[Profile]:
 
 
 def profile(name: str) -> Profile:
-    """Give the profile of a name.
+    """Return the profile with this name or alias.
 
     Raises:
-        LookupError: There is none.
+        LookupError: There is no such profile.
     """
     if name in _names():
-        return Profile(name, _FOLDER / f"{name}.yaml")
-    for each in profiles():  # it may be the name of a sister
+        return Profile(name, _PROFILES_DIR / f"{name}.yaml")
+    for each in profiles():  # it may be an alias
         if name in each.also:
             return each
     fix = did_you_mean(name, _names(), "`heliograph modbus profiles` lists them")
@@ -115,18 +115,18 @@ def profile(name: str) -> Profile:
 
 
 def nearest(word: str) -> str:
-    """Say which makers and models are written like a word; empty if none is."""
+    """Return a hint with similarly spelled vendors and models, or an empty string."""
     return did_you_mean(word.lower(), sorted({part for n in _names() for part in n.split("/")}))
 
 
 def named_schema(name: str) -> type[Schema] | None:
-    """Give the schema that goes by a name: `sunspec`, or that of a profile.
+    """Return a built-in schema by name: `sunspec`, or the name of a profile.
 
     Returns:
-        None if the text is no such name, but that of a file, or of a class.
+        The schema, or None if `name` appears to refer to a file or a class.
 
     Raises:
-        LookupError: It looks like the name of a profile, and there is none.
+        LookupError: `name` resembles a profile name, but no such profile exists.
     """
     if "." in name or ":" in name:
         return None
@@ -137,41 +137,42 @@ def named_schema(name: str) -> type[Schema] | None:
         return SunSpec
     if _NAME.fullmatch(word):
         return profile(word).schema
-    # A model without its maker, or a slip of the pen.
+    # It may be a model without its vendor, or a typo.
     near = " or ".join(repr(each.name) for each in profiles(word)[:3])
     if fix := f"did you mean {near}?" if near else did_you_mean(word, ["sunspec", *_names()]):
         raise LookupError(f"there is no profile {name!r}; {fix}")
     return None
 
 
-_BEGIN = """# Devices with a profile
+_PAGE_HEADER = """# Devices with a profile
 
-[Read a device by its name](../how-to/devices-by-name.md) shows how to use these names.
-Devices with SunSpec need no profile. Is yours missing? [Add it](../how-to/add-your-device.md).
+[Read a device by its name](../how-to/devices-by-name.md) explains how to use these names.
+SunSpec devices don't need a profile. If your device is missing,
+[add it](../how-to/add-your-device.md).
 
-This page is made from the profiles: `make generated` writes it.
+This page is generated from the profiles by `make generated`.
 
-| profile | device | tried on | values |
+| profile | device | tested against | values |
 | --- | --- | --- | --- |
 """
-_DOUBTS = """
-## What to know
+_CAVEATS_HEADER = """
+## Caveats
 
-What sources disagree about, and what a device needs.
+Device prerequisites, and points on which the sources disagree.
 """
 
 
 def format_reference() -> str:
-    """Give the page `docs/reference/profiles.md`."""
+    """Return the Markdown for `docs/reference/profiles.md`."""
     found = profiles()
-    page = _BEGIN
+    page = _PAGE_HEADER
     for each in found:
         names = ", ".join(f"`{name}`" for name in (each.name, *each.also))
         tried = each.tried_on or "not tried on a device"
         page += f"| {names} | {each.device} | {tried} | {len(each.schema.mappings)} |\n"
-    page += _DOUBTS
+    page += _CAVEATS_HEADER
     for each in found:
         if each.doubts:
             page += f"\n### {each.device}\n\n"
-            page += "".join(f"- {doubt}.\n" for doubt in each.doubts)
+            page += "".join(f"- {caveat}.\n" for caveat in each.doubts)
     return page

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a device holds: names, addresses and types, from classes and from files."""
+"""Register maps (schemas): a device's names, addresses and types, defined in classes or files."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Definitions checked and made into mappings; every fault of a schema is found in one go.
+"""Schema validation: turns definitions into mappings and collects all errors in one pass.
 
-The faults come in the order in which ModBoss 0.2.0 looks for them: each mapping by itself, doubled
-names, doubled addresses, missing encoders, missing decoders.
+Errors are reported in the same order as in ModBoss 0.2.0: errors in individual mappings, duplicate
+names, duplicate addresses, missing encoders, missing decoders.
 """
 
 from __future__ import annotations
@@ -42,21 +42,21 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping_options import Definition
 
 MAX_FAULTS: Final = 1000
-"""After how many faults no more are looked for. Ours to choose: more than anyone fixes at once."""
+"""Validation stops after this many errors, which is more than anyone fixes in one go."""
 
-_APART: Final = 64
-"""Most addresses of a list. Ours to choose; a number has four registers."""
+_MAX_ADDRESS_LIST_LENGTH: Final = 64
+"""Maximum length of an address list. A number needs at most four registers."""
 
-_SHOWN: Final = 8
-"""How many of many names or addresses a text shows."""
+_MAX_LISTED: Final = 8
+"""Maximum number of names or addresses listed in an error message."""
 
 _MODES: Final = ("r", "rw", "w")
 
-_NUMBERS: Final = (Number, Bcd, Array, Part, Raw, SignedInt, UnsignedInt)
+_NUMERIC_CODECS: Final = (Number, Bcd, Array, Part, Raw, SignedInt, UnsignedInt)
 """Codecs whose values can be numbers."""
 
 Methods = Callable[[str], Any]
-"""Finds a codec method of the schema by its name, `encode_NAME` or `decode_NAME`, or gives None."""
+"""Looks up a schema's codec method, `encode_NAME` or `decode_NAME`. Returns None if absent."""
 
 
 def define(
@@ -65,25 +65,25 @@ def define(
     defaults: MappingOf[str, Any],
     limits: MappingOf[ObjectType, int] = READ_LIMITS,
 ) -> tuple[list[Mapping], list[Fault]]:
-    """Make mappings of the definitions without fault, and return the faults of the others.
+    """Validate `definitions`, and return the mappings and the errors found.
 
-    `methods` finds the schema's own codec methods. `defaults` are options of all codecs that take
-    them.
+    The mappings are only usable if there are no errors. `methods` looks up the schema's custom
+    codec methods. `defaults` holds default options for every codec that accepts them.
     """
-    checks: list[_Check] = []
+    checks: list[_DefinitionCheck] = []
     faults: list[Fault] = []
     lacking: list[Fault] = []
     for definition in definitions:
-        check = _Check(definition, methods, defaults)
+        check = _DefinitionCheck(definition, methods, defaults)
         checks.append(check)
         faults += check.faults
         lacking += check.missing("writable") + check.missing("readable")
         if len(faults) + len(lacking) >= MAX_FAULTS:
             rest = len(definitions) - len(checks)
-            text = f"{rest} more mappings were not looked at; fix these first"
+            text = f"{rest} more mappings were not validated; fix these first"
             return [], [*faults, *lacking, Fault("too_many_faults", None, text)]
-    faults += _doubled_names(definitions)
-    faults += _doubled_addresses(checks)
+    faults += _duplicate_names(definitions)
+    faults += _duplicate_addresses(checks)
     faults += sorted(lacking, key=lambda fault: fault.parameters["because"], reverse=True)
     if faults:
         return [], faults
@@ -91,7 +91,7 @@ def define(
     return [composer.mapping(check) for check in checks], composer.faults
 
 
-class _Check:
+class _DefinitionCheck:
     def __init__(
         self, definition: Definition, methods: Methods, defaults: MappingOf[str, Any]
     ) -> None:
@@ -112,13 +112,13 @@ class _Check:
         self.gap_safe = options.get("gap_safe")
         self._check_gap_safe()
         self._check_codec(methods, defaults)
-        self._check_place()
+        self._check_layout()
 
     @property
     def spans(self) -> list[tuple[int, int]]:
-        """Its neighbouring addresses, each time the first and the one after the last.
+        """The contiguous address ranges that the mapping owns, as half-open (start, end) pairs.
 
-        There are none if they are not known, or if others may have them, too.
+        Empty if the addresses are invalid or may be shared with other mappings.
         """
         if self.definition.options.keys() & {"shared", "bit"}:
             return []
@@ -127,12 +127,12 @@ class _Check:
         return [(place, place + 1) for place in self.places]
 
     def has(self, object_type: ObjectType, address: int) -> bool:
-        """Say whether an address is one of its own."""
+        """Return whether the mapping owns `address` exclusively."""
         return self.object_type == object_type and any(a <= address < b for a, b in self.spans)
 
     @property
     def unsafe(self) -> bool:
-        """Whether it must not be read unless it is requested."""
+        """Whether the mapping may only be read when explicitly requested."""
         return self.gap_safe is False or self.mode == "w"
 
     def fault(self, code: str, text: str, **parameters: Any) -> None:
@@ -146,14 +146,16 @@ class _Check:
         if not isinstance(name, str) or not name:
             self.fault("bad_argument", f"a name must be a string, not {shown(name)}", value=name)
         elif name == "all":
-            self.fault("reserved_name", "'all' stands for all names; choose another")
+            self.fault("reserved_name", "the name 'all' is reserved; choose another")
 
     def _check_type(self) -> None:
         given = self.definition.object_type
         if given in OBJECT_TYPES:
             self.object_type = given
         else:
-            text = f"{shown(given)} is not an object type; write one of {', '.join(OBJECT_TYPES)}"
+            text = (
+                f"{shown(given)} is not an object type; expected one of {', '.join(OBJECT_TYPES)}"
+            )
             self.fault("bad_argument", text, value=given)
 
     def _check_options(self) -> None:
@@ -174,12 +176,12 @@ class _Check:
                 text = f"{option} is {shown(value)}; it must be a finite number"
                 self.fault("invalid_mapping_option", text, option=option)
             elif option == "shared" and value is not True:
-                text = f"shared is {shown(value)}; write True, or leave it out"
+                text = f"shared is {shown(value)}; set it to True or omit it"
                 self.fault("invalid_mapping_option", text, option=option)
             elif option == "counter" and not (
                 value is None or isinstance(value, bool) or (_is_number(value) and value > 0)
             ):
-                text = f"counter is {shown(value)}; write true, or how much it can grow in an hour"
+                text = f"counter is {shown(value)}; expected true or the maximum increase per hour"
                 self.fault("invalid_mapping_option", text, option=option)
         for lower, upper in LIMITS:
             below, above = (self.definition.options.get(each) for each in (lower, upper))
@@ -191,7 +193,7 @@ class _Check:
         address = self.definition.address
         if isinstance(address, range):
             if address.step != 1:
-                text = f"addresses {address} do not go up by one"
+                text = f"addresses {address} must have a step of 1"
                 self.fault("bad_range_step", text, step=address.step)
                 return
             if not address:
@@ -199,29 +201,29 @@ class _Check:
                 self.fault("empty_range", text)
                 return
             if count is not None:
-                self.fault("bad_argument", "a range has its own count; leave count out")
+                self.fault("bad_argument", "a range determines the count; omit count")
                 return
-            # The length of an endless range is more than len can say.
+            # len() overflows on a huge range.
             self.start, self.count = address.start, address.stop - address.start
         elif type(address) is int:
             if count is not None and (type(count) is not int or count < 1):
-                text = f"count is {shown(count)}; it must be an integer from 1"
+                text = f"count is {shown(count)}; it must be a positive integer"
                 self.fault("bad_argument", text, value=count)
                 return
             self.start, self.count = address, count
         elif isinstance(address, list | tuple) and address:
-            self._check_apart(address)
+            self._check_address_list(address)
         elif address is not None or not self.definition.options.keys() & {"add", "subtract"}:
             fix = address_fix(address) or "it must be an integer or a range of them"
             text = f"address is {shown(address)}; {fix}"
             self.fault("bad_argument", text, value=address)
 
-    def _check_apart(self, addresses: Sequence[Any]) -> None:
-        """Addresses that are no neighbours."""
-        if len(addresses) > _APART or not all(
+    def _check_address_list(self, addresses: Sequence[Any]) -> None:
+        """Validate a list of non-contiguous addresses."""
+        if len(addresses) > _MAX_ADDRESS_LIST_LENGTH or not all(
             type(each) is int and 0 <= each <= MAX_ADDRESS for each in addresses
         ):
-            text = f"address is {shown(addresses)}; a list has addresses, from 0 to {MAX_ADDRESS}"
+            text = f"address is {shown(addresses)}; expected addresses from 0 to {MAX_ADDRESS}"
             self.fault("bad_argument", text, value=addresses)
         elif len({*addresses}) < len(addresses):
             self.fault("bad_argument", f"address is {shown(addresses)}; one of them appears twice")
@@ -237,9 +239,9 @@ class _Check:
         if self.mode not in _MODES:
             text = f"mode is {shown(self.mode)}; it must be 'r', 'rw' or 'w'"
         elif self.mode != "r" and joining and (self.mode, joining) != ("rw", ["bit"]):
-            text = f"mode is {self.mode!r}, but what has {joining[0]} can only be read"
+            text = f"mode is {self.mode!r}, but a mapping with {joining[0]} is read-only"
         elif self.mode != "r" and self.object_type not in {None, *WRITABLE}:
-            text = f"mode is {self.mode!r}, but {self.object_type}s can only be read"
+            text = f"mode is {self.mode!r}, but {self.object_type}s are read-only"
         else:
             return
         self.fault("invalid_mode", text, object_type=self.object_type, mode=self.mode)
@@ -249,7 +251,9 @@ class _Check:
             text = f"gap_safe is {shown(self.gap_safe)}; it must be True or False"
             self.fault("invalid_mapping_option", text, option="gap_safe")
         elif self.gap_safe and self.mode == "w":
-            self.fault("gap_safe_on_write_only", "gap_safe bridges gaps by reading, mode is 'w'")
+            self.fault(
+                "gap_safe_on_write_only", "gap_safe requires a readable mapping; mode is 'w'"
+            )
 
     def _check_codec(self, methods: Methods, defaults: MappingOf[str, Any]) -> None:
         given = self.definition.options
@@ -264,21 +268,21 @@ class _Check:
                 self.fault("invalid_codec_option", text, option=option)
             return
         codec = self.resolved.codec
-        if isinstance(codec, Codec) and not isinstance(codec, _NUMBERS):
+        if isinstance(codec, Codec) and not isinstance(codec, _NUMERIC_CODECS):
             for option in ("ignore_below", "ignore_above", "counter"):
                 if given.get(option):
-                    text = f"{option} is about numbers, which {codec.name} does not give"
+                    text = f"{option} requires a numeric codec, not {codec.name}"
                     self.fault("invalid_mapping_option", text, option=option)
         if self.mode != "r" and isinstance(codec, Choice | NamedFlags):
             for name, numbers in codec.shared().items():
                 text = (
-                    f"{codec.name} has {shown(name)} for {listed(numbers)}, so that it is unknown "
-                    "which to write; name them apart, or make the mode 'r'"
+                    f"{codec.name} has {shown(name)} for {listed(numbers)}, so writes would be "
+                    "ambiguous; use distinct names or mode 'r'"
                 )
                 self.fault("invalid_codec_option", text, option=codec.name)
 
-    def _check_place(self) -> None:
-        """Check whether address, count, object type and codec fit each other."""
+    def _check_layout(self) -> None:
+        """Check that the address, count, object type and codec are consistent."""
         resolved = self.resolved
         if self.start is None:
             return
@@ -291,7 +295,7 @@ class _Check:
             last = f" to {end - 1}" if self.count > 1 else ""
             text = f"address {self.start}{last} is outside 0 to {MAX_ADDRESS}"
             if self.start < 0:
-                text += "; addresses begin with the number that first_address names"
+                text += "; addresses start at first_address"
             self.fault("address_out_of_range", text, start=self.start, count=self.count)
             self.start, self.places = None, ()
             return
@@ -299,7 +303,7 @@ class _Check:
             return
         codec = resolved.codec
         if self.object_type in BITS and isinstance(codec, Codec) and not codec.bits:
-            text = f"{resolved.name} lies in registers; a {self.object_type} has one bit"
+            text = f"{resolved.name} requires registers; a {self.object_type} has one bit"
             self.fault("wrong_object_type", text, object_type=self.object_type)
             return
         try:
@@ -308,12 +312,12 @@ class _Check:
             self.fault("wrong_address_count", str(error), count=self.count)
 
     def missing(self, because: str) -> list[Fault]:
-        """Return the fault that the codec lacks what the mode needs, if it does."""
+        """Return an error if the mapping is "readable" or "writable" but its codec is not."""
         resolved = self.resolved
         if resolved is None or self.mode not in _MODES:
             return []
         reading = because == "readable"
-        if self.mode == ("w" if reading else "r"):  # which needs the other direction alone
+        if self.mode == ("w" if reading else "r"):  # this mode only needs the other direction
             return []
         function = resolved.decoder if reading else resolved.encoder
         if function.call is not None:
@@ -325,7 +329,7 @@ class _Check:
         return [Fault("codec_missing", mapping, text, parameters, self.definition.where)]
 
     def mapping(self) -> Mapping:
-        """Describe what its own registers hold, once there is no fault."""
+        """Build the mapping for the definition's own registers. Requires a valid definition."""
         resolved, options = self.resolved, self.definition.options
         assert resolved is not None
         assert self.object_type is not None
@@ -366,47 +370,47 @@ def _is_number(value: object) -> TypeGuard[float]:
     return isinstance(value, int | float) and not isinstance(value, bool) and isfinite(value)
 
 
-def _doubled_names(definitions: list[Definition]) -> list[Fault]:
+def _duplicate_names(definitions: list[Definition]) -> list[Fault]:
     places: dict[str, list[str | None]] = {}
     for each in definitions:
         if isinstance(each.name, str):
             places.setdefault(each.name, []).append(each.where)
-    doubled = {name: found for name, found in places.items() if len(found) > 1}
-    if not doubled:
+    duplicates = {name: found for name, found in places.items() if len(found) > 1}
+    if not duplicates:
         return []
     texts = [
         f"{name} ({', '.join(map(str, found))})" if all(found) else name
-        for name, found in doubled.items()
+        for name, found in duplicates.items()
     ]
-    text = f"names used more than once: {_some(texts)}"
-    return [Fault("duplicate_names", None, text, {"names": list(doubled)})]
+    text = f"names used more than once: {_truncated_list(texts)}"
+    return [Fault("duplicate_names", None, text, {"names": list(duplicates)})]
 
 
-def _doubled_addresses(checks: list[_Check]) -> list[Fault]:
-    doubled: list[tuple[ObjectType, int]] = []
+def _duplicate_addresses(checks: list[_DefinitionCheck]) -> list[Fault]:
+    duplicates: list[tuple[ObjectType, int]] = []
     for object_type in OBJECT_TYPES:
-        # By their starts: what a span shares with those before it ends where the farthest of them
-        # does. Addresses are not counted one by one, of which hostile data may have too many.
+        # Sweep the spans in start order: a span overlaps earlier ones up to the farthest end so
+        # far. Counting individual addresses would be too slow for a maliciously large schema.
         spans = sorted(
             [span for check in checks if check.object_type == object_type for span in check.spans]
         )
         reached = noted = 0
         for first, end in spans:
             shared = range(max(first, noted), min(end, reached))
-            doubled += [(object_type, address) for address in shared]
+            duplicates += [(object_type, address) for address in shared]
             noted = max(noted, shared.stop)
             reached = max(reached, end)
-    if not doubled:
+    if not duplicates:
         return []
     texts = []
-    for object_type, address in doubled[:_SHOWN]:
+    for object_type, address in duplicates[:_MAX_LISTED]:
         names = [str(check.definition.name) for check in checks if check.has(object_type, address)]
-        texts.append(f"{object_type} {address} ({_some(names)})")
-    text = f"addresses mapped more than once: {_some(texts, len(doubled))}"
-    return [Fault("duplicate_addresses", None, text, {"addresses": doubled})]
+        texts.append(f"{object_type} {address} ({_truncated_list(names)})")
+    text = f"addresses mapped more than once: {_truncated_list(texts, len(duplicates))}"
+    return [Fault("duplicate_addresses", None, text, {"addresses": duplicates})]
 
 
-def _some(texts: list[str], total: int | None = None) -> str:
-    """List the first few of many."""
-    rest = (len(texts) if total is None else total) - _SHOWN
-    return ", ".join(texts[:_SHOWN]) + (f" and {rest} more" if rest > 0 else "")
+def _truncated_list(texts: list[str], total: int | None = None) -> str:
+    """Join the first few items, and append the number of omitted ones."""
+    rest = (len(texts) if total is None else total) - _MAX_LISTED
+    return ", ".join(texts[:_MAX_LISTED]) + (f" and {rest} more" if rest > 0 else "")

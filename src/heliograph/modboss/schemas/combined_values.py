@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that are made of more than their own neighbouring registers.
+"""Computed values: values that depend on more than their own contiguous registers.
 
-Their scale or their direction is in another register, their halves lie apart, or they are sums of
-other values. One request reads all of it, so that the parts belong together: to the planner such a
-value is a mapping of all addresses from the first to the last part.
+The scale factor or sign may be in another register, the words may be non-contiguous, or the value
+may be a sum of other values. All parts are read in a single request so that they are consistent.
+The planner therefore sees one mapping that spans from the first part to the last.
 """
 
 from __future__ import annotations
@@ -28,48 +28,48 @@ if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.mapping_options import Definition
 
-# How a register is read that is named by its address alone. SunSpec marks a factor that there is
-# not with 0x8000.
+# Codecs for registers that an option references by address instead of by name. SunSpec uses 0x8000
+# for a scale factor that is not implemented.
 _CODECS: Final[dict[str, Codec[Any]]] = {
     "scale_factor": integer("int16", missing=0x8000),
     "multiply_by": integer("uint16"),
 }
 
-MOST_PARTS: Final = 32
-"""Most values that a value is made of. Ours to choose; a sum over three phases has 3."""
+MAX_PARTS: Final = 32
+"""Maximum number of parts in a computed value. A sum over three phases has 3."""
 
-DEEPEST: Final = 4
-"""How often values may be made of values that are made of others. Ours to choose."""
+MAX_NESTING_DEPTH: Final = 4
+"""Maximum nesting depth of computed values."""
 
-_GREATEST: Final = 30
-"""Greatest power of ten that a scale factor may have. Ours to choose; SunSpec has up to 10."""
+_MAX_SCALE_EXPONENT: Final = 30
+"""Maximum magnitude of a scale factor's exponent. SunSpec allows up to 10."""
 
-# Digits enough for every number and its factors; infinities and NaN are numbers as well.
+# Precise enough for any value and its factors. Traps are off so that infinity and NaN propagate.
 _EXACT: Final = Context(prec=100, traps=[])
 
 
 class Term(NamedTuple):
-    """A value that another one is made of."""
+    """One part of a computed value."""
 
     mapping: Mapping
     places: Sequence[int]
-    """Where its registers are among those that are read, from 0."""
+    """Offsets of the part's registers within the block that is read."""
 
     def of(self, registers: Sequence[Any], context: MappingOf[str, Any]) -> Any:
-        """Decode the value that was read; None if the device cannot have it."""
+        """Decode the part from `registers`. Return None if its value is impossible."""
         value = self.mapping.decode([registers[place] for place in self.places], context)
         return None if self.mapping.ignore.reason(value) else value
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Joined(Codec[Any]):
-    """Makes one value of several. It is None where one of them is missing."""
+    """A codec that combines several values. The result is None if any part is missing."""
 
     name: str
     own: Term | None
-    """What its own registers hold; None if it is a sum of others alone."""
+    """The value in the mapping's own registers, or None if it is purely a sum of others."""
     others: MappingOf[str, Sequence[Term]]
-    """The other values, by the option that names them."""
+    """The other parts, keyed by the option that references them."""
 
     def decode(self, value: Any, metadata: Metadata, /) -> Any:
         registers = value if isinstance(value, list) else [value]
@@ -93,19 +93,19 @@ class Joined(Codec[Any]):
         return int(total) if whole else float(total)
 
     def encode(self, value: Any, _metadata: Metadata, /) -> Any:
-        raise CodecError(f"{shown(value)} cannot be divided into the values that it is made of")
+        raise CodecError(f"{shown(value)} cannot be split into the parts of a computed value")
 
     def put(self, value: Any, held: list[int]) -> list[int]:
-        """Put a value into registers, whose factors and other values stay as they are.
+        """Encode `value` into a copy of `held`, leaving its factors and other values unchanged.
 
-        A sum takes none: its parts are unknown.
+        A sum cannot be encoded, because it does not determine its parts.
         """
         found = {
             option: [term.of(held, {}) for term in terms] for option, terms in self.others.items()
         }
         factor = self._factor(found)
         if self.own is None or found.keys() & {"add", "subtract"} or not factor:
-            text = f"{shown(value)} cannot be divided; set the values that it is made of"
+            text = f"{shown(value)} cannot be split; set the individual parts instead"
             raise CodecError(text)
         plain = value
         if found:
@@ -116,19 +116,19 @@ class Joined(Codec[Any]):
         except EncodeError:
             if plain is value:
                 raise
-            encoded = self.own.mapping.encode(round(exact))  # it takes integers alone
+            encoded = self.own.mapping.encode(round(exact))  # the codec only accepts integers
         registers = list(held)
         for place, register in zip(self.own.places, encoded, strict=True):
             registers[place] = register
         return registers
 
     def _factor(self, found: MappingOf[str, list[Any]]) -> Decimal:
-        """Return what the value's own number is multiplied by."""
+        """Return the multiplier for the mapping's own value."""
         factor = Decimal(-1 if any(found.get("negative_if", ())) else 1)
         for each in found.get("multiply_by", ()):
             factor = _EXACT.multiply(factor, _exact(each))
         for each in found.get("scale_factor", ()):
-            if type(each) is not int or abs(each) > _GREATEST:
+            if type(each) is not int or abs(each) > _MAX_SCALE_EXPONENT:
                 text = f"its scale factor is {shown(each)}, which is not a power of ten up to 10^30"
                 raise CodecError(text, "out_of_range", value=each)
             factor = factor.scaleb(each, _EXACT)
@@ -138,14 +138,14 @@ class Joined(Codec[Any]):
 def _exact(value: Any) -> Decimal:
     if isinstance(value, int | float | Decimal):
         return Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
-    raise CodecError(f"{shown(value)} is not a number, which a sum is made of", "not_a_number")
+    raise CodecError(f"{shown(value)} is not a number, so it cannot be summed", "not_a_number")
 
 
-# -- Finding them in definitions -------------------------------------------------------------------
+# -- Resolving references between definitions ------------------------------------------------------
 
 
 class Checked(Protocol):
-    """A definition without fault."""
+    """A definition that passed validation."""
 
     @property
     def definition(self) -> Definition:
@@ -153,24 +153,24 @@ class Checked(Protocol):
 
     @property
     def places(self) -> Sequence[int]:
-        """Its own addresses, in the order of its registers; none if it only names others."""
+        """The mapping's own addresses in register order; empty if it only references others."""
 
     @property
     def unsafe(self) -> bool:
-        """Whether it must not be read unless it is requested."""
+        """Whether the mapping may only be read when explicitly requested."""
 
     def mapping(self) -> Mapping:
-        """Describe what its own registers hold."""
+        """Build the mapping for the definition's own registers."""
 
 
 def named(given: Any) -> list[Any]:
-    """List the names, or addresses, that an option gives: one, several, or fields of a class."""
+    """Normalize an option that holds names, addresses or fields to a list of names or addresses."""
     each = given if isinstance(given, list | tuple) else [given]
     return [one if isinstance(one, str | int) else getattr(one, "name", one) for one in each]
 
 
 class Composer:
-    """Makes the mappings of definitions that have no fault by themselves."""
+    """Builds mappings from individually valid definitions, resolving their references."""
 
     def __init__(self, checks: Sequence[Checked], limits: MappingOf[ObjectType, int]) -> None:
         self.faults: list[Fault] = []
@@ -182,55 +182,55 @@ class Composer:
             if check.unsafe
             for address in check.places
         }
-        self._made: dict[str, Mapping] = {}
-        self._open: list[str] = []
+        self._built: dict[str, Mapping] = {}
+        self._resolving: list[str] = []
         self._depths: dict[str, int] = {}
 
     def mapping(self, check: Checked) -> Mapping:
-        """Make the mapping of a definition, and before it those of which it is made."""
+        """Build the mapping for a definition, after building those that it references."""
         definition = check.definition
         name: str = definition.name
-        if name not in self._made:
+        if name not in self._built:
             plain = check.mapping()
             options = [option for option in JOINING if option in definition.options]
             if options or not isinstance(check.places, range):
-                self._open.append(name)
+                self._resolving.append(name)
                 plain = self._joined(check, plain, options)
-                self._open.pop()
+                self._resolving.pop()
             if plain.gap_safe and any(
                 (plain.object_type, address) in self._unsafe for address in plain.addresses
             ):
-                plain = replace(plain, gap_safe=False)  # others that share its addresses are not
-            self._made[name] = plain
-        return self._made[name]
+                plain = replace(plain, gap_safe=False)  # it shares addresses with an unsafe one
+            self._built[name] = plain
+        return self._built[name]
 
     def _joined(self, check: Checked, plain: Mapping, options: Sequence[str]) -> Mapping:
-        # What is ignored is ignored of the whole.
+        # The ignore rules apply to the computed result, not to the mapping's own part.
         own = (replace(plain, ignore=NOTHING), check.places) if check.places else None
         others = {
             option: [
                 found
-                for each in named(check.definition.options[option])[: MOST_PARTS + 1]
-                if (found := self._other(check, option, each)) is not None
+                for each in named(check.definition.options[option])[: MAX_PARTS + 1]
+                if (found := self._resolve_reference(check, option, each)) is not None
             ]
             for option in options
         }
         parts = [*([own] if own else []), *(each for group in others.values() for each in group)]
-        if len(parts) > MOST_PARTS:
-            text = f"it is made of more than {MOST_PARTS} values; add some of them up first"
+        if len(parts) > MAX_PARTS:
+            text = f"it has more than {MAX_PARTS} parts; use intermediate sums"
             self._fault(check, "too_many_parts", text)
             return plain
         addresses = {address for _, places in parts for address in places}
         if self.faults or not addresses:
             return plain
         first, count = min(addresses), max(addresses) - min(addresses) + 1
-        most = self._limits[plain.object_type]
-        if count > most:
+        limit = self._limits[plain.object_type]
+        if count > limit:
             text = (
-                f"its parts span {count} addresses, but one request reads {most}; two requests "
-                "would mix values of different times, so read the parts one by one"
+                f"its parts span {count} addresses, but one request reads {limit}; two requests "
+                "could be inconsistent, so map the parts separately"
             )
-            self._fault(check, "too_far_apart", text, count=count, limit=most)
+            self._fault(check, "too_far_apart", text, count=count, limit=limit)
             return plain
         for address in range(first, first + count):
             if (plain.object_type, address) in self._unsafe and address not in addresses:
@@ -260,10 +260,10 @@ class Composer:
             finish=None,
         )
 
-    def _other(
+    def _resolve_reference(
         self, check: Checked, option: str, given: Any
     ) -> tuple[Mapping, Sequence[int]] | None:
-        """Another value by its name, or a register by its address."""
+        """Resolve a reference to another mapping (by name) or to a register (by address)."""
         if type(given) is int and option in _CODECS and 0 <= given <= 0xFFFF:
             codec = _CODECS[option]
             made = Mapping(
@@ -288,17 +288,17 @@ class Composer:
         depth = self._depths[check.definition.name] = max(
             self._depths.get(check.definition.name, 0), self._depths.get(given, 0) + 1
         )
-        if given in self._open:
-            text = f"{option} names {shown(given)}, which is made of this one"
-        elif max(depth, len(self._open)) > DEEPEST:
-            text = f"{option} names {shown(given)}, which is nested too deeply; name its parts"
+        if given in self._resolving:
+            text = f"{option} names {shown(given)}, which creates a circular reference"
+        elif max(depth, len(self._resolving)) > MAX_NESTING_DEPTH:
+            text = f"{option} names {shown(given)}, which is nested too deeply; use its parts"
         elif other.definition.object_type != check.definition.object_type:
             text = f"{option} names {shown(given)}, which is a {other.definition.object_type}"
         else:
             found = self.mapping(other)
             if found.readable:
                 return found, found.addresses
-            text = f"{option} names {shown(given)}, which can only be written"
+            text = f"{option} names {shown(given)}, which is write-only"
         self._fault(check, "unknown_part", text, option=option)
         return None
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values by name, as a device gave them, and why some are missing."""
+"""The result of a read: values by name, with the reason for each missing value."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ _NONE: Final[MappingOf[str, Any]] = {}
 
 
 class Reading(dict[str, Any]):
-    """Values by name, and why some are missing.
+    """A dictionary of values by name that also records why values are missing.
 
-    It is equal to a dictionary of the values. With `on_refusal="split"` or
-    `on_decode_error="omit"`, names may be missing: looking one up raises a `KeyError` that has the
-    reason, a `RefusedError` or an `UndecodedError`.
+    It compares equal to a plain dictionary of the values. With `on_refusal="split"` or
+    `on_decode_error="omit"`, names may be missing. Looking one up raises `RefusedError` or
+    `UndecodedError`, which are subclasses of `KeyError` that carry the reason.
 
     Attributes:
-        refused: Name -> the reason with which the device refused it, in the order of the request.
-        undecoded: Name -> the exception of its codec, in the order of the request.
-        times: Name -> when the device gave the value, in seconds since the epoch. It is empty if
-            one request read all values.
+        refused: Why the device rejected each name, in request order.
+        undecoded: The codec's exception for each name that failed to decode, in request order.
+        times: When each value was received, in seconds since the epoch. Empty if all values came
+            from a single request.
     """
 
     __slots__ = ("refused", "times", "undecoded")
@@ -46,7 +46,7 @@ class Reading(dict[str, Any]):
 
     @property
     def missing(self) -> dict[str, RefusedError | UndecodedError]:
-        """Each name without a value, and the error that says why."""
+        """The error for each name that has no value."""
         if not (self.refused or self.undecoded):
             return {}
         missing: dict[str, RefusedError | UndecodedError] = {

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Device files: schemas written as YAML, TOML or CSV.
+"""Device files: schemas written in YAML, TOML or CSV.
 
-Whatever is wrong is found in one go, each fault with its file and line. A line of CSV that cannot
-be read does not keep the others from being looked at.
+All errors are collected in one pass, each with its file and, where known, its line number.
 """
 
 from __future__ import annotations
@@ -47,12 +46,12 @@ _FILE: Final = Record(
     remarks=REMARKS,
 )
 KEYS: Final = tuple([key.name for key in _FILE.keys])
-"""The keys that stand at the top of a file in YAML or TOML."""
+"""The top-level keys of a YAML or TOML device file."""
 
 
 @dataclass(slots=True)
 class DeviceFile:
-    """What a device file holds, right or wrong."""
+    """The contents of a device file, before its mappings are validated."""
 
     name: str
     definitions: list[Definition] = field(default_factory=list)
@@ -61,7 +60,7 @@ class DeviceFile:
 
 
 def read(path: str | os.PathLike[str]) -> DeviceFile:
-    """Read a device file, whose name ends in `.yaml`, `.yml`, `.toml` or `.csv`."""
+    """Read a device file with the extension `.yaml`, `.yml`, `.toml` or `.csv`."""
     file = os.fspath(path)
     found = DeviceFile(Path(file).stem)
     match Path(file).suffix.lower():
@@ -73,7 +72,7 @@ def read(path: str | os.PathLike[str]) -> DeviceFile:
             found.definitions, found.options = table.definitions, table.options
             found.faults = table.faults
         case ending:
-            text = f"its ending is {ending!r}; name a file that ends in .yaml, .toml or .csv"
+            text = f"unsupported extension {ending!r}; expected .yaml, .toml or .csv"
             raise SchemaError(found.name, [Fault("unreadable", None, text, where=file)])
     return found
 
@@ -92,13 +91,13 @@ def _read_tree(file: str, found: DeviceFile) -> None:
     for problem in problems:
         text = f"{problem.message} in {problem.path}" if problem.path else problem.message
         text = f"{text}; {problem.fix}" if problem.fix else text
-        found.faults.append(Fault("unreadable", None, text, where=_place(problem.where)))
+        found.faults.append(Fault("unreadable", None, text, where=_location(problem.where)))
     if top is None:
         raise SchemaError(found.name, found.faults)
     found.name = top.get("schema", found.name)
     for key, cell in top.cells.items():
         if key in OPTIONS:
-            _take_option(key, cell, found)
+            _add_option(key, cell, found)
         elif key in _SECTIONS:
             for name, each in cell.value.cells.items():
                 found.definitions.append(_definition(name, _SECTIONS[key], each, found))
@@ -110,11 +109,11 @@ def _toml(file: str, found: DeviceFile) -> Any:
     except OSError as failure:
         text = f"cannot be read: {failure.strerror or failure}"
     except ValueError as failure:
-        text = f"it is not TOML: {failure}"
+        text = f"invalid TOML: {failure}"
     raise SchemaError(found.name, [Fault("unreadable", None, text, where=file)])
 
 
-def _place(where: Where | None) -> str:
+def _location(where: Where | None) -> str:
     assert where is not None, "all problems lie in the file"
     return f"{where.file}:{where.line}" if where.line else where.file
 
@@ -123,19 +122,19 @@ def _plain(cell: Cell) -> Any:
     return cell.value.plain() if isinstance(cell.value, Entry) else cell.value
 
 
-def _take_option(option: str, cell: Cell, found: DeviceFile) -> None:
+def _add_option(option: str, cell: Cell, found: DeviceFile) -> None:
     given = _plain(cell)
     _, faults = Settings().changed({option: given})
     for fault in faults:
         key = fault.parameters.get("key")
         where = cell.where if key is None else cell.value.where_of(key)
-        found.faults.append(replace(fault, where=_place(where)))
+        found.faults.append(replace(fault, where=_location(where)))
     if not faults:
         found.options[option] = given
 
 
 def _definition(name: str, object_type: ObjectType, cell: Cell, found: DeviceFile) -> Definition:
-    where = _place(cell.where)
+    where = _location(cell.where)
     if not isinstance(cell.value, Entry):
         return Definition(name, object_type, address(cell.value), where=where)
     given = {}
@@ -146,8 +145,8 @@ def _definition(name: str, object_type: ObjectType, cell: Cell, found: DeviceFil
             given[key] = _option(key, each)
         except ValueError as error:
             fault = Fault("invalid_codec_option", None, f"{key}: {error}", {"option": key})
-            found.faults.append(replace(fault, where=_place(each.where)))
-    # Name and type are given by the file's structure; as options they are unknown ones.
+            found.faults.append(replace(fault, where=_location(each.where)))
+    # The file's structure determines the name and type, so they are rejected as options.
     at, codec = address(given.pop("address", None)), given.pop("codec", None)
     return Definition(name, object_type, at, codec, given, where)
 
@@ -156,7 +155,7 @@ def _option(key: str, cell: Cell) -> Any:
     value = _plain(cell)
     if isinstance(cell.value, Entry):
         if key in {"enum", "flags"}:
-            # A name such as 1 or true is a name nevertheless, so it is taken as it is written.
+            # Use the source text, so that labels such as 1 or true remain strings.
             return by_number((n, each.text or each.value) for n, each in cell.value.cells.items())
         return {name: bits(each) for name, each in value.items()} if key == "bits" else value
     if key == "bit":
@@ -164,5 +163,5 @@ def _option(key: str, cell: Cell) -> Any:
     if key in JOINING:
         return references(value)
     if key in {"unit", "description", "meaning"} and value is not None:
-        return cell.text or value  # the unit 1 is a text, too
+        return cell.text or value  # keep the unit 1 as a string
     return value

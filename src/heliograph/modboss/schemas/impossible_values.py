@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that a device cannot have: found behind the codecs, before anything else sees them."""
+"""Outlier filtering: drops impossible values right after decoding, before anything uses them."""
 
 from __future__ import annotations
 
@@ -19,30 +19,31 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.object_types import ObjectType
 
-_FEW: Final = 5
-"""How many readings in a row make the new level of a counter."""
-_HOUR: Final = 3600.0
+_READINGS_TO_ACCEPT_LEVEL: Final = 5
+"""Consecutive consistent readings after which a counter's new level is accepted."""
+_SECONDS_PER_HOUR: Final = 3600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Ignore:
-    """Which readings of a value are left out, since the device cannot have such values."""
+    """Rules for dropping impossible readings of a value."""
 
     below: float | None = None
-    """Values below this one are impossible."""
+    """Values below this limit are impossible."""
     above: float | None = None
-    """Values above this one are impossible."""
+    """Values above this limit are impossible."""
     counter: float | bool = False
-    """For a total that only grows, `True`, or how much it can grow in an hour: those that are 0,
-    fall, or grow by more. A new level is accepted after 5 readings."""
+    """Marks a monotonic counter: `True`, or its maximum increase per hour. Readings that are zero,
+    decrease, or increase faster are dropped. A new level is accepted after 5 readings, unless it
+    is less than 10% below the old one."""
 
     def __bool__(self) -> bool:
         return self != NOTHING
 
     def reason(self, value: object) -> str:
-        """Say why no device has a value, whatever it was before; empty if one may have it."""
+        """Return why `value` is impossible regardless of history, or "" if it is possible."""
         if self.counter and value == 0:
-            return "a total is not 0, but devices say so while they sleep"
+            return "a total of 0 usually means that the device is asleep"
         for each in value if isinstance(value, list) else [value]:
             if isinstance(each, int | float | Decimal):
                 if self.below is not None and each < self.below:
@@ -52,11 +53,13 @@ class Ignore:
         return ""
 
     def jump(self, before: Any, value: Any, seconds: float) -> str:
-        """Say why a counter cannot have gone from one value to another; empty if it can."""
+        """Return why a counter cannot go from `before` to `value`, or "" if it can."""
         if value < before:
             return f"it fell from {shown(before)} to {shown(value)}"
-        # Within an hour, devices may count in a few large steps.
-        if self.counter is True or value - before <= self.counter * max(1.0, seconds / _HOUR):
+        # Always allow a full hour's increase, because devices may count in a few large steps.
+        if self.counter is True or value - before <= self.counter * max(
+            1.0, seconds / _SECONDS_PER_HOUR
+        ):
             return ""
         return f"it jumped from {shown(before)} to {shown(value)}"
 
@@ -65,7 +68,7 @@ NOTHING: Final = Ignore()
 
 
 class _Level(NamedTuple):
-    """A value of a counter."""
+    """A counter value, its timestamp, and the number of consecutive readings that support it."""
 
     value: Any
     at: float
@@ -73,16 +76,16 @@ class _Level(NamedTuple):
 
 
 def _is_dip(before: Any, value: Any) -> bool:
-    """Say whether a counter has lost less than a tenth, as inverters do that lose their power.
+    """Return whether a counter fell by less than 10%, as inverters' do after a power loss.
 
-    It will pass its old value soon. A database would take the lower one for a new counter, and add
-    all of it. The tenth is our choice, and that of Home Assistant.
+    The counter will soon pass its old value. A database would treat the lower value as a counter
+    reset and add all of it again. Home Assistant uses the same threshold.
     """
     return bool(9 * before < 10 * value < 10 * before)
 
 
 class Judge:
-    """Finds the values of one device that it cannot have."""
+    """Detects impossible values in one device's readings."""
 
     def __init__(
         self,
@@ -96,48 +99,48 @@ class Judge:
         self._about = about
         self._clock = clock
         self._levels: dict[str, _Level] = {}
-        """The counters as they were accepted."""
-        self._doubted: dict[str, _Level] = {}
-        """The counters that are elsewhere now, which may be their new level."""
-        self._named: set[str] = set()
+        """The last accepted level of each counter."""
+        self._candidate_levels: dict[str, _Level] = {}
+        """Rejected counter levels that will be accepted if they persist."""
+        self._reported: set[str] = set()
 
     def __bool__(self) -> bool:
-        """Say whether it has anything to find."""
+        """Return whether there are any rules to apply."""
         return bool(self._ignore)
 
     def refuse(
         self, name: str, object_type: ObjectType, address: int, value: Any
     ) -> ImpossibleValueError | None:
-        """Give the error of a value that the device cannot have, and count it."""
+        """Return an error and emit an event if `value` is impossible; otherwise return None."""
         ignore = self._ignore.get(name)
         if ignore is None or value is None:
             return None
         reason = ignore.reason(value)
         if not reason and ignore.counter and isinstance(value, int | float | Decimal):
-            reason = self._misfit(name, ignore, value)
+            reason = self._check_counter(name, ignore, value)
         if not reason:
             return None
         error = ImpossibleValueError(name, object_type, address, value, reason)
-        error.again = name in self._named
-        self._named.add(name)
+        error.again = name in self._reported
+        self._reported.add(name)
         if VALUE_IGNORED.handlers:
             metadata: Any = {"schema": self._schema, "mapping": name, "failure": error}
             metadata.update(self._about)
             VALUE_IGNORED.execute({}, metadata)
         return error
 
-    def _misfit(self, name: str, ignore: Ignore, value: Any) -> str:
-        """Compare a counter with its last value, unless it stays where it is now."""
+    def _check_counter(self, name: str, ignore: Ignore, value: Any) -> str:
+        """Return why a counter reading is rejected, or "" if it fits or its new level persisted."""
         now, known = self._clock(), self._levels.get(name)
         reason = "" if known is None else ignore.jump(known.value, value, now - known.at)
         if known is not None and reason and not _is_dip(known.value, value):
-            other = self._doubted.get(name)
+            other = self._candidate_levels.get(name)
             stays = other is not None and not ignore.jump(other.value, value, now - other.at)
             readings = other.readings + 1 if other is not None and stays else 1
-            self._doubted[name] = _Level(value, now, readings)
-            if readings >= _FEW:
+            self._candidate_levels[name] = _Level(value, now, readings)
+            if readings >= _READINGS_TO_ACCEPT_LEVEL:
                 reason = ""
         if not reason:
             self._levels[name] = _Level(value, now)
-            self._doubted.pop(name, None)
+            self._candidate_levels.pop(name, None)
         return reason

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A mapping: the name, type, place and encoding of one thing that a device holds."""
+"""Mappings: the name, object type, addresses and encoding of one value in a register map."""
 
 from __future__ import annotations
 
@@ -33,32 +33,31 @@ _log: Final = logging.getLogger("heliograph.modboss")
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Mapping:
-    """A name for one or more neighbouring registers or bits of a device.
+    """A name for one or more contiguous registers or bits of a device.
 
-    Schemas make mappings; see `heliograph.modboss.Schema`.
+    Mappings are created by schemas; see `heliograph.modboss.Schema`.
     """
 
     name: str
     object_type: ObjectType
     starting_address: int
-    """The first address, from 0, as it is on the wire."""
+    """The first address, zero-based as on the wire."""
     address_count: int
-    """How many registers or bits, from 1."""
+    """Number of registers or bits, at least 1."""
     mode: Mode
     gap_safe: bool
     """Whether it may be read without being requested, to bridge a gap between two others."""
     codec: Any
-    """The codec as it was found or given: what encodes and decodes."""
+    """The codec object, either supplied by the user or looked up by name."""
     codec_name: str
-    """What the codec is called: a built-in one's name, that of two methods of the schema, or the
-    name of a class."""
+    """The name of the built-in codec, of the schema's codec methods, or of the codec's class."""
     unit: str | None = None
-    """Unit of the values, preferably by UCUM, such as `Cel`."""
+    """Unit of measurement, preferably as a UCUM code such as `Cel`."""
     description: str | None = None
     alarm_below: float | None = None
-    """The value below which a program that watches the device should raise an alarm."""
+    """Lower alarm threshold for applications that monitor the device."""
     alarm_above: float | None = None
-    """The value above which a program that watches the device should raise an alarm."""
+    """Upper alarm threshold for applications that monitor the device."""
     encoder: Callable[..., Any] | None = None
     """Turns a value into a register or a list of them; None if the codec cannot encode."""
     encoder_takes_metadata: bool = False
@@ -66,15 +65,14 @@ class Mapping:
     """Turns a register or a list of them into a value; None if the codec cannot decode."""
     decoder_takes_metadata: bool = False
     struct_code: str | None = None
-    """Where the registers of this mapping, as big-endian bytes, can be unpacked by a code of
-    `struct`: that code; else None."""
+    """A `struct` format that unpacks the registers as big-endian bytes, or None if none does."""
     finish: Callable[[Any], Any] | None = None
-    """Turns what `struct_code` unpacks into the value; None if it is the value already. When it
-    raises, `decode` says it better."""
+    """Converts the result of `struct_code` to the final value, or None if no conversion is needed.
+    If it raises, call `decode` for a more informative error."""
     ignore: Ignore = NOTHING
-    """Which readings are left out, since the device cannot have such values."""
+    """Rules for dropping impossible readings."""
     meaning: str | None = None
-    """What the value is, by the names that profiles have, if its own name is another one."""
+    """The value's standard name in the profile vocabulary, if it differs from `name`."""
 
     @property
     def end_address(self) -> int:
@@ -83,7 +81,7 @@ class Mapping:
 
     @property
     def addresses(self) -> range:
-        """All its addresses."""
+        """The range of addresses that the mapping covers."""
         return range(self.starting_address, self.end_address)
 
     @property
@@ -98,102 +96,102 @@ class Mapping:
 
     @property
     def shares(self) -> bool:
-        """Whether its registers hold other values, too, which a write has to leave as they are."""
+        """Whether its registers also hold other values, which a write must preserve."""
         return isinstance(self.codec, Codec) and hasattr(self.codec, "put")
 
     def encode(self, value: Any, context: MappingOf[str, Any] = EMPTY_CONTEXT) -> list[Any]:
         """Encode a value into as many registers or bits as the mapping has addresses.
 
-        The raw codec, and codecs of your own, may put anything into that list; built-in codecs put
-        registers from 0 to 65535 and bits 0 and 1.
+        Built-in codecs produce registers from 0 to 65535 and bits of 0 or 1. The raw codec and
+        custom codecs may put anything in the list.
 
         Args:
-            value: What to encode.
-            context: What codecs that take metadata are given.
+            value: The value to encode.
+            context: Passed to codecs that accept metadata.
 
         Raises:
-            EncodeError: The codec refuses the value, or gives another number of registers.
-            BadValueError: It is no value of this encoding at all.
+            EncodeError: The codec rejects the value or returns the wrong number of registers.
+            BadValueError: The value is not of a kind that this codec handles.
         """
         encoder = self.encoder
         if encoder is None:
             detail = f"its codec {self.codec_name} cannot encode; give the codec an encode method"
-            raise EncodeError(*self._about(value), detail, "codec_missing")
+            raise EncodeError(*self._error_args(value), detail, "codec_missing")
         try:
             if self.encoder_takes_metadata:
                 encoded = encoder(value, self._metadata(context))
             else:
                 encoded = encoder(value)
         except CodecError as error:
-            raise EncodeError(*self._about(value), *self._detail(error)) from None
+            raise EncodeError(*self._error_args(value), *self._detail(error)) from None
         except NotAValueError as error:
-            raise BadValueError(*self._about(value), str(error)) from None
+            raise BadValueError(*self._error_args(value), str(error)) from None
         if encoded is None:
             encoded = []
         elif not isinstance(encoded, list):
             encoded = list(encoded) if isinstance(encoded, tuple) else [encoded]
         if len(encoded) != self.address_count:
             given, wanted = len(encoded), self.address_count
-            detail = f"it makes {given} values, but the mapping has {wanted} addresses"
+            detail = f"the codec returned {given} values, but the mapping has {wanted} addresses"
             parameters = {"expected": wanted, "received": given}
-            raise EncodeError(*self._about(value), detail, "value_count_mismatch", parameters)
+            raise EncodeError(*self._error_args(value), detail, "value_count_mismatch", parameters)
         return encoded
 
     def put(
         self, value: Any, held: list[int], context: MappingOf[str, Any] = EMPTY_CONTEXT
     ) -> list[Any]:
-        """Encode a value into registers that hold other values, too, such as other bits.
+        """Encode a value while preserving other values, such as other bits, in its registers.
 
         Args:
-            value: What to encode.
-            held: What its registers hold.
-            context: What codecs that take metadata are given.
+            value: The value to encode.
+            held: The current contents of the registers.
+            context: Passed to codecs that accept metadata.
 
         Raises:
-            EncodeError: The codec refuses the value.
-            BadValueError: It is no value of this encoding at all.
+            EncodeError: The codec rejects the value.
+            BadValueError: The value is not of a kind that this codec handles.
         """
         put = getattr(self.codec, "put", None) if isinstance(self.codec, Codec) else None
         if put is None:
             return self.encode(value, context)
         try:
-            return put(value, held)  # type: ignore[no-any-return]  # so do all that have it
+            return put(value, held)  # type: ignore[no-any-return]  # every `put` returns a list
         except CodecError as error:
-            raise EncodeError(*self._about(value), *self._detail(error)) from None
+            raise EncodeError(*self._error_args(value), *self._detail(error)) from None
 
     def decode(self, values: Sequence[Any], context: MappingOf[str, Any] = EMPTY_CONTEXT) -> Any:
-        """Decode registers or bits, as many as the mapping has addresses.
+        """Decode the mapping's registers or bits.
 
         Args:
-            values: Those registers or bits; the codec of a mapping of one address is given that
-                one, others are given a list.
-            context: What codecs that take metadata are given.
+            values: One register or bit per address. The codec receives a scalar if the mapping has
+                a single address, and a list otherwise.
+            context: Passed to codecs that accept metadata.
 
         Raises:
-            DecodeError: The codec gives them no meaning.
-            BadValueError: They are no registers of this encoding at all, or not that many.
+            DecodeError: The codec cannot decode the values.
+            BadValueError: The values are not valid input for this codec, or their count is wrong.
         """
         if len(values) != self.address_count:
             wanted = f"the mapping has {self.address_count} addresses, not {len(values)}"
-            raise BadValueError(*self._about(values), wanted)
+            raise BadValueError(*self._error_args(values), wanted)
         given = values[0] if self.address_count == 1 else list(values)
         decoder = self.decoder
         if decoder is None:
             detail = f"its codec {self.codec_name} cannot decode; give the codec a decode method"
-            raise DecodeError(*self._about(given), detail, "codec_missing")
+            raise DecodeError(*self._error_args(given), detail, "codec_missing")
         try:
             if self.decoder_takes_metadata:
                 return decoder(given, self._metadata(context))
             return decoder(given)
         except CodecError as error:
-            raise DecodeError(*self._about(given), *self._detail(error)) from None
+            raise DecodeError(*self._error_args(given), *self._detail(error)) from None
         except NotAValueError as error:
-            raise BadValueError(*self._about(given), str(error)) from None
+            raise BadValueError(*self._error_args(given), str(error)) from None
 
     def _metadata(self, context: MappingOf[str, Any]) -> Metadata:
         return Metadata(self.name, self.object_type, self.address_count, context)
 
-    def _about(self, value: object) -> tuple[str, ObjectType, int, object]:
+    def _error_args(self, value: object) -> tuple[str, ObjectType, int, object]:
         return self.name, self.object_type, self.starting_address, value
 
     def _detail(self, error: CodecError) -> tuple[str, str | None, MappingOf[str, Any]]:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What may be written of a mapping, in a class or in a file, before it is checked."""
+"""Mapping options and unvalidated mapping definitions, from a class or a device file."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from heliograph.modboss.object_types import ObjectType
 
 REMARKS: Final = "_.*|(?:source|note|remark)s?"
-"""A regular expression of the options that are for people alone."""
+"""A regular expression matching options that are only comments and have no effect."""
 LIMITS: Final = (("alarm_below", "alarm_above"), ("ignore_below", "ignore_above"))
-"""Options that limit values: a lower and an upper one each."""
+"""Pairs of options that set a lower and an upper limit."""
 JOINING: Final = ("scale_factor", "multiply_by", "negative_if", "add", "subtract")
-"""Options that name the other values of which a value is made."""
+"""Options that reference the other parts of a computed value."""
 OPTIONS: Final = (
     "mode",
     "gap_safe",
@@ -33,12 +33,12 @@ OPTIONS: Final = (
     *JOINING,
     *sorted(CODEC_OPTIONS),
 )
-"""What a mapping takes beside name, type, address and codec."""
+"""All options of a mapping other than name, type, address and codec."""
 
 
 @dataclass(slots=True)
 class Definition:
-    """A mapping as it was written, right or wrong."""
+    """A mapping as the user wrote it, before validation."""
 
     name: Any
     object_type: Any
@@ -48,27 +48,27 @@ class Definition:
     where: str | None = None
 
     def count_from(self, first: MappingOf[ObjectType, int]) -> None:
-        """Turn the addresses of a manual into those on the wire, which begin at 0.
+        """Convert addresses from a manual's numbering to zero-based protocol addresses.
 
-        `first` is by which number the manual calls the first object of each type.
+        `first` is the number that the manual assigns to the first object of each type.
         """
         numbers: MappingOf[Any, int] = first
-        less = numbers.get(self.object_type) if isinstance(self.object_type, str) else None
-        if less:
-            self.address = _less(self.address, less)
+        offset = numbers.get(self.object_type) if isinstance(self.object_type, str) else None
+        if offset:
+            self.address = _shift_down(self.address, offset)
             for option in JOINING:
                 if option in self.options:
-                    self.options[option] = _less(self.options[option], less)
+                    self.options[option] = _shift_down(self.options[option], offset)
 
 
-def _less(address: Any, less: int) -> Any:
+def _shift_down(address: Any, offset: int) -> Any:
     if isinstance(address, list | tuple):
-        return [_less(each, less) for each in address]
+        return [_shift_down(each, offset) for each in address]
     if isinstance(address, range):
-        return range(address.start - less, address.stop - less, address.step)
-    return address - less if type(address) is int else address
+        return range(address.start - offset, address.stop - offset, address.step)
+    return address - offset if type(address) is int else address
 
 
 def is_remark(option: object) -> bool:
-    """Say whether an option or a column is for people alone: `sources`, `_anything`."""
+    """Return whether an option or column is only a comment, such as `sources` or `_anything`."""
     return isinstance(option, str) and re.fullmatch(REMARKS, option) is not None

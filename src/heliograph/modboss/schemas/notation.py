@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Addresses, numbers and lists as people write them in device files and on the command line.
+"""Parsers for the addresses, numbers and lists in device files and command-line arguments.
 
-What a text does not mean is handed on as it is, so that the definition is refused for it.
+A string that cannot be parsed is usually returned unchanged, so that validation reports it later.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ FIRST_ADDRESSES: Final[dict[int, tuple[int, int, int, int]]] = {
 
 
 def number(text: str) -> Any:
-    """Read an integer: decimal, or hexadecimal as `0x0A` or `0Ah`; tables save a 10 as `10.0`."""
+    """Parse an integer: decimal, hexadecimal (`0x0A`, `0Ah`), or a spreadsheet's `10.0`."""
     with suppress(ValueError):
         return int(text, 0)
     if _HEXADECIMAL.fullmatch(text):
         return int(text[:-1], 16)
-    # Not `1.000`, which is a thousand where the comma is the decimal sign.
-    return int(text[:-2]) if _WHOLE.fullmatch(text) else text
+    # `1.000` is not accepted, because it means 1000 in locales with a decimal comma.
+    return int(text[:-2]) if _INTEGRAL_FLOAT.fullmatch(text) else text
 
 
 _HEXADECIMAL: Final = re.compile("[0-9][0-9a-fA-F]{0,15}[hH]")
-_WHOLE: Final = re.compile(r"(?:0|[1-9][0-9]{0,39})\.0")
+_INTEGRAL_FLOAT: Final = re.compile(r"(?:0|[1-9][0-9]{0,39})\.0")
 
 
 def _any_number(text: str) -> Any:
@@ -47,7 +47,7 @@ def _any_number(text: str) -> Any:
 
 
 def references(given: Any) -> Any:
-    """Read names of other mappings, or addresses: one, or several."""
+    """Parse one or more references to other mappings, by name or address."""
     if isinstance(given, list):
         return [references(each) for each in given]
     if isinstance(given, str) and ";" in given:
@@ -56,7 +56,7 @@ def references(given: Any) -> Any:
 
 
 def _missing(text: str) -> Any:
-    """Read numbers or texts that mean that there is no value; two quotes are the empty text."""
+    """Parse the sentinels that mean "no value". A pair of quotes denotes the empty string."""
     signs = [each.strip() for each in text.split(";")]
     found = ["" if each in {"''", '""'} else _any_number(each) for each in signs if each]
     return found[0] if len(found) == 1 else found
@@ -68,7 +68,7 @@ _SPAN: Final = re.compile(r"(\w+) *(?:-|\.\.) *(\w+)")
 
 
 def address(given: Any) -> Any:
-    """Read a number, a range of `first-last` or `first..last`, or a list of numbers."""
+    """Parse a number, a range (`first-last` or `first..last`), or a list of numbers."""
     if isinstance(given, list):
         return [address(each) for each in given]
     if not isinstance(given, str):
@@ -83,12 +83,12 @@ def address(given: Any) -> Any:
 
 
 def bits(given: Any) -> Any:
-    """Read a bit, or the first and the last one of `first-last`."""
+    """Parse a bit number, or a range `first-last` into a (first, last) pair."""
     found = address(given)
     return (found.start, found.stop - 1) if isinstance(found, range) else found
 
 
-# How months begin in the languages of spreadsheets, which take a range such as 10-11 for a date.
+# Month prefixes in several languages. Spreadsheets convert a range such as 10-11 to a date.
 _MONTHS: Final = (
     "jan|ene|gen|feb|fév|fev|mar|mär|mrz|mrt|apr|avr|abr|mai|may|mag|mei|maj|jun|juin|giu|jul|juil|"
     "lug|aug|aoû|ago|sep|set|oct|okt|ott|out|nov|dec|dez|déc|dic"
@@ -101,17 +101,17 @@ _DATE: Final = re.compile(
 
 
 def address_fix(given: object) -> str:
-    """Say why a text is not an address, and what to write instead; empty if neither is known."""
+    """Return a hint for correcting an invalid address, or "" if the mistake is not recognized."""
     text = given.strip() if isinstance(given, str) else ""
     if _DATE.fullmatch(text):
-        return "a spreadsheet made a date of it; write a range as 10..11"
+        return "a spreadsheet converted it to a date; write a range as 10..11"
     if re.fullmatch(r"[1-9][0-9]{0,2}(?:[.,' \xa0\u202f][0-9]{3})+", text):
-        return f"write {re.sub('[^0-9]', '', text)}, without a sign between the digits"
+        return f"write {re.sub('[^0-9]', '', text)}, without a thousands separator"
     if re.fullmatch(r"[0-9][.,]?[0-9]*[eE][+][0-9]+", text):
-        return "a spreadsheet shortened it; write all digits"
+        return "a spreadsheet converted it to scientific notation; write all digits"
     if re.fullmatch(r"0[0-9]+", text):
         plain = text.lstrip("0") or "0"
-        return f"it begins with a zero; write {plain}, or 0x{text} if it is hexadecimal"
+        return f"it has a leading zero; write {plain}, or 0x{text} if it is hexadecimal"
     if hexadecimal := re.fullmatch(r"([0-9a-fA-F]{1,6})[hH]?", text):
         return f"write 0x{hexadecimal[1]} if it is hexadecimal"
     return ""
@@ -121,13 +121,13 @@ def address_fix(given: object) -> str:
 
 _NUMBERED: Final = re.compile(r"\s*(?:0[xX][0-9a-fA-F]+|[0-9]+)\s*=")
 _NAMED: Final = re.compile(r"[^=;,|]+=\s*[0-9]+\s*(?:(?:-|\.\.)\s*[0-9]+\s*)?$")
-# A comma or a bar may belong to a name: it divides where another entry begins behind it.
-_BETWEEN: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|[0-9]+)\s*=)")
-_BETWEEN_NAMED: Final = re.compile(r"[;\n]|[,|](?=[^=;,|]+=)")
+# A name may contain a comma or a pipe, so these only separate entries if a new entry follows.
+_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|[0-9]+)\s*=)")
+_NAMED_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=[^=;,|]+=)")
 
 
 def by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
-    """Return names by number, of which none may appear twice."""
+    """Return a dictionary of names by number. Raise ValueError if a number is repeated."""
     found: dict[Any, Any] = {}
     for text, name in pairs:
         key = number(text)
@@ -138,13 +138,13 @@ def by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
 
 
 def _names(text: str) -> Any:
-    """Read names by number, of `0=off;1=on`."""
-    return by_number(_pairs(_BETWEEN, text))
+    """Parse names by number, such as `0=off;1=on`."""
+    return by_number(_pairs(_ENTRY_SEPARATOR, text))
 
 
 def _parts(text: str) -> Any:
-    """Read bits by name, of `running=0;stage=1-3`."""
-    return {name: bits(given) for name, given in _pairs(_BETWEEN_NAMED, text)}
+    """Parse bit fields by name, such as `running=0;stage=1-3`."""
+    return {name: bits(given) for name, given in _pairs(_NAMED_ENTRY_SEPARATOR, text)}
 
 
 def _pairs(between: re.Pattern[str], text: str) -> Iterator[tuple[str, str]]:
@@ -155,7 +155,7 @@ def _pairs(between: re.Pattern[str], text: str) -> Iterator[tuple[str, str]]:
 
 
 def goes_on(column: str, text: str) -> bool:
-    """Say whether a text continues the list of a column, which its delimiter has cut."""
+    """Return whether `text` looks like the rest of a list that the CSV delimiter split."""
     if column in {"enum", "flags"}:
         return _NUMBERED.match(text) is not None
     return column == "bits" and _NAMED.match(text) is not None
@@ -172,48 +172,48 @@ _THOUSANDS: Final = re.compile(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
 
 
 def has_comma(text: str) -> bool:
-    """Say whether a number has a decimal comma, or one that divides thousands."""
+    """Return whether a number contains a decimal comma or a comma as thousands separator."""
     return _COMMA.fullmatch(text) is not None
 
 
-def decimal(text: str, divide: str) -> str:
-    """Return a number with a point where it has a decimal comma.
+def decimal(text: str, thousands_separators: str) -> str:
+    """Replace a decimal comma with a period.
 
-    `divide` has the signs that may divide thousands. A number that may be two, one a thousand times
-    the other, is a ValueError.
+    Raises ValueError if the number is ambiguous, as `1,000` is when the comma is among the possible
+    `thousands_separators`.
     """
-    if _THOUSANDS.fullmatch(text) and any(sign in text for sign in divide):
+    if _THOUSANDS.fullmatch(text) and any(sign in text for sign in thousands_separators):
         whole = re.sub("[.,]", "", text)
         raise ValueError(f"{text!r} may be {whole} or {int(whole) / 1000:g}; write one of these")
     return text.replace(",", ".") if has_comma(text) else text
 
 
 def _exact(text: str) -> Any:
-    """Return a whole number as an integer, so that the values are integers; else as it is."""
+    """Convert an integer so that scaled values stay integers. Return other strings unchanged."""
     found = number(text)
     return found if type(found) is int else text
 
 
 def setting(text: str) -> Any:
-    """Read an option of a schema: a number, a text, or several as `unit=1;port=502`."""
+    """Parse a schema option: a number, a string, or pairs such as `unit=1;port=502`."""
     if "=" not in text:
         return _any_number(text)
-    return {key: _any_number(value) for key, value in _pairs(_BETWEEN_NAMED, text)}
+    return {key: _any_number(value) for key, value in _pairs(_NAMED_ENTRY_SEPARATOR, text)}
 
 
-def _truth(text: str) -> Any:
+def _boolean(text: str) -> Any:
     return {"true": True, "yes": True, "false": False, "no": False}.get(text.lower(), text)
 
 
 def cell(column: str, text: str) -> Any:
-    """Return what a text means in a column of CSV, or as an option on the command line."""
-    return _CELLS[column](text) if column in _CELLS else text
+    """Parse the value of a CSV column or of the equivalent command-line option."""
+    return _CELL_PARSERS[column](text) if column in _CELL_PARSERS else text
 
 
-_CELLS: Final[dict[str, Callable[[str], Any]]] = {
+_CELL_PARSERS: Final[dict[str, Callable[[str], Any]]] = {
     "address": address,
     "count": number,
-    "gap_safe": _truth,
+    "gap_safe": _boolean,
     "missing": _missing,
     "scale": _exact,
     "offset": _exact,
@@ -221,8 +221,8 @@ _CELLS: Final[dict[str, Callable[[str], Any]]] = {
     "alarm_above": _any_number,
     "ignore_below": _any_number,
     "ignore_above": _any_number,
-    "counter": lambda text: _any_number(text) if text[:1].isdigit() else _truth(text),
-    "shared": _truth,
+    "counter": lambda text: _any_number(text) if text[:1].isdigit() else _boolean(text),
+    "shared": _boolean,
     "bit": bits,
     "scale_factor": references,
     "multiply_by": references,

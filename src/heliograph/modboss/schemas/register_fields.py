@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes fields of registers, whose types follow from their codecs and options."""
+"""Register field factories, overloaded so that a field's type follows from its codec."""
 
 from __future__ import annotations
 
@@ -40,16 +40,16 @@ _E = TypeVar("_E", bound=enum.Enum)
 
 
 class RegisterFields:
-    """Makes fields of registers; `holding_register` and `input_register` are the two of them.
+    """Creates register fields. Its two instances are `holding_register` and `input_register`.
 
     Args:
-        object_type: What the fields map.
+        object_type: The object type of the fields.
     """
 
     def __init__(self, object_type: ObjectType) -> None:
         self._object_type: ObjectType = object_type
 
-    # One number as it is, or several.
+    # Raw registers.
 
     @overload
     def __call__(
@@ -71,7 +71,7 @@ class RegisterFields:
         **options: Unpack[FieldOptions],
     ) -> Field[list[int]]: ...
 
-    # Integers with another meaning.
+    # Enums, flags and bit fields.
 
     @overload
     def __call__(
@@ -159,7 +159,7 @@ class RegisterFields:
         **options: Unpack[OrderedFieldOptions],
     ) -> Field[dict[str, int] | None]: ...
 
-    # Integers, scaled or not; the type of the scale is that of the values.
+    # Integers, optionally scaled. The type of the scale determines the type of the value.
 
     @overload
     def __call__(
@@ -349,7 +349,7 @@ class RegisterFields:
         **options: Unpack[OrderedFieldOptions],
     ) -> Field[float | None]: ...
 
-    # Everything else that goes by a name.
+    # Other built-in codecs.
 
     @overload
     def __call__(
@@ -466,7 +466,7 @@ class RegisterFields:
         self, address: Address, codec: Literal["mac"], **options: Unpack[OrderedFieldOptions]
     ) -> Field[str]: ...
 
-    # Classes of enums and flags, codec objects, and codecs that only the run knows.
+    # Enum and flag classes, codec objects, and codecs that are only known at run time.
 
     @overload
     def __call__(
@@ -517,15 +517,15 @@ class RegisterFields:
     def __call__(
         self, address: Address | None = None, codec: Any = None, **options: Any
     ) -> Field[Any]:
-        """Make a field of one register or of several.
+        """Create a field of one or more registers.
 
-        What is wrong with it is said when the schema is made.
+        The field is validated when its schema is created.
 
         Args:
-            address: The first address on the wire, from 0, or a range of all of them, or a list if
-                they are no neighbours. A sum of other values has none.
-            codec: How the value lies there: the name of a codec, a class of enums or flags, or an
-                object that encodes and decodes.
-            options: Those of `FieldOptions` and of the codec.
+            address: The first address (zero-based, as on the wire), a range of addresses, or a list
+                of non-contiguous addresses. Omit it for a sum of other values.
+            codec: The value's encoding: a codec name, an enum or flag class, or an object that
+                encodes and decodes.
+            options: The options in `FieldOptions`, and those of the codec.
         """
         return Field(self._object_type, address, codec, options)

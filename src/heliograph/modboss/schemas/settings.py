@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a schema says of its device as a whole: request limits, orders, addresses, the connection.
+"""Schema-wide settings: request limits, word and byte order, address numbering, and connection.
 
-A class gives these options as keywords, a file at its top.
+They are written as class keyword arguments, or as top-level keys in a device file.
 """
 
 from __future__ import annotations
@@ -24,38 +24,38 @@ if TYPE_CHECKING:
 
 __all__ = ["OPTIONS", "Connection", "Settings", "limits"]
 
-_LONGEST: Final = 3600.0
-"""Most seconds of a pause. Ours to choose; devices need up to 5."""
+_MAX_DURATION_S: Final = 3600.0
+"""Upper bound for timeouts and delays. Real devices need at most about 5 seconds."""
 
 _PLURALS: Final[dict[str, ObjectType]] = {f"{each}s": each for each in OBJECT_TYPES}
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """How to connect to a device; None where its schema says nothing.
+    """A schema's default connection settings. Unspecified settings are None.
 
-    `Device`, `AsyncDevice` and the command line use it unless you give other values.
+    `Device`, `AsyncDevice` and the command line use them unless you pass other values.
     """
 
     unit: int | None = None
-    """Its id behind the address, as it leaves the factory."""
+    """The factory default unit ID."""
     port: int | None = None
-    """Its TCP port."""
+    """The TCP port."""
     timeout: float | None = None
-    """Seconds for each answer."""
+    """Response timeout in seconds."""
     spacing: float | None = None
-    """Seconds of silence before each request."""
+    """Idle time before each request, in seconds."""
     connect_delay: float | None = None
-    """Seconds between connecting and the first request."""
+    """Delay between connecting and the first request, in seconds."""
     close_after: float | None = None
-    """Seconds without a request after which the connection is closed."""
+    """Idle time after which the connection is closed, in seconds."""
     refusal_code: int | None = None
-    """The exception code with which it refuses addresses that it lacks, if that is not 2 or 3."""
+    """The exception code that the device returns for unmapped addresses, if not 2 or 3."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a schema says of its device as a whole, checked."""
+    """A schema's validated device-wide settings."""
 
     read_limits: MappingOf[ObjectType, int] = field(
         default_factory=lambda: MappingProxyType(dict(READ_LIMITS))
@@ -64,17 +64,17 @@ class Settings:
         default_factory=lambda: MappingProxyType(dict(WRITE_LIMITS))
     )
     codec_options: MappingOf[str, Any] = field(default_factory=lambda: MappingProxyType({}))
-    """Options of all mappings whose codecs take them, such as `word_order`."""
+    """Default options, such as `word_order`, for every codec that accepts them."""
     connection: Connection = field(default_factory=Connection)
     about: MappingOf[str, Any] = field(default_factory=lambda: MappingProxyType({}))
-    """What the author noted about the device; no program goes by it."""
+    """The author's notes about the device. They don't affect how it is read or written."""
     first: MappingOf[ObjectType, int] = field(
         default_factory=lambda: MappingProxyType(dict.fromkeys(OBJECT_TYPES, 0))
     )
-    """By which number the schema calls the first object of each type."""
+    """The address of the first object of each type in the schema's numbering."""
 
     def changed(self, options: MappingOf[str, Any]) -> tuple[Settings, list[Fault]]:
-        """These settings with others in their place, and what is wrong with those."""
+        """Return a copy with `options` applied, and a list of errors in those options."""
         settings, faults = replace(self, first=Settings().first), []
         for option in options:
             if option not in _CHECKS:
@@ -95,12 +95,12 @@ _Checked = tuple[dict[str, Any], list[Fault]]
 def limits(
     option: str, given: Any, defaults: MappingOf[ObjectType, int]
 ) -> tuple[dict[ObjectType, int], list[Fault]]:
-    """Return the limits of one operation: the protocol's, and what a schema sets instead.
+    """Return the request limits of one operation after applying overrides, and any errors.
 
     Args:
-        option: What the option is called, for faults.
-        given: Plural object types and numbers of addresses, such as `{"coils": 64}`; or one number,
-            which is for registers.
+        option: The option's name, for error messages.
+        given: Address counts keyed by plural object type, such as `{"coils": 64}`, or a single
+            number that applies to registers.
         defaults: The protocol's limits.
     """
     plurals: dict[str, ObjectType] = {f"{each}s": each for each in defaults}
@@ -117,7 +117,7 @@ def limits(
             text = f"{option} has no {shown(key)}; it takes {', '.join(plurals)}"
             faults.append(Fault("unknown_limit", None, text, parameters))
         elif type(limit) is not int or limit < 1:
-            text = f"{option} of {key} is {shown(limit)}; it must be an integer from 1"
+            text = f"{option} of {key} is {shown(limit)}; it must be a positive integer"
             faults.append(Fault("invalid_limit", None, text, parameters))
         else:
             result[object_type] = limit
@@ -138,15 +138,15 @@ def _order(option: str, given: Any, settings: Settings) -> _Checked:
     try:
         Order(**{option: given})
     except ValueError as error:
-        return _wrong(option, str(error), given)
+        return _invalid(option, str(error), given)
     return _codec_option(option, given, settings), []
 
 
 def _missing(option: str, given: Any, settings: Settings) -> _Checked:
     if isinstance(given, float) and math.isnan(given):
         return _codec_option(option, given, settings), []
-    text = f"missing is {shown(given)}; of all floats only NaN can be missing, write .nan"
-    return _wrong(option, text, given)
+    text = f"missing is {shown(given)}; the only schema-wide sentinel is NaN (.nan)"
+    return _invalid(option, text, given)
 
 
 def _codec_option(option: str, given: Any, settings: Settings) -> dict[str, Any]:
@@ -165,7 +165,7 @@ def _first_address(option: str, given: Any, _settings: Settings) -> _Checked:
                 f"{option} is {shown(given)}; write 0, 1, 40001 or 400001, or a number for each "
                 "type, such as {'holding_registers': 40000}"
             )
-            return _wrong(option, text, given)
+            return _invalid(option, text, given)
         found[_PLURALS[key]] = number
     return {"first": MappingProxyType(found)}, []
 
@@ -174,21 +174,23 @@ def _connection(option: str, given: Any, settings: Settings) -> _Checked:
     known = [each.name for each in fields(Connection)]
     if not isinstance(given, MappingOf):
         text = f"{option} is {shown(given)}; write a mapping such as {{'unit': 1}}"
-        return _wrong(option, text, given)
+        return _invalid(option, text, given)
     faults = []
     for key, value in given.items():
         if key not in known:
             fix = did_you_mean(str(key), known, f"there are {', '.join(known)}")
             text = f"{option} has no {shown(key)}; {fix}"
         elif key in {"unit", "port", "refusal_code"}:
-            most = 0xFFFF if key == "port" else 255
-            if type(value) is int and 0 <= value <= most:
+            maximum = 0xFFFF if key == "port" else 255
+            if type(value) is int and 0 <= value <= maximum:
                 continue
-            text = f"{option}: {key} is {shown(value)}; it must be an integer from 0 to {most}"
-        elif type(value) in {int, float} and 0 <= value <= _LONGEST:
+            text = f"{option}: {key} is {shown(value)}; it must be an integer from 0 to {maximum}"
+        elif type(value) in {int, float} and 0 <= value <= _MAX_DURATION_S:
             continue
         else:
-            text = f"{option}: {key} is {shown(value)}; write seconds, from 0 to {_LONGEST:g}"
+            text = (
+                f"{option}: {key} is {shown(value)}; expected seconds from 0 to {_MAX_DURATION_S:g}"
+            )
         parameters = {"option": option, "key": key, "value": value}
         faults.append(Fault("invalid_schema_option", None, text, parameters))
     if faults:
@@ -199,10 +201,10 @@ def _connection(option: str, given: Any, settings: Settings) -> _Checked:
 def _about(option: str, given: Any, _settings: Settings) -> _Checked:
     if isinstance(given, MappingOf):
         return {"about": MappingProxyType(dict(given))}, []
-    return _wrong(option, f"{option} is {shown(given)}; write a mapping of notes", given)
+    return _invalid(option, f"{option} is {shown(given)}; write a mapping of notes", given)
 
 
-def _wrong(option: str, text: str, value: Any) -> _Checked:
+def _invalid(option: str, text: str, value: Any) -> _Checked:
     return {}, [Fault("invalid_schema_option", None, text, {"option": option, "value": value})]
 
 

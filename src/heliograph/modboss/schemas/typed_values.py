@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values as people and programs write them: `21.5`, `0x1F`, `on`, `[1, 2]`, text."""
+"""Parses values entered as strings, such as `21.5`, `0x1F`, `on` or `[1, 2]`."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.schemas.mapping import Mapping
 
-_WORDS: Final = {"true": True, "on": True, "false": False, "off": False, "null": None}
+_KEYWORDS: Final = {"true": True, "on": True, "false": False, "off": False, "null": None}
 
 
 def parse_value(text: str) -> Any:
-    """A value; what is neither number, truth value nor JSON is text. Quotes make anything text."""
-    if text.lower() in _WORDS:
-        return _WORDS[text.lower()]
+    """Parse a number, boolean or JSON value, or else return the string. Quotes force a string."""
+    if text.lower() in _KEYWORDS:
+        return _KEYWORDS[text.lower()]
     try:
         return int(text, 0)
     except ValueError:
@@ -32,15 +32,15 @@ def parse_value(text: str) -> Any:
 
 
 def fitting(mapping: Mapping, text: str) -> Any:
-    """The value that a text stands for, as a mapping takes it.
+    """Parse `text` into a value that the mapping's codec accepts.
 
-    What looks like a number may be meant as text, a bit, bytes in hexadecimal digits or, written as
-    ISO 8601 has it, a time: the first of these that the mapping's codec takes. If it takes none, it
-    is asked to say why: best of a value of its kind, such as a time without the zone that it needs.
+    The same text may denote a number, a boolean, a string, an ISO 8601 time or hexadecimal bytes.
+    The first interpretation that encodes wins. If none does, return the one that will produce the
+    most helpful error: preferably one of the right type, such as a time that lacks a time zone.
     """
     first = parse_value(text)
     nearest = None
-    for value in (first, *_readings(first, text)):
+    for value in (first, *_alternatives(first, text)):
         try:
             mapping.encode(value)
         except BadValueError:
@@ -48,18 +48,18 @@ def fitting(mapping: Mapping, text: str) -> Any:
         except ModbossError:
             nearest = value if nearest is None else nearest
             continue
-        except (TypeError, ValueError, ArithmeticError):  # a codec of your own
+        except (TypeError, ValueError, ArithmeticError):  # raised by a custom codec
             continue
         return value
     return first if nearest is None else nearest
 
 
-def _readings(first: Any, text: str) -> Iterator[Any]:
+def _alternatives(first: Any, text: str) -> Iterator[Any]:
     if type(first) is int and first in {0, 1}:
         yield bool(first)
     yield text
     if text == "now":
-        yield datetime.now()  # noqa: DTZ005 - as devices have it that know no zone
+        yield datetime.now()  # noqa: DTZ005 - for devices that have no time zone
         yield datetime.now(UTC)
     for read in (datetime.fromisoformat, date.fromisoformat, bytes.fromhex):
         try:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""SunSpec devices: inverters, meters and batteries that say themselves where their values are.
+"""SunSpec: self-describing inverters, meters and batteries that need no register map.
 
 with Device(SunSpec, Tcp("127.0.0.1", 1502)) as inverter:
     print(inverter.read()["active_power"])

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the devices of some makers do otherwise than all others that speak SunSpec."""
+"""Vendor-specific deviations from the usual SunSpec sign conventions."""
 
 from __future__ import annotations
 
 
 def counts_down(maker: str | None) -> bool:
-    """Say whether its meters count exported energy down from 0."""
+    """Return whether this vendor's meters count exported energy down from 0."""
     return maker is not None and maker.lower().startswith("kostal")
 
 
 def exports_positive(maker: str | None) -> bool:
-    """Say whether its meters give exported power as positive, where others do so for imported."""
+    """Return whether this vendor's meters report export, instead of import, as positive power."""
     return maker is not None and maker.lower().startswith("solaredge")

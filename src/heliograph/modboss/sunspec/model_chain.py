@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The chain of models that a SunSpec device has: found, and walked from its marker to its end.
+"""SunSpec model discovery: finds the `SunS` marker and walks the chain of models after it.
 
-Real devices deviate from the specification in many ways; each `except` here stands for some that
-are sold. What can be read is kept, and the rest has its reason in `Chain.notes`.
+Real devices deviate from the specification in many ways, and each `except` clause here handles one
+such deviation. Readable models are kept, and `Chain.notes` explains why the others are not.
 """
 
 from __future__ import annotations
@@ -27,41 +27,41 @@ if TYPE_CHECKING:
     from heliograph.modboss.sunspec.models import Group
 
     Fetch: TypeAlias = Callable[[int, int], Awaitable[list[int]]]
-    """Reads holding registers: takes the first address and how many."""
+    """Reads holding registers, given a starting address and a count."""
 
 UNITS: Final = (1, 126, 71, 2, 3, 240, 200)
-"""The unit ids at which devices have their SunSpec registers as delivered: 126 is that of SMA's
-inverters, 71 that of Kostal's, 240 and 200 are those of Fronius' meters."""
-_GLANCE: Final = 1.0
-"""Seconds for an answer while ids are tried."""
+"""Factory default unit IDs for SunSpec: 126 for SMA inverters, 71 for Kostal inverters, and 240
+and 200 for Fronius meters."""
+_PROBE_TIMEOUT_S: Final = 1.0
+"""The response timeout while probing unit IDs."""
 
 BASES: Final = (40000, 0, 50000, 40001, 1, 50001, 39999)
-"""Where the marker may be, in the order in which it is looked for. The first three are those of the
-standard; the others are for devices that count registers in another way."""
+"""Possible marker addresses, in search order. The first three are standard, and the others are for
+devices whose numbering is off by one."""
 _MARKER: Final = [0x5375, 0x6E53]  # "SunS"
-_END: Final = 0xFFFF
-_UNREADY: Final = 0x8000
-"""What some devices hold in all registers for the seconds after their start."""
-_MOST: Final = 256
-"""How many models are looked at. Ours to choose: large inverters have 30."""
+_END_MODEL_ID: Final = 0xFFFF
+_STARTUP_VALUE: Final = 0x8000
+"""The value that some devices return for every register for a few seconds after startup."""
+_MAX_MODELS: Final = 256
+"""Maximum number of models to discover. Large inverters have about 30."""
 
 
 class NotSunSpecError(DeviceError):
-    """A device answers, and has no SunSpec marker."""
+    """The device responds but has no SunSpec marker."""
 
 
 class FoundModel(NamedTuple):
-    """A model as a device has it."""
+    """An instance of a model on a device."""
 
     number: int
     address: int
-    """Where its number is; its length follows, then its points."""
+    """The address of the model ID, which is followed by the length and then the points."""
     length: int
-    """How many registers follow these two."""
+    """The number of registers after the two-register header."""
     place: int
-    """Which of the models with this number it is, from 1."""
+    """The one-based index among the models with the same ID."""
     counts: dict[str, int]
-    """How often groups repeat, by the points that say so."""
+    """The repeat counts of groups, keyed by the name of the count point."""
 
     @property
     def points(self) -> range:
@@ -69,26 +69,26 @@ class FoundModel(NamedTuple):
 
     @property
     def key(self) -> str:
-        """Its number, and its place if there is more than one: `203`, `203#2`."""
+        """The model ID, with the index appended for later instances: `203`, `203#2`."""
         return f"{self.number}#{self.place}" if self.place > 1 else str(self.number)
 
 
 @dataclass(slots=True)
 class Chain:
-    """What was found on a walk."""
+    """The result of model discovery."""
 
     base: int
     models: list[FoundModel] = field(default_factory=list)
     maker: str | None = None
-    """The manufacturer, as the device says it."""
+    """The manufacturer that the device reports."""
     notes: dict[str, str] = field(default_factory=dict)
-    """What cannot be read, by model, and why."""
+    """Why each unreadable model cannot be read, by model key."""
     unready: bool = False
-    """Whether the device did not know yet how many parts a model has."""
+    """Whether a repeat count was unavailable because the device was still starting."""
 
     @property
     def misfits(self) -> dict[str, str]:
-        """The notes on models whose points are known."""
+        """The notes for published models, excluding unknown ones."""
         return {
             found.key: self.notes[found.key]
             for found in self.models
@@ -97,17 +97,17 @@ class Chain:
 
 
 def is_refusal(error: Exception) -> bool:
-    """Say whether a device answers, but not with these registers: others may be read."""
+    """Return whether the device responded but rejected these registers, so others may work."""
     if isinstance(error, DeviceError):
         return error.refusal or isinstance(error, CorruptReplyError)
-    return isinstance(error, ModbossError)  # too many registers, or too few
+    return isinstance(error, ModbossError)  # the response had the wrong register count
 
 
 async def is_about_registers(error: Exception, fetch: Fetch, base: int) -> bool:
-    """Say whether an error is about the registers that were requested, not about the device.
+    """Return whether an error is specific to the requested registers, not to the whole device.
 
-    Some devices answer nothing, close the connection or report a failure of their own where they
-    lack registers. Their marker can be read all the same.
+    For unmapped registers, some devices time out, close the connection or report a device failure.
+    In that case, their marker is still readable.
     """
     if is_refusal(error):
         return True
@@ -120,27 +120,27 @@ async def is_about_registers(error: Exception, fetch: Fetch, base: int) -> bool:
 
 
 async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
-    """Find the marker of a device, and its models."""
-    chain = Chain(await _base(fetch, bases))
+    """Find a device's marker and discover its models."""
+    chain = Chain(await _find_base(fetch, bases))
     address = chain.base + 2
     places: dict[int, int] = {}
-    while address < 0xFFFF and len(chain.models) < _MOST:
+    while address < 0xFFFF and len(chain.models) < _MAX_MODELS:
         try:
             number, length = await _header(fetch, address)
         except ModbossError as error:
-            # The specification wants a last model 0xFFFF; some devices refuse to be read there.
+            # The specification requires an end model (0xFFFF), but some devices reject that read.
             if not (chain.models and await is_about_registers(error, fetch, chain.base)):
                 raise
             chain.notes["end"] = f"the chain ends at {address} with an error: {error}"
             break
-        if number in {_END, 0}:
+        if number in {_END_MODEL_ID, 0}:
             break
         places[number] = places.get(number, 0) + 1
         found = FoundModel(number, address, length, places[number], {})
         chain.models.append(found)
-        if reason := await _misfit(fetch, found, chain.base):
+        if reason := await _validate_model(fetch, found, chain.base):
             chain.notes[found.key] = reason
-            chain.unready |= _UNREADY in found.counts.values()
+            chain.unready |= _STARTUP_VALUE in found.counts.values()
         if number == 1 and chain.maker is None:
             chain.maker = await _maker(fetch, found, chain.base)
         address += 2 + length
@@ -148,9 +148,9 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
 
 
 async def find_unit(link: Link) -> int | None:
-    """Find the unit behind a link that has a SunSpec marker; None if none of the usual ones has."""
+    """Return the first of the default unit IDs that has a SunSpec marker, or None."""
     for device_id in UNITS:
-        unit = link.unit(device_id, timeout=_GLANCE)
+        unit = link.unit(device_id, timeout=_PROBE_TIMEOUT_S)
         for base in BASES[:3]:
             try:
                 if await unit.read("holding_register", base, 2) == _MARKER:
@@ -163,15 +163,15 @@ async def find_unit(link: Link) -> int | None:
     return None
 
 
-async def _base(fetch: Fetch, bases: tuple[int, ...]) -> int:
+async def _find_base(fetch: Fetch, bases: tuple[int, ...]) -> int:
     silence: Exception | None = None
     for base in bases:
         try:
             if await fetch(base, 2) == _MARKER:
                 return base
         except (LinkLostError, ReplyTimeoutError) as error:
-            # Some devices are silent, or close the connection, where they have no registers. Others
-            # are just away.
+            # Some devices time out or close the connection for unmapped registers. Tolerate that
+            # once; a second failure probably means that the device is unreachable.
             if silence is not None:
                 raise
             silence = error
@@ -181,20 +181,20 @@ async def _base(fetch: Fetch, bases: tuple[int, ...]) -> int:
     places = ", ".join(map(str, bases[:3]))
     raise NotSunSpecError(
         f"the device has no SunSpec marker at {places}; its SunSpec registers may have another "
-        "unit id (SMA: 126, Kostal: 71) or be turned off in its settings"
+        "unit ID (SMA: 126, Kostal: 71) or be turned off in its settings"
     )
 
 
 async def _header(fetch: Fetch, address: int) -> tuple[int, int]:
-    """Read the number and the length of a model."""
+    """Read a model's ID and length."""
     try:
         number, length = await fetch(address, 2)
     except ModbossError as error:
         if not is_refusal(error):
             raise
-        # Some devices have no length behind the last number; others need both read one by one.
+        # Some devices have no length after the end marker, and others require two separate reads.
         [number] = await fetch(address, 1)
-        length = 0 if number in {_END, 0} else (await fetch(address + 1, 1))[0]
+        length = 0 if number in {_END_MODEL_ID, 0} else (await fetch(address + 1, 1))[0]
     return number, length
 
 
@@ -208,50 +208,50 @@ async def _maker(fetch: Fetch, found: FoundModel, base: int) -> str | None:
         if not await is_about_registers(error, fetch, base):
             raise
         return None
-    if {*held} == {_UNREADY}:  # the signs of some values depend on the maker
-        raise DeviceError("the device is starting: it does not say yet what it is")
+    if {*held} == {_STARTUP_VALUE}:  # the signs of some values depend on the maker
+        raise DeviceError("the device is starting: it has not identified itself yet")
     maker: str | None = decoded(point, held)
     return maker
 
 
-async def _misfit(fetch: Fetch, found: FoundModel, base: int) -> str:
-    """Learn how often the groups of a model repeat; say why it cannot be read, if so."""
+async def _validate_model(fetch: Fetch, found: FoundModel, base: int) -> str:
+    """Read a model's repeat counts. Return why the model is unreadable, or "" if it is valid."""
     known = model(found.number)
     if known is None:
         return f"model {found.number} is not among those that the SunSpec Alliance has published"
     group = known.group
-    room = found.length + 2
-    if found.number != 1 and room < group.size:
+    available = found.length + 2
+    if found.number != 1 and available < group.size:
         return (
             f"model {found.key} has {found.length} registers, but its points need "
             f"{group.size - 2}: the device does not follow that model"
         )
-    counted = _counted(group)
+    counted = _count_points(group)
     at = found.address
     try:
         for point in group.points:
             if point.name in counted:
                 [count] = await fetch(at, 1)
-                found.counts[point.name] = 0 if count == _END else count
+                found.counts[point.name] = 0 if count == _END_MODEL_ID else count
             at += point.size
     except ModbossError as error:
         if not await is_about_registers(error, fetch, base):
             raise
-        return f"the device refuses to say how many parts it has: {error}"
+        return f"the model's repeat counts could not be read: {error}"
     needed = group.size + sum(_span(each, found) for each in group.groups)
-    if needed > room and found.number != 1:
+    if needed > available and found.number != 1:
         counts = ", ".join(f"{name} is {count}" for name, count in found.counts.items())
         return f"model {found.key} has {found.length} registers, but {counts}: that does not fit"
     return ""
 
 
-def _counted(group: Group) -> set[str]:
-    """Find the points that say how often groups repeat."""
+def _count_points(group: Group) -> set[str]:
+    """Return the names of the points that hold repeat counts."""
     names = {each.repeats for each in group.groups if isinstance(each.repeats, str)}
-    return names.union(*(_counted(each) for each in group.groups))
+    return names.union(*(_count_points(each) for each in group.groups))
 
 
 def _span(group: Group, found: FoundModel) -> int:
-    """Count the registers that a group takes, with all that repeats."""
+    """Return a group's size in registers, including repeats and nested groups."""
     count = found.counts.get(group.repeats, 0) if isinstance(group.repeats, str) else group.repeats
     return count * (group.size + sum(_span(each, found) for each in group.groups))

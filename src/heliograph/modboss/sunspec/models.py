@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The models of the SunSpec Alliance: what lies in which register of a model, and how.
+"""SunSpec information models: point definitions, decoding and scale factors.
 
-A model is found by its number. Values lie with the high word and the high byte first.
+Models are looked up by ID. All values are big-endian in both word order and byte order.
 """
 
 from __future__ import annotations
@@ -25,35 +25,35 @@ class Point(NamedTuple):
     type: str
     """Such as `int16`, `acc32` or `string`."""
     size: int
-    """How many registers it takes."""
+    """The size in registers."""
     factor: str | int | None = None
-    """The point that holds its scale factor, or the factor itself."""
+    """The name of the scale factor point, or a constant scale factor."""
     unit: str | None = None
-    """By UCUM."""
+    """The UCUM code."""
     mandatory: bool = False
     label: str | None = None
     symbols: Mapping[str, int] = {}
-    """Numbers by name: of an enum, or of the bits of a bit field."""
+    """Enum values or bit positions, by name."""
     writable: bool = False
 
 
 class Group(NamedTuple):
-    """Points that belong together, and perhaps repeat."""
+    """A group of points, which may repeat."""
 
     name: str
     repeats: int | str
-    """How often it is there, or the point that says so; 0 for as often as the model has room."""
+    """The repeat count, the name of the point that holds it, or 0 to fill the rest of the model."""
     points: tuple[Point, ...]
     groups: tuple[Group, ...]
 
     @property
     def size(self) -> int:
-        """How many registers its own points take."""
+        """The size in registers, excluding nested groups."""
         return sum(point.size for point in self.points)
 
 
 class Model(NamedTuple):
-    """What registers mean under a model's number."""
+    """The definition of a SunSpec model."""
 
     number: int
     label: str
@@ -75,7 +75,7 @@ def _all() -> dict[str, Any]:
 
 @cache
 def model(number: int) -> Model | None:
-    """Give the model of a number; None if the Alliance has published none."""
+    """Return the model with this ID, or None if the SunSpec Alliance has not published one."""
     given = _all().get(str(number))
     if given is None:
         return None
@@ -84,7 +84,7 @@ def model(number: int) -> Model | None:
 
 
 def numbers() -> tuple[int, ...]:
-    """Give the numbers of all models."""
+    """Return the IDs of all known models."""
     return tuple(map(int, _all()))
 
 
@@ -92,31 +92,31 @@ SETTINGS: Final = frozenset({*range(2, 20), 120, 121, 123, *range(125, 160), *ra
 """Models that hold ratings, settings and curves, which are read only when they are requested."""
 
 
-_FACTORS: Final = range(-10, 11)
+_VALID_SCALE_FACTORS: Final = range(-10, 11)
 """Scale factors that the specification allows."""
 
-_GREATEST: Final = 3.4e38
-"""Floats end there; some devices hold the first or the last one where they have no value."""
+_FLOAT32_LIMIT: Final = 3.4e38
+"""The limit of float32. Some devices return the extreme value to indicate a missing value."""
 BLANK: Final = frozenset({0x8000, 0xFFFF})
-"""What registers hold where there is nothing; all of a model's do while some devices start."""
+"""The "not implemented" values. Some devices fill entire models with them during startup."""
 
 _ALARM: Final = re.compile("Evt|Alr?m|fault")
 _VENDOR: Final = re.compile("Ve?nd")
 
 
 def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> Any:
-    """Give the value of a point before it is scaled; None if the device does not implement it.
+    """Decode a point without scaling it. Return None if the device does not implement it.
 
-    With `signed`, the device counts energy that is exported down from 0.
+    `signed` means that the device counts exported energy down from 0.
     """
     kind = point.type
     data = struct.pack(f">{len(registers)}H", *registers)
-    nothing = 0 if _counts(point) else None
+    nothing = 0 if _is_lifetime_counter(point) else None
     if kind == "string":
         return _text(data)
     if kind in {"float32", "float64"}:
         [number] = struct.unpack(">f" if kind == "float32" else ">d", data)
-        return number if number != nothing and abs(number) < _GREATEST else None
+        return number if number != nothing and abs(number) < _FLOAT32_LIMIT else None
     if kind in {"ipaddr", "ipv6addr"}:
         return str(ipaddress.ip_address(data)) if any(data) else None
     if kind == "eui48":
@@ -131,7 +131,7 @@ def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> 
     if number in {nothing, (1 << bits) - 1}:
         return None
     if kind.startswith("bitfield"):
-        # With its highest bit set, the others say nothing.
+        # If the highest bit is set, the other bits are meaningless.
         return None if number >> bits - 1 else _flags(number, point)
     if kind.startswith("enum"):
         return next((name for name, value in point.symbols.items() if value == number), number)
@@ -139,18 +139,18 @@ def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> 
 
 
 def _text(data: bytes) -> str | None:
-    text = data.partition(b"\0")[0].rstrip(b"\xff")  # erased memory, where there is no text
+    text = data.partition(b"\0")[0].rstrip(b"\xff")  # 0xFF is erased memory
     try:
         found = text.decode("utf-8")
     except UnicodeDecodeError:
-        found = text.decode("latin-1")  # a maker's name with an umlaut
+        found = text.decode("latin-1")  # for example, a vendor name with an umlaut
     return found.strip() or None
 
 
-def _counts(point: Point) -> bool:
-    """Say whether a point has counted since the device was installed.
+def _is_lifetime_counter(point: Point) -> bool:
+    """Return whether a point is a lifetime counter.
 
-    Only a new device truly has 0 there. Others say so while they sleep or start.
+    Such a counter is only truly 0 on a new device. Others report 0 while asleep or starting.
     """
     energy = point.unit is not None and point.unit.endswith(".h")
     return point.type.startswith("acc") or (energy and point.size > 1)
@@ -158,7 +158,7 @@ def _counts(point: Point) -> bool:
 
 def _counter(number: int, bits: int, *, signed: bool) -> int | None:
     half = 1 << bits - 1
-    if number in {0, half, 2 * half - 1}:  # the last two mean none in other types
+    if number in {0, half, 2 * half - 1}:  # the last two are other types' "not implemented" values
         return None
     if signed and number > half:
         return 2 * half - number
@@ -166,30 +166,30 @@ def _counter(number: int, bits: int, *, signed: bool) -> int | None:
 
 
 def _flags(number: int, point: Point) -> frozenset[str]:
-    """Give the names of the bits that are set, as the codec `flags` does."""
+    """Return the names of the set bits, like the `flags` codec."""
     names = {bit: name for name, bit in point.symbols.items()}
     set_bits = [bit for bit in range(number.bit_length()) if number >> bit & 1]
     return frozenset(names.get(bit, f"bit{bit}") for bit in set_bits)
 
 
 class Symbols:
-    """Gives the number for the names of an enum or a bit field, with which limits are compared."""
+    """Converts enum and bit field names back to numbers, for comparison with alarm limits."""
 
     def __init__(self, point: Point) -> None:
         self._point = point
 
     @property
     def alarms(self) -> bool:
-        """Whether its bits are alarms; those that only the maker has names for may be anything."""
+        """Whether the bits are alarms. Vendor-defined bits are not, as they can mean anything."""
         name = self._point.name
         return _ALARM.search(name) is not None and not _VENDOR.search(name)
 
     def labels(self) -> tuple[str, ...]:
-        """Say what its states or bits are called."""
+        """Return the names of the states or bits."""
         return tuple(self._point.symbols)
 
     def to_number(self, value: Any) -> int:
-        """Encode what `decoded` gave."""
+        """Convert a result of `decoded` back to its number."""
         symbols = self._point.symbols
         if isinstance(value, frozenset):
             return sum(1 << (symbols[each] if each in symbols else int(each[3:])) for each in value)
@@ -197,17 +197,17 @@ class Symbols:
 
 
 def factor_of(registers: Sequence[int]) -> int | None:
-    """Give a scale factor; None for none."""
+    """Decode a scale factor, or return None if it is not implemented."""
     factor = registers[0] - 0x10000 if registers[0] > 0x7FFF else registers[0]
     if factor == -0x8000:
         return None
-    if factor not in _FACTORS:
+    if factor not in _VALID_SCALE_FACTORS:
         raise ValueError(f"its scale factor is {factor}; the specification has -10 to 10")
     return factor
 
 
 def scaled(number: Any, exponent: int) -> Any:
-    """Give a number times a power of ten, rounded once."""
+    """Multiply a number by a power of ten, rounding only once."""
     if not exponent or not isinstance(number, int | float):
         return number
     return number * 10**exponent if exponent > 0 else number / 10**-exponent

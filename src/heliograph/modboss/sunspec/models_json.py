@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes `models.json` from the model files that the SunSpec Alliance publishes.
+"""Generates `models.json` from the model definitions that the SunSpec Alliance publishes.
 
-    python -m heliograph.modboss.sunspec.models_json FOLDER_WITH_MODEL_FILES
+    python -m heliograph.modboss.sunspec.models_json MODEL_DIRECTORY
 
-What a client does not need is left out: descriptions and standards. Units become those of UCUM.
+Descriptions and standards are omitted because clients don't need them. Units are converted to UCUM.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ _UNITS: Final = {
     "bps": "bit/s",
     "Mbps": "Mbit/s",
 }
-_AS_THEY_ARE: Final = frozenset(
+_UCUM_UNITS: Final = frozenset(
     {"A", "V", "W", "Hz", "var", "deg", "mm", "m/s", "W/m2", "V/s", "W/s", "A/s", "Hz/s", "S"}
 )
 
 
 def _unit(given: str | None) -> str | None:
-    if given is None or given in _AS_THEY_ARE:
+    if given is None or given in _UCUM_UNITS:
         return given
     if given in _UNITS:
         return _UNITS[given]
@@ -89,7 +89,7 @@ def _group(group: Mapping[str, Any]) -> list[Any]:
 
 
 def compact(folder: Path) -> str:
-    """Give the models of a folder as JSON, one a line, by number."""
+    """Return a directory's models as JSON, one per line, sorted by ID."""
     models = {}
     for path in folder.glob("model_*.json"):
         read = json.loads(path.read_text("utf-8"))
@@ -102,7 +102,7 @@ def compact(folder: Path) -> str:
 
 
 def main(folder: str) -> None:
-    """Write `models.json` beside this file."""
+    """Write `models.json` next to this module."""
     Path(__file__).with_name("models.json").write_text(compact(Path(folder)), "utf-8")
 
 

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names of the vocabulary for the points of SunSpec's models.
+"""Maps SunSpec points to the standard names of the profile vocabulary.
 
-`active_power` is the power of an inverter, whichever of its models has it, and of a meter too. What
-the vocabulary has no name for is called by model and point, as in `103.Evt1`; every point can be
-asked for by that name.
+For example, `active_power` is the power of an inverter or a meter, whichever model provides it.
+Every point is also available by model ID and point name, as in `103.Evt1`, which is the only name
+for points outside the vocabulary.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 
 
 class PointSource(NamedTuple):
-    """A point that a name may have its value of."""
+    """A point that can provide the value for a standard name."""
 
     point: str
-    """Its model and name."""
+    """The model key and point name, as in `103.W`."""
     shift: int = 0
-    """By which power of ten it is multiplied, beside its scale factor."""
+    """A power of ten that is applied in addition to the point's scale factor."""
     negative: bool = False
-    """Whether it counts the other way round."""
+    """Whether to invert the sign."""
 
 
 _PHASES: Final = (("A", "l1"), ("B", "l2"), ("C", "l3"))
@@ -124,8 +124,8 @@ _DER: Final = {
 _INVERTERS: Final = frozenset({101, 102, 103, 111, 112, 113, 701})
 _METERS: Final = frozenset({201, 202, 203, 204, 211, 212, 213, 214})
 REPEATED: Final = frozenset({1, *_INVERTERS, *_METERS})
-"""Models that a device may have several of: each meter comes with a model 1 of its own."""
-_OF: Final[dict[int, dict[str, tuple[str, ...]]]] = {
+"""Models that may occur several times on a device. Each meter has its own model 1."""
+_POINTS_BY_MODEL: Final[dict[int, dict[str, tuple[str, ...]]]] = {
     1: _COMMON,
     **dict.fromkeys(_INVERTERS, _INVERTER),
     701: _DER,
@@ -140,59 +140,59 @@ _OF: Final[dict[int, dict[str, tuple[str, ...]]]] = {
     },
 }
 _SIGNED: Final = ("active_power",)
-"""What a meter counts one way or the other."""
+"""Quantities whose sign convention differs between meters."""
 
 
-def _plain(name: str) -> str:
+def _without_phase(name: str) -> str:
     """Return a name without its phase."""
     head, _, tail = name.rpartition("_")
     return head if tail in {"l1", "l2", "l3"} else name
 
 
 def units(name: str) -> str | None:
-    """Give the unit of a name, whatever part of a system it is of."""
+    """Return the unit of a standard name, ignoring any meter prefix."""
     for part in ("grid_", "meter_"):
         if name.startswith(part):
             name = name.removeprefix(part).lstrip("0123456789_")
-    return _NAMES[_plain(name)][0]
+    return _NAMES[_without_phase(name)][0]
 
 
 def names_of(models: Sequence[FoundModel], maker: str | None) -> dict[str, list[PointSource]]:
-    """Give the names that a device's models have values for, each with its sources in order.
+    """Return the standard names that a device provides, each with its sources by preference.
 
-    A meter behind an inverter measures the grid; further meters are numbered. For the maker, see
-    `maker_quirks`.
+    On an inverter, the first meter is assumed to measure the grid, and later meters are numbered.
+    `maker` selects the sign convention; see `maker_quirks`.
     """
     inverter = any(found.number in _INVERTERS for found in models)
     reversed_meter = exports_positive(maker)
     names: dict[str, list[PointSource]] = {}
     meters: list[int] = []
     for found in models:
-        before = ""
+        prefix = ""
         if found.number in _METERS:
-            # One meter may have its values twice, as integers and as floats: 203 and 213.
+            # One meter may expose both an integer and a float model, such as 203 and 213.
             if not any(abs(each - found.number) == 10 for each in meters[-1:]):
                 meters.append(found.number)
-            before = "grid_" if inverter else ""
-            before = before if len(meters) == 1 else f"meter_{len(meters)}_"
+            prefix = "grid_" if inverter else ""
+            prefix = prefix if len(meters) == 1 else f"meter_{len(meters)}_"
         elif found.place > 1:
-            continue  # another inverter, or the maker of a meter: `103#2.W`, `1#2.Mn`
-        for name, points in _OF.get(found.number, {}).items():
-            plain = _plain(name)
+            continue  # another inverter, or a meter's common model: `103#2.W`, `1#2.Mn`
+        for name, points in _POINTS_BY_MODEL.get(found.number, {}).items():
+            plain = _without_phase(name)
             for point in points:
                 source = PointSource(
                     f"{found.key}.{point}",
                     _NAMES[plain][1],
                     plain in _SIGNED and found.number in _METERS and reversed_meter,
                 )
-                names.setdefault(before + name, []).append(source)
+                names.setdefault(prefix + name, []).append(source)
     return names
 
 
 def all_names() -> Iterator[str]:
-    """Give all names that a device may have, with two meters beside the one at the grid."""
+    """Return every possible standard name, allowing for two meters besides the grid meter."""
     found: dict[str, None] = {}
-    for names in _OF.values():
+    for names in _POINTS_BY_MODEL.values():
         found.update(dict.fromkeys(names))
     for part in ("grid", "meter_2", "meter_3"):
         found.update(dict.fromkeys(f"{part}_{name}" for name in METER))

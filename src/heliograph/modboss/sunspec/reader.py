@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the values of one SunSpec device, and finds them again when they have moved."""
+"""Reads a SunSpec device's values, and rediscovers its models when their addresses change."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from heliograph.modboss.sunspec.model_chain import (
     is_refusal,
     walk,
 )
-from heliograph.modboss.sunspec.register_layout import LIMIT, Layout, Window
+from heliograph.modboss.sunspec.register_layout import MAX_REQUEST_REGISTERS, Layout, Window
 from heliograph.modboss.sunspec.sunspec_schema import SunSpec
 
 if TYPE_CHECKING:
@@ -30,21 +30,21 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.impossible_values import Judge
     from heliograph.modboss.sunspec.model_chain import Chain
 
-_PLANS: Final = 16
-"""How many groups of names have their requests kept; more than a gateway reads of a device."""
-_TRIES: Final = 3
-"""How often a device may move its registers in one reading."""
-_REFUSED_AGAIN: Final = 600.0
-"""Seconds until models that a device has refused are tried again."""
-_SILENT_AGAIN: Final = (60.0, 600.0, 3600.0)
-"""Seconds until models are tried again that have cost a timeout or the connection: once, twice, or
-more often. Nothing else is read during a try. The first time, the network may be at fault."""
-_LIMITS: Final = (100, 80, 64, 50, 32, 16)
-"""How many registers devices give at once that refuse the 125 of the standard."""
+_MAX_CACHED_PLANS: Final = 16
+"""Maximum number of cached read plans, more than a gateway needs for one device."""
+_MAX_ATTEMPTS: Final = 3
+"""Maximum number of attempts if the device's layout keeps changing during a read."""
+_REJECTED_RETRY_DELAY_S: Final = 600.0
+"""The delay before retrying a model that the device rejected."""
+_TIMEOUT_BACKOFF_S: Final = (60.0, 600.0, 3600.0)
+"""The backoff after a model causes its first, second or later timeout or disconnect. A retry blocks
+all other reads. The first delay is short because the network may have been the cause."""
+_FALLBACK_REQUEST_SIZES: Final = (100, 80, 64, 50, 32, 16)
+"""Smaller request sizes, in registers, to try if a device rejects the standard 125."""
 
 
 class Port(Protocol):
-    """Does the input and output of a reader."""
+    """The I/O interface of a reader."""
 
     async def fetch(self, address: int, count: int) -> list[int]:
         """Read holding registers outside of an operation."""
@@ -53,10 +53,10 @@ class Port(Protocol):
         """Read the only mapping of a schema, undecoded."""
 
     def connection(self) -> object:
-        """Give what is another object after each reconnect; None while there is no connection."""
+        """Return a token that changes with each reconnect, or None while disconnected."""
 
     def now(self) -> float:
-        """Give the seconds of a clock that never jumps."""
+        """Return the time in seconds on a monotonic clock."""
 
 
 class _Plan(NamedTuple):
@@ -68,11 +68,11 @@ class _Plan(NamedTuple):
 class _Refused(NamedTuple):
     reason: str
     until: float
-    """When the model is tried again, by the port's clock."""
+    """When to retry the model, according to the port's clock."""
 
 
 class _Registers(dict[int, int]):
-    """The registers that one reading found, by address, each with the time at which it came."""
+    """The registers of one reading by address, with the time at which each was received."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -84,46 +84,52 @@ class _Registers(dict[int, int]):
         self.times.update(dict.fromkeys(addresses, time()))
 
 
-class _MovedError(Exception):
-    """The device has other models than it had."""
+class _LayoutChangedError(Exception):
+    """The device's layout has changed since discovery."""
 
 
 class SunSpecReader:
-    """Reads a device by name. `layout` is what the device has; None until it has been found."""
+    """Reads a device's values by name. `layout` is None until its models have been discovered."""
 
     def __init__(self, port: Port) -> None:
         self.layout: Layout | None = None
         self._port = port
         self._connection: object = None
-        self._walk_again = math.inf
+        self._rediscover_at = math.inf
         self._apart: frozenset[str] = frozenset()
         self._headless: frozenset[str] = frozenset()
         self._refused: dict[str, _Refused] = {}
-        self._silences: dict[str, int] = {}
-        self._limit = LIMIT
+        self._timeout_counts: dict[str, int] = {}
+        self._limit = MAX_REQUEST_REGISTERS
         self._constant: dict[int, int] = {}
         self._plans: dict[tuple[str, ...] | None, _Plan] = {}
 
     async def find(self) -> Layout:
-        """Walk the chain of the device, unless that was done on this connection."""
+        """Discover the device's models, unless that was already done on this connection."""
         before, now = self.layout, self._port.now()
-        if before is None or self._port.connection() != self._connection or self._walk_again < now:
+        if (
+            before is None
+            or self._port.connection() != self._connection
+            or self._rediscover_at < now
+        ):
             bases = () if before is None else (before.chain.base,)
             self.layout = Layout(await self._walk(bases))
-            # The walk may have made the connection.
+            # Discovery may have opened the connection.
             self._connection = self._port.connection()
-            self._walk_again = now + _SILENT_AGAIN[0] if self.layout.chain.unready else math.inf
+            self._rediscover_at = (
+                now + _TIMEOUT_BACKOFF_S[0] if self.layout.chain.unready else math.inf
+            )
             self._constant = {}
             self._plans = {}
-            # A device that closes the connection where it lacks registers would else do so again.
+            # Keep the workarounds for an unchanged device, or it would disconnect us again.
             if before is None or before.chain.models != self.layout.chain.models:
                 self._apart = self._headless = frozenset()
                 self._refused = {}
         if any(each.until < now for each in self._refused.values()):
-            # Some inverters refuse a model at night.
+            # Retry rejected models, because some inverters only reject them at night.
             self._refused = {key: each for key, each in self._refused.items() if each.until >= now}
             self._plans = {}
-        return self.layout  # type: ignore[return-value]  # it was there, or was made
+        return self.layout  # type: ignore[return-value]  # never None at this point
 
     async def _walk(self, bases: tuple[int, ...]) -> Chain:
         if bases:
@@ -135,22 +141,22 @@ class SunSpecReader:
         return await walk(self._port.fetch)
 
     async def read(self, names: tuple[str, ...] | None, options: Mapping[str, Any]) -> Reading:
-        """Read values by name; None for the usual ones."""
-        for _ in range(_TRIES):
+        """Read values by name, or the default set if `names` is None."""
+        for _ in range(_MAX_ATTEMPTS):
             layout = await self.find()
             plan = self._plan(layout, names)
             try:
                 registers = await self._registers(layout, plan, options)
-            except _MovedError:
+            except _LayoutChangedError:
                 self.layout = None
                 continue
             return self._reading(layout, plan, names, registers, options.get("judge"))
-        raise DeviceError("the device changes its SunSpec models while it is read")
+        raise DeviceError("the device kept changing its SunSpec models during the read")
 
     def _plan(self, layout: Layout, names: tuple[str, ...] | None) -> _Plan:
-        kept = self._plans.get(names)
-        if kept is not None:
-            return kept
+        cached = self._plans.get(names)
+        if cached is not None:
+            return cached
         wanted = layout.usual if names is None else layout.expanded(names)
         known = tuple(
             each
@@ -161,14 +167,14 @@ class SunSpecReader:
                 for source in layout.values[each].sources
             )
         )
-        # What the device is, does not change until it starts anew.
+        # The common model is cached, because it cannot change until the device restarts.
         needed = [name for name in known if not layout.within(name, self._constant)]
         requests = tuple(
             (window, _schema(window))
             for window in layout.windows(needed or known, self._apart, self._headless, self._limit)
             if not all(model in self._refused for model in window.models)
         )
-        if len(self._plans) >= _PLANS:
+        if len(self._plans) >= _MAX_CACHED_PLANS:
             self._plans.clear()
         plan = _Plan(tuple(wanted), requests, tuple(layout.distant_factors(known, self._limit)))
         self._plans[names] = plan
@@ -187,13 +193,13 @@ class SunSpecReader:
                 if not await self._about_registers(layout, error):
                     raise
                 failure = error
-                await self._divide(layout, window, registers, options, error)
+                await self._split_request(layout, window, registers, options, error)
                 continue
             registers.take(window.first, found)
             if not layout.holds(registers, window):
-                raise _MovedError
-            for model in window.models if self._silences else ():
-                self._silences.pop(model, None)
+                raise _LayoutChangedError
+            for model in window.models if self._timeout_counts else ():
+                self._timeout_counts.pop(model, None)
         if not registers and failure is not None:
             raise failure
         for window in plan.distant:
@@ -201,7 +207,7 @@ class SunSpecReader:
             found = await self._port.fetch(window.first, len(addresses))
             factors = zip(addresses, found, strict=True)
             if any(registers.get(address, factor) != factor for address, factor in factors):
-                raise _MovedError  # a value may belong to the factor before or after it
+                raise _LayoutChangedError  # the factor changed, so it is unclear which one applies
         if not self._constant and all(address in registers for address in constant):
             self._constant = {address: registers[address] for address in constant}
             self._plans = {}
@@ -209,7 +215,7 @@ class SunSpecReader:
             registers.setdefault(address, value)
         return registers
 
-    async def _divide(
+    async def _split_request(
         self,
         layout: Layout,
         window: Window,
@@ -219,28 +225,29 @@ class SunSpecReader:
         *,
         again: bool = False,
     ) -> None:
-        """Read the models of a refused request one by one, and remember what the device needs.
+        """Retry a failed request in smaller parts, and remember the workaround that succeeds.
 
-        Some devices give fewer registers at once. Some refuse a request that crosses
-        from one model into another, or one that has both the head and the points of a model, or a
-        whole model.
+        Some devices have a lower limit on request size. Others reject a request that spans two
+        models, or that includes both a model's header and its points, or reject an entire model.
         """
         self._plans = {}
         refused = is_refusal(error)
-        if refused and (found := await self._shortened(window)):
+        if refused and (found := await self._read_in_chunks(window)):
             registers.update(found)
             registers.times.update(found.times)
             return
         if len(window.models) > 1:
             self._apart |= {*window.models}
             parts = [
-                _cut(layout, window, model) for model in window.models if model not in self._refused
+                _clip_to_model(layout, window, model)
+                for model in window.models
+                if model not in self._refused
             ]
         else:
             [model] = window.models
             address = layout.models[model].address
             if (model in self._headless or window.first > address) if refused else again:
-                self._refuse(model, error, silent=not refused)
+                self._suspend_model(model, error, silent=not refused)
                 return
             parts = [window]
             if refused:
@@ -252,26 +259,26 @@ class SunSpecReader:
             except ModbossError as another:
                 if not await self._about_registers(layout, another):
                     raise
-                await self._divide(layout, part, registers, options, another, again=True)
+                await self._split_request(layout, part, registers, options, another, again=True)
                 continue
             registers.take(part.first, given)
 
-    def _refuse(self, model: str, error: Exception, *, silent: bool) -> None:
-        """Ask for a model no more for a while."""
-        pause = _REFUSED_AGAIN
+    def _suspend_model(self, model: str, error: Exception, *, silent: bool) -> None:
+        """Stop requesting a model until its backoff expires."""
+        delay = _REJECTED_RETRY_DELAY_S
         if silent:
-            times = self._silences.get(model, 0)
-            self._silences[model] = times + 1
-            pause = _SILENT_AGAIN[min(times, len(_SILENT_AGAIN) - 1)]
-        self._refused[model] = _Refused(str(error), self._port.now() + pause)
+            times = self._timeout_counts.get(model, 0)
+            self._timeout_counts[model] = times + 1
+            delay = _TIMEOUT_BACKOFF_S[min(times, len(_TIMEOUT_BACKOFF_S) - 1)]
+        self._refused[model] = _Refused(str(error), self._port.now() + delay)
 
     async def _about_registers(self, layout: Layout, error: Exception) -> bool:
         return await is_about_registers(error, self._port.fetch, layout.chain.base)
 
-    async def _shortened(self, window: Window) -> _Registers:
-        """Find out whether the device gives fewer registers at once, and read them so."""
+    async def _read_in_chunks(self, window: Window) -> _Registers:
+        """Try to read a window with smaller requests. The result is empty if that doesn't help."""
         length = window.end - window.first
-        for limit in (self._limit, *_LIMITS):
+        for limit in (self._limit, *_FALLBACK_REQUEST_SIZES):
             if not (limit < length and limit <= self._limit):
                 continue
             found = _Registers()
@@ -282,7 +289,7 @@ class SunSpecReader:
             except ModbossError as error:
                 if not is_refusal(error):
                     raise
-                if found:  # it takes so many, and refuses some registers for another reason
+                if found:  # this size works, so the registers are rejected for another reason
                     return _Registers()
                 continue
             self._limit = limit
@@ -315,7 +322,7 @@ class SunSpecReader:
             try:
                 values[name] = layout.value(name, registers, blank)
                 address = layout.first(name).address
-                if address in registers.times:  # what the device is, was read once
+                if address in registers.times:  # cached common model values have no timestamp
                     times[name] = registers.times[address]
             except KeyError:
                 model = layout.first(name).found.key
@@ -349,14 +356,14 @@ class SunSpecReader:
             raise unknown_names(unknown, "sunspec", layout.values)
 
 
-def _cut(layout: Layout, window: Window, model: str) -> Window:
+def _clip_to_model(layout: Layout, window: Window, model: str) -> Window:
     found = layout.models[model]
     end = min(window.end, found.points.stop)
     return Window(max(window.first, found.address), end, (model,))
 
 
 def _schema(window: Window) -> type[Schema]:
-    """Give the request as a schema, so that it is read, retried and reported as any other."""
+    """Wrap a request in a schema, so that it is retried and instrumented like any other read."""
     return Schema.from_mappings(
         "sunspec",
         [

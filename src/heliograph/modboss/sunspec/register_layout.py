@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where the values of a SunSpec device lie, and which requests read them.
+"""The register layout of a SunSpec device, and the planning of read requests for it.
 
-A value and its scale factor are read in one request wherever they fit into one, for a device may
-change the factor between two. Each request also has the number and the length of its models, so
-that a device whose registers have moved is noticed.
+A value and its scale factor are read in the same request whenever they fit, because the device may
+change the factor between requests. Reads also include each model's header (ID and length), so that
+a changed layout is detected.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ if TYPE_CHECKING:
     from heliograph.modboss.sunspec.model_chain import Chain, FoundModel
     from heliograph.modboss.sunspec.models import Group, Point
 
-LIMIT: Final = 125
-"""How many registers one request may read."""
-_SILENT: Final = frozenset({"pad", "sunssf", "count"})
-"""Types that are no values of their own."""
+MAX_REQUEST_REGISTERS: Final = 125
+"""Maximum number of registers per read request."""
+_HIDDEN_POINT_TYPES: Final = frozenset({"pad", "sunssf", "count"})
+"""Point types that are not exposed as values."""
 
 
 class PointPlace(NamedTuple):
-    """A point of a device."""
+    """A point and its location on a device."""
 
     name: str
-    """Its model and name, as in `203#2.W` or `160.module.1.DCW`."""
+    """The qualified name, as in `203#2.W` or `160.module.1.DCW`."""
     point: Point
     address: int
     factor: int | None
-    """Where its scale factor is; None if it has none, or a constant one."""
+    """The address of the scale factor, or None if it is absent or constant."""
     found: FoundModel
 
     @property
@@ -44,24 +44,24 @@ class PointPlace(NamedTuple):
 
 
 class Window(NamedTuple):
-    """Registers that one request reads."""
+    """The range of registers read by one request."""
 
     first: int
     end: int
     models: tuple[str, ...]
-    """The models that it has registers of."""
+    """The keys of the models that the range covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Value:
-    """What a name stands for."""
+    """The source points and the unit of a named value."""
 
     sources: tuple[PointSource, ...]
     unit: str | None
 
 
 class Layout:
-    """What a device has, by name."""
+    """A device's points and values, by name."""
 
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
@@ -82,14 +82,14 @@ class Layout:
         self.usual: list[str] = list(self.values)
         """The names that are read if none are given."""
         for place in self.places.values():
-            if place.point.type in _SILENT or place.point.name in {"ID", "L"}:
+            if place.point.type in _HIDDEN_POINT_TYPES or place.point.name in {"ID", "L"}:
                 continue
             self.values[place.name] = _Value((PointSource(place.name),), place.point.unit)
             if place.name not in taken and place.found.number not in SETTINGS:
                 self.usual.append(place.name)
 
     def expanded(self, names: Iterable[str]) -> list[str]:
-        """Give names, with those of a whole model in place of its number."""
+        """Return `names` with each model key replaced by the names of that model's points."""
         found: dict[str, None] = {}
         for name in names:
             if name in self.models:
@@ -103,12 +103,12 @@ class Layout:
         names: Iterable[str],
         apart: frozenset[str] = frozenset(),
         headless: frozenset[str] = frozenset(),
-        limit: int = LIMIT,
+        limit: int = MAX_REQUEST_REGISTERS,
     ) -> list[Window]:
-        """Give the requests that names need, as few as possible.
+        """Return a minimal list of requests for `names`, each of at most `limit` registers.
 
-        Models that are `apart` must not share a request with another. Those that are `headless`
-        must be read without their number and length. The device gives `limit` registers at once.
+        Models in `apart` must not share a request with other models. Models in `headless` must be
+        read without their header.
         """
         spans: dict[str, list[tuple[int, int]]] = {}
         for name in names:
@@ -122,13 +122,13 @@ class Layout:
             if key not in headless:
                 each.append((address, address + 2))
             if key in apart:
-                windows += _covered([(*span, key) for span in each], limit)
+                windows += _cover_spans([(*span, key) for span in each], limit)
             else:
                 together += [(*span, key) for span in each]
-        return sorted([*windows, *_covered(together, limit)])
+        return sorted([*windows, *_cover_spans(together, limit)])
 
     def constant(self) -> range:
-        """Give the registers of the first model, which say what the device is."""
+        """Return the registers of the common model, which identifies the device."""
         found = self.models.get("1")
         return range(found.address, found.points.stop) if found else range(0)
 
@@ -138,7 +138,7 @@ class Layout:
         )
 
     def holds(self, registers: Mapping[int, int], window: Window) -> bool:
-        """Say whether the models of a window still are where they were found."""
+        """Return whether the model headers in a window still match the discovered layout."""
         for key in window.models:
             found = self.models[key]
             if window.first <= found.address and found.address + 2 <= window.end:
@@ -148,7 +148,7 @@ class Layout:
         return True
 
     def blank(self, registers: Mapping[int, int]) -> frozenset[str]:
-        """Give the models that hold nothing, whatever their points mean: the device is starting."""
+        """Return the models that hold only "not implemented" values, as during startup."""
         held = {
             key: {registers[at] for at in found.points if at in registers}
             for key, found in self.models.items()
@@ -158,11 +158,10 @@ class Layout:
     def value(
         self, name: str, registers: Mapping[int, int], blank: Container[str] = frozenset()
     ) -> Any:
-        """Give the value of a name; None if the device has none.
+        """Return the named value, or None if it is not implemented or its model is in `blank`.
 
-        Models that `blank` gives for these registers have none, either. A KeyError says that
-        registers are missing, since the device refused them; a ValueError, that they have no
-        meaning.
+        Raises KeyError if its registers are missing because the device rejected them, and
+        ValueError if they cannot be decoded.
         """
         failure: KeyError | None = None
         for source in self.values[name].sources:
@@ -179,7 +178,9 @@ class Layout:
             raise failure
         return None
 
-    def _scaled(self, source: PointSource, registers: Mapping[int, int], is_share: bool) -> Any:
+    def _scaled(
+        self, source: PointSource, registers: Mapping[int, int], is_power_factor: bool
+    ) -> Any:
         place = self.places[source.point]
         held = [registers[at] for at in range(place.address, place.end)]
         signed = self._counts_down and "Exp" in place.point.name
@@ -189,31 +190,33 @@ class Layout:
         exponent = place.point.factor if isinstance(place.point.factor, int) else 0
         if place.factor is not None:
             factor = factor_of([registers[place.factor]])
-            if factor is None:  # without it, the number means nothing
+            if factor is None:  # the value is meaningless without its scale factor
                 return None
             exponent = factor
         exponent += source.shift
-        # The vocabulary has power factors from -1 to 1, as some devices have; others have percents.
-        if is_share and abs(scaled(value, exponent)) > 1:
+        # Power factors are normalized to the range -1 to 1, but some devices report percent.
+        if is_power_factor and abs(scaled(value, exponent)) > 1:
             exponent -= 2
         value = scaled(value, exponent)
         return -value if source.negative else value
 
-    def distant_factors(self, names: Iterable[str], limit: int = LIMIT) -> list[Window]:
-        """Give the requests for scale factors that are too far from their values for one."""
+    def distant_factors(
+        self, names: Iterable[str], limit: int = MAX_REQUEST_REGISTERS
+    ) -> list[Window]:
+        """Return requests for scale factors too far from their values to share a request."""
         found: set[int] = set()
         for name in names:
             for source in self.values[name].sources:
                 place = self.places[source.point]
                 if place.factor is not None and len([*_spans(place, limit)]) > 1:
                     found.add(place.factor)
-        return _covered([(address, address + 1, "") for address in found], limit)
+        return _cover_spans([(address, address + 1, "") for address in found], limit)
 
     def unit(self, name: str) -> str | None:
         return self.values[name].unit
 
     def first(self, name: str) -> PointPlace:
-        """Give the point that a name has its value of, as long as the device implements it."""
+        """Return the preferred source point for a name."""
         return self.places[self.values[name].sources[0].point]
 
 
@@ -222,10 +225,10 @@ def _model(name: str) -> str:
 
 
 def _spans(place: PointPlace, limit: int) -> Iterator[tuple[int, int]]:
-    """Give what must be read at once for a point."""
+    """Yield the address ranges of a point, each of which must be read in a single request."""
     own, factor = (place.address, place.end), place.factor
     if factor is None:
-        for first in range(*own, limit):  # some texts are longer than a request
+        for first in range(*own, limit):  # some strings exceed the request size
             yield first, min(first + limit, place.end)
         return
     both = min(place.address, factor), max(place.end, factor + 1)
@@ -236,12 +239,12 @@ def _spans(place: PointPlace, limit: int) -> Iterator[tuple[int, int]]:
         yield factor, factor + 1
 
 
-def _covered(spans: Sequence[tuple[int, int, str]], limit: int) -> list[Window]:
-    """Cover spans by as few windows as possible, each span by one of them."""
+def _cover_spans(spans: Sequence[tuple[int, int, str]], limit: int) -> list[Window]:
+    """Cover the spans with as few windows as possible, without splitting any span."""
     windows: list[Window] = []
     left = sorted(spans)
     while left:
-        # The first one has to be covered, and every other one begins behind it.
+        # Greedy: the lowest remaining span must be covered, so the next window starts there.
         begin = left[0][0]
         inside = [each for each in left if each[1] <= begin + limit]
         models = tuple(dict.fromkeys(key for _, _, key in inside))
@@ -251,11 +254,11 @@ def _covered(spans: Sequence[tuple[int, int, str]], limit: int) -> list[Window]:
 
 
 def _places(found: FoundModel) -> Iterator[PointPlace]:
-    """Give the points of a model that lie within its length."""
+    """Yield the points of a model that fit within its reported length."""
     known = model(found.number)
     assert known is not None, "the walk notes unknown models"
     end = min(found.points.stop, 0x10000)
-    for place, _ in _within(known.group, found, found.key, found.address, end, {}):
+    for place, _ in _group_places(known.group, found, found.key, found.address, end, {}):
         if place.end <= end and (place.factor is None or place.factor < end):
             yield place
         elif place.point.type == "string" and place.address < end:
@@ -263,10 +266,10 @@ def _places(found: FoundModel) -> Iterator[PointPlace]:
             yield place._replace(point=place.point._replace(size=end - place.address))
 
 
-def _within(
+def _group_places(
     group: Group, found: FoundModel, prefix: str, address: int, end: int, factors: dict[str, int]
 ) -> Iterator[tuple[PointPlace, int]]:
-    """Give the points of a group and of those within it, and the address after each."""
+    """Yield the points of a group and its nested groups, each with its end address."""
     at, places = address, dict(factors)
     for point in group.points:
         places[point.name] = at
@@ -283,7 +286,7 @@ def _within(
             number += 1
             name = f"{prefix}.{each.name}" + ("" if each.repeats == 1 else f".{number}")
             began = at
-            for place, after in _within(each, found, name, at, end, places):
+            for place, after in _group_places(each, found, name, at, end, places):
                 yield place, after
                 at = after
             if at == began:

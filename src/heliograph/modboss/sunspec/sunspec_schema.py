@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`SunSpec`, the schema of devices that say themselves where their values are."""
+"""The `SunSpec` schema, whose register map is discovered from the device."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ if TYPE_CHECKING:
 
 
 class SunSpec(Schema):
-    """What SunSpec devices hold: the schema of a device whose registers are found on it.
+    """The schema for SunSpec devices, whose register map is discovered at run time.
 
         async with AsyncDevice(SunSpec, Tcp("127.0.0.1", 1502)) as inverter:
             values = await inverter.read()
             values["active_power"]
 
-    Its mappings have the names that a device may have. Once a device has been read, the `schema` of
-    the device has those that it really has, with their addresses.
+    Its mappings list the names that a device might have. After the first read, the device's
+    `schema` attribute lists the names that it actually has, with their addresses.
     """
 
     _device_type: Callable[[type[Any]], type[Any]]
-    """Gives the kind of device that reads this schema; `sunspec.device` sets it."""
+    """Returns the device class for this schema. Set by `sunspec_device`."""
 
 
 def _mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Mapping:
@@ -49,7 +49,7 @@ def _mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Map
 
 
 def schema_of(layout: Layout) -> type[SunSpec]:
-    """Give the schema of a device that has been found."""
+    """Build the schema for a discovered layout."""
     kind: Any = type(SunSpec)
     made: Any = kind("sunspec", (SunSpec,), {})
     mappings = {}
@@ -57,15 +57,16 @@ def schema_of(layout: Layout) -> type[SunSpec]:
         place = layout.first(name)
         mappings[name] = _mapping(name, place.point, layout.unit(name), place.address)
     made.mappings = MappingProxyType(mappings)
-    return made  # type: ignore[no-any-return]  # a class made with that base
+    return made  # type: ignore[no-any-return]  # the new class derives from SunSpec
 
 
-_REPEATS: Final = 8
-"""How often a group or a model may be there that a gateway's file names; a device may have more."""
+_MAX_NAMED_REPEATS: Final = 8
+"""Repeats of a group (half as many for a model) that a gateway file can name. A device may have
+more."""
 
 
-def _possible() -> dict[str, Mapping]:
-    """Give what a device may have, so that files can be checked before there is a device."""
+def _possible_mappings() -> dict[str, Mapping]:
+    """Return all mappings that a device might have, so that files can be validated offline."""
     any_point = Point("", "sunspec", 1)
     found = {name: _mapping(name, any_point, units(name)) for name in all_names()}
     for number in numbers():
@@ -74,11 +75,11 @@ def _possible() -> dict[str, Mapping]:
             continue
         models = [str(number)]
         if number in REPEATED:
-            models += [f"{number}#{place}" for place in range(2, _REPEATS // 2 + 1)]
+            models += [f"{number}#{place}" for place in range(2, _MAX_NAMED_REPEATS // 2 + 1)]
         for key in models:
             found |= _points(key, known.group.points[2:])
         for group in known.group.groups:
-            for place in range(1, _REPEATS + 1):
+            for place in range(1, _MAX_NAMED_REPEATS + 1):
                 found |= _points(f"{number}.{group.name}.{place}", group.points)
     return found
 
@@ -91,7 +92,7 @@ def _points(prefix: str, points: Iterable[Point]) -> dict[str, Mapping]:
     }
 
 
-SunSpec.mappings = MappingProxyType(_possible())
+SunSpec.mappings = MappingProxyType(_possible_mappings())
 SunSpec.schema_name = "sunspec"
-# SolarEdge's inverters take several seconds for some answers.
+# SolarEdge inverters take several seconds to respond to some requests.
 SunSpec.schema_settings = Settings(connection=Connection(timeout=5.0))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices without hardware: real Modbus servers made from schemas, with faults on demand."""
+"""Modbus device simulator: real servers built from schemas, with fault injection."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests to a virtual device: the function codes that touch objects, and the log's entries."""
+"""A virtual device's request log entries, and the function codes that access data."""
 
 from __future__ import annotations
 
@@ -34,44 +34,43 @@ FUNCTIONS: Final = MappingProxyType(
         23: Function("holding_register", True, "read/write multiple registers"),
     }
 )
-"""The function codes that name objects (Modbus Application Protocol 1.1b3, section 6)."""
+"""The data access function codes (Modbus Application Protocol 1.1b3, section 6)."""
 
 
-# Our choice: more than a test looks at, and a bound for a simulator that runs for weeks.
-KEPT: Final = 10_000
+# The default log size: more than a test inspects, but bounded for long-running simulators.
+DEFAULT_LOG_SIZE: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request as a virtual device got it."""
+    """A request received by a virtual device."""
 
     number: int
-    """Counted from 1, by device."""
+    """The one-based sequence number on this device."""
     unit: int
     function: int
     """The function code."""
     object_type: ObjectType | None
-    """None where the function touches no objects, as a diagnosis does."""
+    """None for function codes that don't access data, such as Diagnostics."""
     address: int
     count: int
     values: tuple[int, ...] | None
-    """What was to be written, one integer an address; the two masks of a mask write; None for a
-    read."""
+    """The values to write (one per address), the two masks of a mask write, or None for a read."""
     at: float
-    """When it came, in seconds of the device's clock since it began to serve."""
+    """The arrival time in seconds since the device started serving, on the device's clock."""
     faults: tuple[Fault, ...]
-    """What went wrong on purpose."""
+    """The injected faults."""
     refused: int | None
-    """The exception code of the answer, None for an answer that is none."""
+    """The exception code of the response, or None for a normal response."""
 
     def __str__(self) -> str:
         function = FUNCTIONS.get(self.function)
         label = function.label if function is not None else f"function {self.function}"
         end = self.address + self.count - 1
         where = str(self.address) if end <= self.address else f"{self.address} to {end}"
-        said = f"#{self.number} unit {self.unit}: {label} {where}"
+        text = f"#{self.number} unit {self.unit}: {label} {where}"
         if self.values is not None:
-            said += f" = {list(self.values)}"
+            text += f" = {list(self.values)}"
         if self.faults:
-            said += f" [{', '.join(map(str, self.faults))}]"
-        return said if self.refused is None else f"{said} refused with {self.refused}"
+            text += f" [{', '.join(map(str, self.faults))}]"
+        return text if self.refused is None else f"{text} refused with {self.refused}"

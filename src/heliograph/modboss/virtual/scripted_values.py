@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Values that change by themselves: by time, or with each read."""
+"""Simulated signals: values that change over time or with each read."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ if TYPE_CHECKING:
 
 
 class Script:
-    """A value as a function of the time served and of how often it was read."""
+    """A value that is a function of the elapsed time and the number of reads so far."""
 
     __slots__ = ("_function", "_text")
 
     def __init__(self, function: Callable[[float, int], Any], text: str) -> None:
-        """Args: a function of the seconds served and the reads so far; what to call it."""
+        """Wrap `function(seconds, reads)`. `text` is used as the script's repr."""
         self._function = function
         self._text = text
 
     def at(self, seconds: float, reads: int) -> Any:
-        """Return the value then."""
+        """Return the value after `seconds` of serving and `reads` earlier reads."""
         return self._function(seconds, reads)
 
     def __repr__(self) -> str:
@@ -30,9 +30,9 @@ class Script:
 
     @classmethod
     def of(cls, value: object) -> Script | None:
-        """Return the script that `value` is, None if it is a plain value.
+        """Convert `value` to a script, or return None if it is a constant.
 
-        A callable is one: a function of the seconds served, or of nothing.
+        A callable may take the elapsed seconds, or no arguments.
         """
         if isinstance(value, Script):
             return value
@@ -45,16 +45,16 @@ class Script:
 
 
 def ramp(start: float, stop: float, seconds: float, *, repeat: bool = False) -> Script:
-    """Make a value that goes evenly from `start` to `stop` within `seconds`, and stays there.
+    """Create a value that moves linearly from `start` to `stop`, and then stays there.
 
     Args:
-        start: The value when the device begins to serve.
-        stop: The value at the end.
-        seconds: How long it takes.
-        repeat: Whether it then begins again.
+        start: The value when the device starts serving.
+        stop: The final value.
+        seconds: The duration of the ramp.
+        repeat: Whether to start over at the end, which produces a sawtooth.
     """
     if not seconds > 0:
-        raise ValueError(f"ramp: seconds {seconds!r} is not above 0; give the time it takes")
+        raise ValueError(f"ramp: seconds {seconds!r} must be positive")
 
     def value(now: float, _reads: int) -> float:
         done = now % seconds / seconds if repeat else min(now / seconds, 1.0)
@@ -64,16 +64,16 @@ def ramp(start: float, stop: float, seconds: float, *, repeat: bool = False) -> 
 
 
 def sine(mean: float, amplitude: float, period: float, *, phase: float = 0.0) -> Script:
-    """Make a value that swings around `mean`, at the mean and rising at the start of serving.
+    """Create a sine wave. By default, it starts at `mean` and rises.
 
     Args:
-        mean: The middle.
-        amplitude: How far it goes up and down from there.
-        period: The seconds of one swing.
-        phase: The seconds by which it is ahead.
+        mean: The center value.
+        amplitude: The maximum deviation from `mean`.
+        period: The period in seconds.
+        phase: The phase lead in seconds.
     """
     if not period > 0:
-        raise ValueError(f"sine: period {period!r} is not above 0; give the seconds of one swing")
+        raise ValueError(f"sine: period {period!r} must be positive")
 
     def value(now: float, _reads: int) -> float:
         return mean + amplitude * math.sin(2 * math.pi * (now + phase) / period)
@@ -82,14 +82,14 @@ def sine(mean: float, amplitude: float, period: float, *, phase: float = 0.0) ->
 
 
 def steps(*values: Any, cycle: bool = False) -> Script:
-    """Make a value that takes the next of `values` with each read, and stays at the last.
+    """Create a value that advances through `values` with each read, and stays at the last one.
 
     Args:
-        values: The values, at least one.
-        cycle: Whether it begins again after the last.
+        values: One or more values.
+        cycle: Whether to start over after the last value.
     """
     if not values:
-        raise ValueError("steps: no values; give at least one")
+        raise ValueError("steps: no values; pass at least one")
 
     def value(_now: float, reads: int) -> Any:
         return values[reads % len(values) if cycle else min(reads, len(values) - 1)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A serial line without hardware: two pseudo-terminals, each passing on what the other is sent."""
+"""A virtual serial line (null modem): two pseudo-terminals that forward data to each other."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ import sys
 import threading
 from typing import Self
 
-# More than the longest Modbus frame, which is an ASCII one of 513 characters.
-_CHUNK = 4096
+# Larger than the longest Modbus frame, which has 513 characters in ASCII framing.
+_READ_SIZE_BYTES = 4096
 
 
 class Line:
-    """Two ends of one line, each a path that any serial program can open.
+    """A virtual serial line whose two ends are paths that any serial application can open.
 
-    Baud rates and parity are accepted and mean nothing, as on all pseudo-terminals.
+    As on all pseudo-terminals, baud rate and parity settings are accepted but have no effect.
 
     Raises:
         OSError: Windows has no pseudo-terminals.
@@ -25,18 +25,18 @@ class Line:
 
     def __init__(self) -> None:
         self._masters: list[int] = []
-        # Held open, so that a program may close its end and open it again.
+        # Kept open so that an application can close and reopen its end.
         self._slaves: list[int] = []
         paths = []
         for _ in range(2):
-            master, slave, path = _terminal()
+            master, slave, path = _open_pty()
             self._masters.append(master)
             self._slaves.append(slave)
             paths.append(path)
         self.device: str = paths[0]
-        """The path of the end that a device is at."""
+        """The path of the device's end."""
         self.client: str = paths[1]
-        """The path of the end that a client is at."""
+        """The path of the client's end."""
         self._stopped, self._stop = os.pipe()
         self._thread = threading.Thread(target=self._run, name="modbus-line", daemon=True)
         self._thread.start()
@@ -48,7 +48,7 @@ class Line:
         self.close()
 
     def close(self) -> None:
-        """Take the line down; programs that have an end open get an error."""
+        """Close the line. Applications that still have an end open get an error."""
         if not self._masters:
             return
         os.write(self._stop, b"x")
@@ -68,14 +68,14 @@ class Line:
                     if key.fd == self._stopped:
                         return
                     with contextlib.suppress(BlockingIOError):
-                        # If no program reads, the line loses what does not fit, as real ones do.
-                        os.write(sinks[key.fd], os.read(key.fd, _CHUNK))
+                        # Like a real line, drop data if nobody reads it and the buffer is full.
+                        os.write(sinks[key.fd], os.read(key.fd, _READ_SIZE_BYTES))
 
 
-def _terminal() -> tuple[int, int, str]:
-    """Open a pseudo-terminal; return its two ends, and the path of the second one."""
+def _open_pty() -> tuple[int, int, str]:
+    """Open a pseudo-terminal, and return its master, its slave, and the slave's path."""
     if sys.platform == "win32":
-        raise OSError("Windows has no serial line without hardware; name a port, such as COM3")
+        raise OSError("Windows has no virtual serial lines; specify a port, such as COM3")
     import tty
 
     master, slave = os.openpty()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Virtual devices on a connection: on an event loop, or in a thread of its own."""
+"""A Modbus server for virtual devices that runs on an event loop or in a background thread."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
 Over: TypeAlias = Literal["tcp", "tls", "udp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"]
-"""The transports, by the schemes of their URLs."""
+"""The supported transports, named by their URL schemes."""
 
-_WAYS: Final[dict[Over, tuple[str, Framing]]] = {
+_TRANSPORTS: Final[dict[Over, tuple[str, Framing]]] = {
     "tcp": ("tcp", "mbap"),
     "tls": ("tcp", "mbap"),
     "udp": ("udp", "mbap"),
@@ -37,11 +37,11 @@ _WAYS: Final[dict[Over, tuple[str, Framing]]] = {
 
 
 class VirtualServer:
-    """Serves virtual devices, which are its units, over one transport.
+    """Serves one or more virtual devices, each under its own unit ID, over one transport.
 
-    `async with` serves on the running event loop, `with` in a thread that has a loop of its own.
-    Afterwards it can be started again: on the same port, with the same devices. By default it
-    listens on this machine alone, on a port that is free.
+    `async with` serves on the running event loop, and `with` serves in a background thread. A
+    stopped server can be restarted on the same port with the same devices. By default, it listens
+    on a free port on localhost.
 
         with VirtualServer(VirtualDevice(Thermostat)) as server:
             device = Device(Thermostat, server.transport)
@@ -58,43 +58,45 @@ class VirtualServer:
         baudrate: int = 19200,
         events: bool = False,
     ) -> None:
-        """Nothing is opened yet.
+        """Configure the server without starting it.
 
         Args:
-            devices: At least one; their units must differ.
+            devices: One or more devices with distinct unit IDs.
             over: The transport.
-            host: The address to listen at.
-            port: The port to listen at; 0 for one that is free.
-            context: The TLS context: the server's certificate, and the authorities that it trusts.
-            line: The path of a serial line to be at; None makes one without hardware, whose other
-                end is `transport`.
-            baudrate: The speed of such a line.
-            events: Whether each request is a span `modboss.serve`. Without them, a test sees the
-                events of its program alone.
+            host: The address to listen on.
+            port: The port to listen on, or 0 for a free port.
+            context: The TLS context, with the server's certificate and trusted CAs.
+            line: The path of the serial port to serve on. If None, a virtual line is created, and
+                `transport` refers to its other end.
+            baudrate: The baud rate of the serial line.
+            events: Whether to emit a `modboss.serve` span per request. It is off by default so that
+                tests only see their own application's events.
 
         Raises:
-            ValueError: There is no device, two have the same unit, or the transport is unknown, or
-                lacks its context.
+            ValueError: There are no devices, a unit ID is duplicated, the transport is unknown, or
+                `context` or `line` doesn't match the transport.
         """
         if not devices:
-            raise ValueError("VirtualServer: no devices; give at least one")
+            raise ValueError("VirtualServer: no devices; pass at least one")
         units = [each.unit for each in devices]
         if len(set(units)) < len(units):
             raise ValueError(
-                f"VirtualServer: units {units} are not all different; give each its own"
+                f"VirtualServer: units {units} contain duplicates; unit IDs must be unique"
             )
-        if over not in _WAYS:
+        if over not in _TRANSPORTS:
             raise ValueError(
-                f"VirtualServer: over={over!r} is unknown; give one of {', '.join(_WAYS)}"
+                f"VirtualServer: over={over!r} is invalid; expected one of {', '.join(_TRANSPORTS)}"
             )
         if (over == "tls") != (context is not None):
-            raise ValueError("VirtualServer: over='tls' needs context=, and only that takes one")
-        if line is not None and _WAYS[over][0] != "serial":
+            raise ValueError(
+                "VirtualServer: over='tls' requires context=; other transports reject it"
+            )
+        if line is not None and _TRANSPORTS[over][0] != "serial":
             raise ValueError(f"VirtualServer: a line is for 'rtu' and 'ascii', not for {over!r}")
         self.devices = devices
-        """What it serves."""
+        """The devices being served."""
         self.faults: FaultPlan = FaultPlan()
-        """Rules for the requests of all its devices; they come before the devices' own."""
+        """Fault injection rules for all devices. They take precedence over a device's own rules."""
         self._over: Over = over
         self._host = host
         self._port = port
@@ -114,29 +116,29 @@ class VirtualServer:
 
     @property
     def device(self) -> VirtualDevice:
-        """What it serves, if that is one device.
+        """The server's only device.
 
         Raises:
-            RuntimeError: There are several.
+            RuntimeError: The server has several devices.
         """
         device, *others = self.devices
         if others:
-            raise RuntimeError(f"{self!r} has several devices; take one of `devices`")
+            raise RuntimeError(f"{self!r} has several devices; use `devices`")
         return device
 
-    # -- Where it is ------------------------------------------------------------------------------
+    # -- Address ----------------------------------------------------------------------------------
 
     @property
     def serving(self) -> bool:
-        """Whether it is started."""
+        """Whether the server is running."""
         return self._server is not None
 
     @property
     def port(self) -> int:
-        """The port it listens at.
+        """The port that the server listens on.
 
         Raises:
-            RuntimeError: It was never started, or serves a serial line.
+            RuntimeError: The server was never started, or it serves a serial line.
         """
         if not self._port:
             raise RuntimeError(f"{self!r} has no port; start it, over a network")
@@ -147,9 +149,9 @@ class VirtualServer:
         """The transport for clients. For TLS, add certificates.
 
         Raises:
-            RuntimeError: It was never started.
+            RuntimeError: The server was never started.
         """
-        network, framing = _WAYS[self._over]
+        network, framing = _TRANSPORTS[self._over]
         if network == "serial":
             path = self._path if self._line is None else self._line.client
             if path is None:
@@ -165,7 +167,7 @@ class VirtualServer:
 
     @property
     def url(self) -> str:
-        """The address as text, as `heliograph modbus` takes it."""
+        """The server's URL, in the format that `heliograph modbus` accepts."""
         return str(self.transport)
 
     # -- Faults -----------------------------------------------------------------------------------
@@ -180,9 +182,9 @@ class VirtualServer:
         calls: int | Container[int] | None = None,
         times: int | None = None,
     ) -> Rule:
-        """Let requests of any of its devices go wrong: as `VirtualDevice.inject`, without names.
+        """Inject faults for all devices, like `VirtualDevice.inject` but without `names`.
 
-        Calls are counted over all devices.
+        `calls` counts requests across all devices.
         """
         return self.faults.inject(
             *faults,
@@ -195,7 +197,7 @@ class VirtualServer:
         )
 
     def drop_connections(self) -> None:
-        """Reset all connections that there are now. From any thread."""
+        """Reset all open connections. This can be called from any thread."""
         loop, served = self._loop, self._served
         if loop is None or served is None:
             return
@@ -218,16 +220,16 @@ class VirtualServer:
     # -- On an event loop -------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Begin to serve on the running event loop.
+        """Start serving on the running event loop.
 
         Raises:
-            OSError: It cannot listen there.
-            ModuleNotFoundError: pymodbus, which opens serial lines, is not installed.
-            RuntimeError: It serves already.
+            OSError: The server cannot listen on the address.
+            ModuleNotFoundError: The package needed to open serial lines is not installed.
+            RuntimeError: The server is already running.
         """
         if self._server is not None:
-            raise RuntimeError(f"{self!r} serves already")
-        network, framing = _WAYS[self._over]
+            raise RuntimeError(f"{self!r} is already running")
+        network, framing = _TRANSPORTS[self._over]
         units = {each.unit: each for each in self.devices}
         served = server_connections.Served(units, self.faults, network, framing)
         path = self._path
@@ -245,7 +247,7 @@ class VirtualServer:
                 line={"port": path, "baudrate": self._baudrate},
             )
         except BaseException:
-            self._disconnect()
+            self._close_line()
             raise
         self._served = served
         self._loop = asyncio.get_running_loop()
@@ -259,27 +261,27 @@ class VirtualServer:
             served.place = {"server_address": address, **port, "network_transport": network}
 
     async def stop(self) -> None:
-        """End it, and all its connections."""
+        """Stop the server and close all of its connections."""
         listening, served = self._server, self._served
         if listening is None:
             return
         self._server = self._served = self._loop = None
         served.ended = True
         if streams := hasattr(listening, "sockets"):
-            # asyncio may not close what is just being accepted: first, nothing more is.
-            with contextlib.suppress(NotImplementedError):  # Windows' loop has none
+            # Stop accepting first, because asyncio may leak a connection that is being accepted.
+            with contextlib.suppress(NotImplementedError):  # Windows' loop has no remove_reader
                 for sock in listening.sockets:
                     asyncio.get_running_loop().remove_reader(sock)
-            await _turns()
+            await _yield_to_loop()
         ending = [asyncio.create_task(each.ended()) for each in served.handlers]
         listening.close()
         await asyncio.gather(*ending)
         if streams:
             await listening.wait_closed()
-        await _turns()
-        self._disconnect()
+        await _yield_to_loop()
+        self._close_line()
 
-    def _disconnect(self) -> None:
+    def _close_line(self) -> None:
         if self._line is not None:
             self._line.close()
             self._line = None
@@ -294,9 +296,9 @@ class VirtualServer:
     # -- In a thread ------------------------------------------------------------------------------
 
     def start_thread(self) -> None:
-        """Begin to serve in a thread; raises as `start` does."""
+        """Start serving in a background thread. Raises the same exceptions as `start`."""
         if self._server is not None:
-            raise RuntimeError(f"{self!r} serves already")
+            raise RuntimeError(f"{self!r} is already running")
         ready: list[BaseException | None] = []
         started = threading.Event()
         stopping = asyncio.Event()
@@ -318,7 +320,7 @@ class VirtualServer:
                 asyncio.run(serve())
             except BaseException:
                 if ready and ready[0] is not None:
-                    return  # `start` raises the reason
+                    return  # `start_thread` re-raises the error in the calling thread
                 raise
 
         thread = threading.Thread(target=run, name="modbus-virtual-server", daemon=True)
@@ -331,7 +333,7 @@ class VirtualServer:
         self._stopping = stopping
 
     def stop_thread(self) -> None:
-        """End it, and the thread."""
+        """Stop the server and its thread."""
         thread, loop = self._thread, self._loop
         if thread is None:
             return
@@ -348,12 +350,12 @@ class VirtualServer:
         self.stop_thread()
 
 
-async def _turns() -> None:
-    """Let the loop finish what opens and closes; each takes up to three of its turns."""
+async def _yield_to_loop() -> None:
+    """Let pending connection setup and teardown finish. Each takes up to three loop iterations."""
     for _ in range(5):
         await asyncio.sleep(0)
 
 
 def _serial(framing: Framing) -> Literal["rtu", "ascii"]:
-    assert framing != "mbap"  # which no serial line has
+    assert framing != "mbap"  # serial lines never use MBAP framing
     return framing

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The connections of a virtual server: they take requests apart, and make the frames of answers.
+"""A virtual server's connection handling: parses requests and frames responses.
 
-The requests of a connection are answered strictly in turn. Each is put before its device first, and
-the answer may go wrong on purpose.
+Requests on a connection are processed strictly in order. Each is dispatched to its device, and
+injected faults are then applied to the response.
 """
 
 from __future__ import annotations
@@ -44,23 +44,22 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger(__name__)
 
-# Our choice: requests that wait on one connection. A client has one or few under way; what comes
-# beyond is lost, as on a line.
-_WAITING: Final = 64
+# Clients have few requests in flight per connection. Any excess is dropped, as on a serial line.
+_MAX_QUEUED_REQUESTS: Final = 64
 
-# Our choice: what may come at once and be kept until it is taken apart; some fifty requests.
-_BUFFERED: Final = 16_384
+# Maximum amount of unparsed data kept per connection, enough for about fifty requests.
+_MAX_BUFFER_BYTES: Final = 16_384
 
-_ECHO: Final = 8  # a diagnosis that gives back what it is sent
+_DIAGNOSTICS: Final = 8  # Diagnostics, for which the request is echoed
 
 _ILLEGAL_FUNCTION: Final = 1
 _ILLEGAL_VALUE: Final = 3
 _DEVICE_FAILURE: Final = 4
-_NO_UNIT: Final = 11
+_GATEWAY_TARGET_FAILED: Final = 11
 
 
 class Served:
-    """What the connections of one server share."""
+    """State shared by all connections of one server."""
 
     def __init__(
         self, devices: Mapping[int, VirtualDevice], plan: FaultPlan, network: str, framing: Framing
@@ -72,9 +71,9 @@ class Served:
         self.connected: bool = network == "tcp"
         self.handlers: set[_ClientConnection] = set()
         self.place: dict[str, Any] | None = None
-        """What events say about the server; None if it emits none."""
+        """The server's event metadata, or None if events are disabled."""
         self.ended = False
-        """Whether connections are taken no more, those included that are being made."""
+        """Whether the server has stopped, so that even half-accepted connections are aborted."""
 
     def drop(self) -> None:
         """Reset all connections."""
@@ -90,7 +89,7 @@ async def start(
     context: ssl.SSLContext | None,
     line: Mapping[str, Any],
 ) -> Any:
-    """Start a server, which listens when this returns; return what asyncio listens with."""
+    """Start listening, and return the asyncio server or transport."""
     loop = asyncio.get_running_loop()
     if network == "serial":
         return await open_serial(lambda: _ClientConnection(served), **line)
@@ -103,125 +102,125 @@ async def start(
 
 
 class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
-    """One connection; over UDP and on a serial line, all there is."""
+    """One TCP connection, or the single endpoint of a UDP or serial server."""
 
     def __init__(self, served: Served) -> None:
         self._served = served
         self._transport: Any = None
         self._frames: Frames = frames(served.framing, _request_size)
-        self._rest = b""  # what has come of the next request
-        self._answers: list[bytes] = []  # what was sent for the present request
-        self._since = 0.0  # when the connection was made
-        self._waiting: asyncio.Queue[tuple[Frame, Any]] = asyncio.Queue(_WAITING)
+        self._buffer = b""  # the incomplete start of the next request
+        self._responses: list[bytes] = []  # the responses sent for the current request
+        self._connected_at = 0.0  # when the connection was established
+        self._queue: asyncio.Queue[tuple[Frame, Any]] = asyncio.Queue(_MAX_QUEUED_REQUESTS)
         self._worker = asyncio.create_task(self._work(), name="modbus-connection")
         served.handlers.add(self)
 
-    # asyncio calls these.
+    # asyncio protocol callbacks.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Serve, unless the server has ended meanwhile."""
+        """Accept the connection, unless the server has stopped in the meantime."""
         self._transport = transport
-        self._since = asyncio.get_running_loop().time()
+        self._connected_at = asyncio.get_running_loop().time()
         if self._served.ended:
             self._transport.abort()
 
     def connection_lost(self, _: Exception | None) -> None:
-        self._leave()
+        self._unregister()
 
     def data_received(self, data: bytes) -> None:
-        self._rest = self._take(self._rest + data, None)[-_BUFFERED:]
+        self._buffer = self._queue_requests(self._buffer + data, None)[-_MAX_BUFFER_BYTES:]
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        """Take a datagram, which is whole."""
-        self._take(data, addr)
+        """Process a datagram, which must contain complete requests."""
+        self._queue_requests(data, addr)
 
-    def _take(self, data: bytes, addr: Any) -> bytes:
-        """Take all whole requests; return what is left."""
+    def _queue_requests(self, data: bytes, addr: Any) -> bytes:
+        """Queue all complete requests in `data`, and return the remainder."""
         while data:
             if self._served.framing == "mbap" and not _is_header(data):
-                # Nothing says where the next frame begins.
+                # There is no way to find the start of the next frame.
                 if self._served.connected:
                     self._transport.close()
                 return b""
             used, frame = self._frames.decode(data, None)
             if frame is not None:
                 with contextlib.suppress(asyncio.QueueFull):
-                    self._waiting.put_nowait((frame, addr))
+                    self._queue.put_nowait((frame, addr))
             if not used:
                 break
             data = data[used:]
         return data
 
-    def _leave(self) -> None:
+    def _unregister(self) -> None:
         self._worker.cancel()
         self._served.handlers.discard(self)
 
-    # What the server calls.
+    # Called by the server.
 
     def reset(self) -> None:
-        """End the connection as a crashing device would."""
+        """Abort the connection, as a crashing device would."""
         if self._transport is not None and self._served.connected:
-            # Nothing is sent any more, and the peer gets a reset.
+            # A linger time of zero discards unsent data and sends a TCP RST.
             linger = struct.pack("ii", 1, 0)
             sock = self._transport.get_extra_info("socket")
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
             self._transport.abort()
 
     async def ended(self) -> None:
-        """End, and return when no request is being answered any more."""
-        self._leave()
+        """Close the connection and wait for its worker to stop."""
+        self._unregister()
         if self._transport is not None:
             self._transport.close()
         await asyncio.wait([self._worker])
 
-    # The answers.
+    # Request processing.
 
     async def _work(self) -> None:
         while True:
-            frame, addr = await self._waiting.get()
+            frame, addr = await self._queue.get()
             place = self._served.place
             if place and (peer := addr or self._transport.get_extra_info("peername")):
                 place = {**place, "client_address": peer[0]}
             try:
-                with reported(place, frame.unit, frame.pdu) as self._answers:
-                    await self._answer(frame, addr)
-            except Exception as error:  # noqa: BLE001 - the next request is another matter
-                _log.error("a request could not be answered: %r", error)
+                with reported(place, frame.unit, frame.pdu) as self._responses:
+                    await self._respond(frame, addr)
+            except Exception as error:  # noqa: BLE001 - keep serving later requests
+                _log.error("failed to handle a request: %r", error)
                 if (device := self._served.devices.get(frame.unit)) is not None:
                     device.failures.append(error)
                 self._send(frame, refuse(frame.pdu, _DEVICE_FAILURE), addr)
 
-    async def _answer(self, frame: Frame, addr: Any) -> None:
+    async def _respond(self, frame: Frame, addr: Any) -> None:
         if frame.unit == 0 and self._served.serial:
-            # A broadcast: all devices take it, and none answers.
+            # A broadcast: every device executes it, and none responds.
             for each in self._served.devices.values():
                 self._carry_out(frame.pdu, each)
             return
         device = self._served.devices.get(frame.unit)
         if device is None:
             if not self._served.serial:
-                self._send(frame, refuse(frame.pdu, _NO_UNIT), addr)
+                self._send(frame, refuse(frame.pdu, _GATEWAY_TARGET_FAILED), addr)
             return
-        answer, faults = self._carry_out(frame.pdu, device)
+        response, faults = self._carry_out(frame.pdu, device)
         kinds = {type(fault): fault for fault in faults}
         if isinstance(delay := kinds.get(Delay), Delay):
             await asyncio.sleep(delay.seconds)
         if Silence in kinds:
             return
         close, early = kinds.get(Close), kinds.get(Early)
-        connected = asyncio.get_running_loop().time() - self._since
+        connected = asyncio.get_running_loop().time() - self._connected_at
         if isinstance(early, Early) and connected < early.seconds:
             close = kinds[Close] = Close()
         ends = close == Close() or Reset in kinds
         if not ends or Cut in kinds or Garbage in kinds:
-            self._send(frame, answer, addr, kinds)
+            self._send(frame, response, addr, kinds)
         if Reset in kinds:
             self.reset()
         elif Close in kinds and self._served.connected:
             self._transport.close()
 
     def _carry_out(self, pdu: bytes, device: VirtualDevice) -> tuple[bytes, tuple[Fault, ...]]:
-        """Put a request before a device; return the answer, and what is to go wrong with it."""
+        """Execute a request on a device, and return the response PDU and the faults to inject."""
         try:
             asked = parse(pdu) if pdu[0] in FUNCTIONS else Asked()
         except ValueError:
@@ -237,16 +236,16 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         if request.refused is not None:
             return refuse(pdu, request.refused), faults
         if pdu[0] not in FUNCTIONS:
-            return pdu if pdu[0] == _ECHO else refuse(pdu, _ILLEGAL_FUNCTION), faults
+            return pdu if pdu[0] == _DIAGNOSTICS else refuse(pdu, _ILLEGAL_FUNCTION), faults
         if any(isinstance(each, Silence) and each.deaf for each in faults):
             return b"", faults
         lengths = [each.count for each in faults if isinstance(each, WrongCount)]
-        return _done(pdu, asked, device, lengths), faults
+        return _execute(pdu, asked, device, lengths), faults
 
     def _send(
         self,
         request: Frame,
-        answer: bytes,
+        response: bytes,
         addr: Any,
         faults: Mapping[type[Fault], Fault] | None = None,
     ) -> None:
@@ -256,7 +255,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             unit = (unit + 1) % 248 if wrong.unit is None else wrong.unit
         if isinstance(other := faults.get(WrongTransaction), WrongTransaction):
             number = (number + other.offset) % 0x10000 if other.number is None else other.number
-        frame = bytearray(self._frames.encode(unit, number, answer))
+        frame = bytearray(self._frames.encode(unit, number, response))
         if isinstance(garbage := faults.get(Garbage), Garbage):
             frame = bytearray(garbage.data)
         if isinstance(corrupt := faults.get(Corrupt), Corrupt):
@@ -266,32 +265,32 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             frame = frame[: cut.keep]
         if not frame:
             return
-        self._answers.append(answer)
+        self._responses.append(response)
         if addr is not None:
             self._transport.sendto(bytes(frame), addr)
         else:
             self._transport.write(bytes(frame))
 
 
-# -- Requests and answers -------------------------------------------------------------------------
+# -- Requests and responses -----------------------------------------------------------------------
 
 
 def _is_header(data: bytes) -> bool:
-    """Say whether it may begin with a header of Modbus/TCP, as far as it has come."""
+    """Return whether `data` starts with a valid, possibly incomplete, MBAP header."""
     length = int.from_bytes(data[4:6], "big")
     return not any(data[2:4]) and (len(data) < 6 or 2 <= length <= 254)
 
 
 def _request_size(pdu: bytes) -> int:
-    """Give the octets that a request has, by those that have come; 0 if its function is unknown."""
+    """Return a request PDU's size in bytes from its start, or 0 for an unknown function code."""
     counted = {15: 5, 16: 5, 23: 9}.get(pdu[0])
     if counted is not None:
         return counted + 1 + (pdu[counted] if len(pdu) > counted else 0xFF)
-    return 7 if pdu[0] == 22 else 5 if pdu[0] in FUNCTIONS or pdu[0] == _ECHO else 0
+    return 7 if pdu[0] == 22 else 5 if pdu[0] in FUNCTIONS or pdu[0] == _DIAGNOSTICS else 0
 
 
-def _done(pdu: bytes, asked: Asked, device: VirtualDevice, lengths: Sequence[int]) -> bytes:
-    """Carry a request out, and make its answer; `lengths` has another number of values to read."""
+def _execute(pdu: bytes, asked: Asked, device: VirtualDevice, lengths: Sequence[int]) -> bytes:
+    """Execute a request and build its response. `lengths` overrides the count of values read."""
     function, (address, count, values, read) = pdu[0], asked
     kind = FUNCTIONS[function].object_type
     if values is not None:
@@ -299,7 +298,7 @@ def _done(pdu: bytes, asked: Asked, device: VirtualDevice, lengths: Sequence[int
             [old], (keep, put) = device.fetch(kind, address, 1), values
             values = [old & keep | put & ~keep]
         device.store(kind, address, values)
-        if function in {5, 6}:  # what it holds now may be another value
+        if function in {5, 6}:  # echo the stored value, which may differ from the request
             [held] = device.fetch(kind, address, 1)
             return struct.pack(">BHH", function, address, held * ON if function == 5 else held)
         if read is None:

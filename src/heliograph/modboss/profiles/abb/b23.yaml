@@ -10,9 +10,9 @@ about:
     - https://github.com/SmartEVSE/SmartEVSE-3
   tried_on: null
   doubts:
-    - "On the one-phase B21 the values of L1 are missing, the totals are there"
-    - Behind the adapter ET69C02 a B23 has other registers
-    - "Sources differ in whether these are signed: voltage_l1, current_l1"
+    - "The single-phase B21 reports totals but no L1 values"
+    - A B23 behind the ET69C02 adapter has a different register map
+    - "Sources disagree on whether these are signed: voltage_l1, current_l1"
 connection: {unit: 1}
 holding_registers:
   active_power: {address: 23316, codec: int32, scale: 0.01, unit: W, missing: 0x7FFFFFFF}

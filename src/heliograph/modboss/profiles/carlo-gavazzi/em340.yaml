@@ -10,11 +10,11 @@ about:
     - https://github.com/SmartEVSE/SmartEVSE-3
   tried_on: null
   doubts:
-    - An EM24 Ethernet has these registers once its application is set to H (register 0xA000 holds 7)
-    - "The EM24 with RS-485 has power factor, frequency and energy elsewhere"
-    - "Sources differ in whether these are signed: frequency"
+    - An EM24 Ethernet only has these registers if its application is set to H (register 0xA000 holds 7)
+    - "The EM24 with RS-485 has different addresses for power factor, frequency and energy"
+    - "Sources disagree on whether these are signed: frequency"
 connection: {unit: 1}
-# A number whose high register holds 0x7FFF is beyond what the meter can measure.
+# A high word of 0x7FFF means that the value is outside the meter's range.
 input_registers:
   active_power: {address: 40, codec: int32, word_order: little, scale: 0.1, unit: W, ignore_above: 200000000}
   voltage_l1: {address: 0, codec: int32, word_order: little, scale: 0.1, unit: V, ignore_above: 200000000}

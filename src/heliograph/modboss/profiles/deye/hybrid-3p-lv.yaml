@@ -9,9 +9,9 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: null
   doubts:
-    - "With a high-voltage battery, battery_power is 10 times and battery_voltage 10 times as large"
-    - "Newer ones have the high half of a power elsewhere, so that above 32 kW it is wrong"
-    - "Sources differ in whether these are signed: load_power, pv_power_1, pv_power_2"
+    - "With a high-voltage battery, the actual battery_power and battery_voltage are 10 times as large"
+    - "Newer models store the high word of each power separately, so values above 32 kW are wrong"
+    - "Sources disagree on whether these are signed: load_power, pv_power_1, pv_power_2"
 connection: {unit: 1}
 holding_registers:
   grid_active_power: {address: 625, codec: int16, unit: W}

@@ -9,9 +9,9 @@ about:
     - https://github.com/SmartEVSE/SmartEVSE-3
     - https://github.com/ioBroker/modbus-templates
     - https://github.com/openWB/core
-  tried_on: "a meter of a charging station, decoded only"
+  tried_on: "a charging station's meter, decoded only"
   doubts:
-    - "Some meters refuse more than 50 registers in one request, the manual allows 80"
+    - "Some meters reject requests for more than 50 registers, although the manual allows 80"
 connection: {unit: 1}
 max_batch_reads: 50
 missing: .nan

@@ -7,7 +7,7 @@ about:
     - https://github.com/nmakel/sdm_modbus
   tried_on: an SDM72 with one phase connected
   doubts:
-    - "Some meters refuse more than 50 registers in one request, the manual allows 80"
+    - "Some meters reject requests for more than 50 registers, although the manual allows 80"
 connection: {unit: 1}
 max_batch_reads: 50
 missing: .nan

@@ -8,10 +8,10 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: "a GW10K-ET with battery and meter, and one in the sun"
   doubts:
-    - Inverters with four strings of modules have the power of the others in registers 35113 and 35117
+    - Inverters with four PV strings report the power of the other strings in registers 35113 and 35117
     - grid_energy_import is a float; one source gives it no unit
-    - "Newer models count energy in registers 36104 and 36120, too"
-    - "Sources differ in whether these are signed: frequency, temperature, grid_frequency, battery_temperature"
+    - "Newer models also count energy in registers 36104 and 36120"
+    - "Sources disagree on whether these are signed: frequency, temperature, grid_frequency, battery_temperature"
 connection: {unit: 247}
 missing: .nan
 holding_registers:

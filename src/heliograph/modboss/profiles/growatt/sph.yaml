@@ -9,8 +9,8 @@ about:
     - https://github.com/openWB/core
   tried_on: null
   doubts:
-    - "Families differ: TL-XH inverters have growatt/tl-xh, and the newest ones other registers"
-    - "Sources differ in whether these are signed: current_l1, temperature, grid_power_import, grid_power_export"
+    - "TL-XH inverters need growatt/tl-xh, and the newest models have a different register map"
+    - "Sources disagree on whether these are signed: current_l1, temperature, grid_power_import, grid_power_export"
 connection: {unit: 1}
 max_batch_reads: 100
 input_registers:

@@ -7,12 +7,12 @@ about:
     - https://github.com/openWB/core
     - https://github.com/wills106/homeassistant-solax-modbus
     - https://github.com/WouterTuinstra/Homeassistant-Growatt-Local-Modbus
-  tried_on: a TL-XH with a battery that discharges
+  tried_on: a TL-XH with a discharging battery
   doubts:
-    - "Families differ: SPH inverters have growatt/sph, and the newest ones other registers"
-    - "A serial gateway must take one client only, or halves of numbers mix"
-    - "Not tried on that device: active_power, frequency, voltage_l1, current_l1"
-    - "Sources differ in whether these are signed: active_power, current_l1"
+    - "SPH inverters need growatt/sph, and the newest models have a different register map"
+    - "A serial gateway must serve only one client; otherwise, the words of different values get mixed up"
+    - "Not tested on that device: active_power, frequency, voltage_l1, current_l1"
+    - "Sources disagree on whether these are signed: active_power, current_l1"
 connection: {unit: 1}
 max_batch_reads: 100
 input_registers:

@@ -7,10 +7,10 @@ about:
     - https://github.com/evcc-io/evcc
     - https://github.com/bolliy/ioBroker.sun2000
     - https://github.com/openWB/core
-  tried_on: "a SUN2000-5KTL-L1, decoded only: the values of its display are not known"
+  tried_on: "a SUN2000-5KTL-L1, decoded only: not compared with its display"
   doubts:
-    - It may have the unit id 0; it takes one connection only
-    - "Sources differ in whether these are signed: grid_energy_import, grid_energy_export, battery_charge"
+    - The unit ID may be 0, and the inverter accepts only one connection
+    - "Sources disagree on whether these are signed: grid_energy_import, grid_energy_export, battery_charge"
 connection: {unit: 1, timeout: 5, spacing: 0.05, connect_delay: 2}
 holding_registers:
   active_power: {address: 32080, codec: int32, unit: W, missing: 0x7FFFFFFF}

@@ -7,11 +7,11 @@ about:
     - https://github.com/evcc-io/evcc
     - https://github.com/bolliy/ioBroker.sun2000
     - https://github.com/openWB/core
-  tried_on: "the meter at an inverter"
+  tried_on: "a meter attached to an inverter"
   doubts:
-    - It may have the unit id 0; it takes one connection only
-    - "On one-phase L1 models voltage_l1 is half the voltage: use huawei/sun2000-l1"
-    - "Sources differ in whether these are signed: grid_energy_import, grid_energy_export, battery_charge"
+    - The unit ID may be 0, and the inverter accepts only one connection
+    - "On single-phase L1 models, voltage_l1 is half the actual voltage: use huawei/sun2000-l1"
+    - "Sources disagree on whether these are signed: grid_energy_import, grid_energy_export, battery_charge"
 connection: {unit: 1, timeout: 5, spacing: 0.05, connect_delay: 2}
 holding_registers:
   active_power: {address: 32080, codec: int32, unit: W, missing: 0x7FFFFFFF}

@@ -9,8 +9,8 @@ about:
     - https://github.com/OpenEMS/openems
   tried_on: null
   doubts:
-    - "Energy is left out: the sources have it in different registers and units"
-    - "As delivered, its serial line has 19200 baud and even parity"
+    - "Energy is omitted because the sources disagree on its registers and units"
+    - "The default serial settings are 19200 baud and even parity"
 connection: {unit: 1}
 missing: .nan
 holding_registers:

@@ -9,7 +9,7 @@ about:
     - https://github.com/aggsoft.com
   tried_on: null
   doubts:
-    - "The frequency is left out: the sources have it in different registers"
+    - "Frequency is omitted because the sources disagree on its register"
 connection: {unit: 1}
 missing: .nan
 input_registers:

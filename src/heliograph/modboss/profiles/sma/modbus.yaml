@@ -10,8 +10,8 @@ about:
     - https://github.com/OpenEMS/openems
   tried_on: "a Sunny Tripower with a battery"
   doubts:
-    - The same device answers to SunSpec under its unit id + 123
-    - "Sources differ in whether these are signed: voltage_l1, voltage_l2, voltage_l3, grid_power_import, grid_power_export, grid_energy_import, battery_power_discharge, battery_power_charge"
+    - The device also serves SunSpec at its unit ID + 123
+    - "Sources disagree on whether these are signed: voltage_l1, voltage_l2, voltage_l3, grid_power_import, grid_power_export, grid_energy_import, battery_power_discharge, battery_power_charge"
 connection: {unit: 3}
 holding_registers:
   active_power: {address: 30775, codec: int32, unit: W, missing: 0x80000000}

@@ -7,8 +7,8 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: null
   doubts:
-    - A second battery lies 0x100 registers later
-    - Inverter and meter have SunSpec
+    - A second battery's addresses are offset by 0x100
+    - Use SunSpec for the inverter and the meter
 connection: {unit: 1}
 missing: .nan
 holding_registers:

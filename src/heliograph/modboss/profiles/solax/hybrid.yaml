@@ -8,7 +8,7 @@ about:
     - https://github.com/wills106/homeassistant-solax-modbus
   tried_on: null
   doubts:
-    - Older generations differ
+    - Older generations have a different register map
 connection: {unit: 1}
 max_batch_reads: 100
 input_registers:

@@ -9,8 +9,8 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: "two SH inverters, one charging and one discharging"
   doubts:
-    - Some firmware says of neither register that the battery is charging; battery_power is then positive
-    - "Sources differ in whether these are signed: battery_charge"
+    - Some firmware indicates charging in neither register; battery_power is then positive
+    - "Sources disagree on whether these are signed: battery_charge"
 connection: {unit: 1}
 input_registers:
   active_power: {address: 13033, codec: int32, word_order: little, unit: W, missing: 0x7FFFFFFF}

@@ -10,7 +10,7 @@ about:
   tried_on: "the battery of an SH10RT"
   doubts:
     - "Older firmware has no register 5213: use sungrow/sh-old-firmware"
-    - "Sources differ in whether these are signed: battery_charge"
+    - "Sources disagree on whether these are signed: battery_charge"
 connection: {unit: 1}
 input_registers:
   active_power: {address: 13033, codec: int32, word_order: little, unit: W, missing: 0x7FFFFFFF}

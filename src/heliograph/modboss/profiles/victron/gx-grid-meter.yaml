@@ -8,7 +8,7 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: null
   doubts:
-    - "Each meter has a unit id of its own, which the GX shows under Settings, Services, Modbus TCP"
+    - "Each meter has its own unit ID, which the GX shows under Settings, Services, Modbus TCP"
 connection: {refusal_code: 10}
 holding_registers:
   active_power_l1: {address: 2600, codec: int16, unit: W}

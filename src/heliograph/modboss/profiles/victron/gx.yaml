@@ -8,7 +8,7 @@ about:
     - https://github.com/evcc-io/evcc
   tried_on: null
   doubts:
-    - "Grid, loads and PV have a value for each phase; a phase that the system lacks is 0"
+    - "Grid, loads and PV have a value for each phase; unused phases report 0"
 connection: {unit: 100, refusal_code: 10}
 holding_registers:
   grid_active_power_l1: {address: 820, codec: int16, unit: W}
