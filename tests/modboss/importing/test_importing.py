@@ -501,3 +501,11 @@ def test_a_second_name_may_say_the_scale_of_a_float(tmp_path: Path) -> None:
     (mapping,) = found.mappings
     assert (mapping["unit"], mapping["scale"]) == ("V", 0.1)
     assert "scale" in found.unsure["ua"]
+
+
+def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> None:
+    table = "Address,Name,Type,Count,Notes\n7,Cells,U16,3,0xFFFF = invalid\n"
+
+    (mapping,) = propose(write(tmp_path, "cells.csv", table)).mappings
+
+    assert (mapping["codec"], mapping["count"], mapping["missing"]) == ("uint16[]", 3, 0xFFFF)

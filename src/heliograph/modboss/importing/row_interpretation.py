@@ -347,7 +347,7 @@ class _RowParser:
         if not codec.startswith(("int", "uint")):
             return
         if (missing := missing_of(entry.notes)) is not None and missing.bit_length() <= int(
-            codec.strip("uint")
+            codec.strip("uint[]")
         ):
             options["missing"] = missing
         if codec[-2:] != "16" and (order := order_of(entry.notes)) is not None:
