@@ -34,6 +34,7 @@ from heliograph.modboss.virtual import (
     Corrupt,
     Cut,
     Delay,
+    Early,
     Fault,
     Garbage,
     Line,
@@ -587,3 +588,16 @@ def test_devices_are_needed_and_have_units_of_their_own() -> None:
         VirtualServer()
     with pytest.raises(ValueError, match=r"units \[1, 1\] contain duplicates"):
         VirtualServer(make(), make())
+
+
+def test_early_fault_has_no_effect_over_udp() -> None:
+    device = VirtualDevice(raw={"holding_register": {0: 7}})
+    device.inject(Early(3600))
+    with (
+        VirtualServer(device, over="udp") as server,
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,
+    ):
+        client.settimeout(LONG)
+        client.sendto(bytes.fromhex("0001 0000 0006 01 03 0000 0001"), ("127.0.0.1", server.port))
+
+        assert client.recv(256) == bytes.fromhex("0001 0000 0005 01 03 02 0007")

@@ -209,7 +209,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             return
         close, early = kinds.get(Close), kinds.get(Early)
         connected = asyncio.get_running_loop().time() - self._connected_at
-        if isinstance(early, Early) and connected < early.seconds:
+        if isinstance(early, Early) and self._served.connected and connected < early.seconds:
             close = kinds[Close] = Close()
         ends = close == Close() or Reset in kinds
         if not ends or Cut in kinds or Garbage in kinds:
