@@ -158,7 +158,7 @@ def test_scales(text: str, scale: str | None) -> None:
         ("Decimals", [("1", "V"), ("2", "Hz")], "digits"),
     ],
 )
-def test_what_a_column_of_factors_does(
+def test_scale_column_interpretation(
     heading: str, factors: list[tuple[str, str]], found: str
 ) -> None:
     assert scaling_of(heading, factors) == found

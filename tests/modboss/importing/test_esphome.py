@@ -103,7 +103,7 @@ def test_other_components_can_be_read(component, item, registers, wanted):
         ("output", "", None),
     ],
 )
-def test_what_a_device_file_cannot_say_is_named_with_its_line(component, item, left):
+def test_unsupported_features_are_reported_with_their_line(component, item, left):
     device = of(REGISTER + item, component)
     line, why = (11, left) if left else (7, "it is write-only, and imports are read-only")
     assert device.left_out == [f"line {line}: Pump: {why}"]
@@ -140,7 +140,7 @@ def test_a_file_of_sensors_alone_is_read():
     assert [each["type"] for each in device.mappings] == ["input_register"]
 
 
-def test_what_esphome_computes_is_named():
+def test_computed_values_are_reported():
     text = f"{TOP}sensor:\n- {{platform: template, name: Sum}}\nbutton:\n- platform: template\n"
     (device,) = read(text, Path("pump.yaml")) or []
     assert device.left_out == ["line 7: Sum: ESPHome computes it from other values"]

@@ -94,7 +94,7 @@ def test_registers_of_one_device_come_together() -> None:
     assert decoded(box, {5: 0b0110}) == {"enabled": True}
 
 
-def test_what_evcc_calculates_is_named() -> None:
+def test_calculated_values_are_reported() -> None:
     text = """
 meters:
 - name: pv
@@ -150,7 +150,7 @@ def calculated(power: str) -> ConfiguredDevice:
         "{source: go, in: [{name: a, type: int, config: @1}], script: -a}",
     ],
 )
-def test_nothing_has_the_name_of_a_value_that_only_evcc_can_calculate(power: str) -> None:
+def test_calculated_value_does_not_lend_its_name_to_a_register(power: str) -> None:
     device = calculated(power)
     assert device.mappings
     assert "power" not in decoded(device, {})

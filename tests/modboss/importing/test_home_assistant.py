@@ -109,11 +109,11 @@ def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
         ("lambda: x", "line 9: Value: lambda: Home Assistant's documentation has no such key"),
     ],
 )
-def test_what_a_device_file_cannot_say_is_named_with_its_line(entity, left):
+def test_unsupported_features_are_reported_with_their_line(entity, left):
     assert of(entity).left_out == [left]
 
 
-def test_nothing_that_is_imported_can_be_written():
+def test_imported_mappings_are_read_only():
     written = "write_type: coil"
     device = of(written, "switches")
     assert not device.mappings
@@ -135,7 +135,7 @@ def test_a_thermostat_gives_its_temperatures_and_modes():
     assert value(device, [2], "Value hvac_mode") == "fan_only"
 
 
-def test_each_unit_is_a_device():
+def test_units_become_separate_devices():
     text = f"""{HUB}    delay: 2
     message_wait_milliseconds: 100
     sensors:

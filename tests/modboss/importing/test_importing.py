@@ -174,7 +174,7 @@ def test_a_saved_table_is_read_like_the_workbook(tmp_path: Path) -> None:
     assert propose(tmp_path / "inverter.csv").dumps() == propose(path, ["Registers"]).dumps()
 
 
-def test_what_was_guessed_and_left_out_is_said(
+def test_assumptions_and_skipped_rows_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     status = main(["modbus", "import", str(workbook(tmp_path, "hybrid")), "--json"])
@@ -340,7 +340,7 @@ def test_a_number_of_the_makers_own_data_type_is_no_function_code(tmp_path: Path
         ("Address   Name          Type   Scale\n7         Grid voltage  U16    0.1", [2301], 230.1),
     ],
 )  # fmt: skip
-def test_what_a_table_says_is_kept(
+def test_table_details_are_preserved(
     table: str, held: list[int], value: object, tmp_path: Path
 ) -> None:
     proposal = propose(write(tmp_path, "device.txt", table))
@@ -365,7 +365,7 @@ def test_a_scale_may_stand_in_a_register_of_its_own(tmp_path: Path) -> None:
     assert proposal.unsure == {"current": "the scale, which another register may hold"}
 
 
-def test_what_is_not_understood_is_named(
+def test_unrecognized_content_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     table = (

@@ -129,7 +129,7 @@ def test_values_of_one_name_are_told_apart() -> None:
     assert (first.unit, second.unit) == (1, 2)
 
 
-def test_what_is_left_out_has_its_line() -> None:
+def test_skipped_items_have_line_numbers() -> None:
     text = """[[inputs.modbus]]
   controller = "${METER}"
   slave_id = 1

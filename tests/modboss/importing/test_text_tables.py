@@ -95,7 +95,7 @@ Address   Name          Type    Remarks
 
 
 @pytest.mark.parametrize("between", ["\n\n7\n", "\f"])
-def test_each_page_has_columns_of_its_own(between: str, tmp_path: Path) -> None:
+def test_pages_have_separate_column_positions(between: str, tmp_path: Path) -> None:
     proposal = proposed(
         tmp_path,
         f"""

@@ -137,7 +137,7 @@ def test_a_doubt_names_the_change_that_makes_the_value_right() -> None:
     )
 
 
-def test_one_text_names_all_values_with_the_same_mistake() -> None:
+def test_summary_lists_all_values_with_the_same_mistake() -> None:
     values = {name: value * 10 for name, value in METER.items()}
 
     ((first, text),) = summaries(doubts(meter().mappings, values))
@@ -288,7 +288,7 @@ def test_a_value_without_a_unit_may_have_any_usual_one(values: dict[str, float])
         ("solaredge/battery", "power times 1000", "_discharged needs a scale 1000 times larger"),
     ],
 )
-def test_both_changes_are_named_where_two_fit(
+def test_warning_names_both_changes_if_two_fit(
     name: str, mistake: str, end: str, tmp_path: Path
 ) -> None:
     found = profile(name)
@@ -558,7 +558,7 @@ def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
     assert said == {"doubted", "quiet"}
 
 
-def test_one_value_is_not_moved_into_the_registers_of_its_neighbour() -> None:
+def test_single_value_is_not_shifted_into_its_neighbor() -> None:
     mappings = profile("victron/gx-grid-meter").schema.mappings
     phase = {"active_power": -139, "voltage": 230.0, "current": 0.7}
     values = {f"{name}_l{n}": each for name, each in phase.items() for n in (1, 2, 3)}

@@ -88,7 +88,7 @@ def test_a_profile_reads_what_its_registers_hold(name):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_what_stands_for_none_is_no_number(name):
+def test_missing_value_sentinel_is_not_a_number(name):
     for mapping in profile(name).schema.mappings.values():
         count = mapping.address_count
         if mapping.codec_name.startswith("uint"):

@@ -136,7 +136,7 @@ def device(held: dict[int, int]) -> tuple[Any, list[tuple[int, int]]]:
     return answer, asked
 
 
-def test_each_way_to_write_a_schema_gives_the_same_values(inverter: type[Schema]) -> None:
+def test_schema_formats_yield_the_same_values(inverter: type[Schema]) -> None:
     answer, asked = device(HELD)
 
     assert read(inverter, "all", answer) == VALUES
@@ -273,7 +273,7 @@ def row(name: str, address: Any, **options: Any) -> dict[str, Any]:
     ],
     ids=repr,
 )
-def test_what_cannot_be_joined_is_refused(mappings: list[dict[str, Any]], text: str) -> None:
+def test_invalid_computed_value_is_rejected(mappings: list[dict[str, Any]], text: str) -> None:
     with pytest.raises(SchemaError) as caught:
         Schema.from_mappings("x", mappings)
 

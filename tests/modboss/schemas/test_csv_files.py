@@ -108,7 +108,7 @@ HEAD = "name,type,address,codec,scale,enum,bits\n"
         ('a,holding_register,1,int16,"1,500"', "scale: '1,500' may be 1500 or 1.5; write one of"),
     ],
 )
-def test_what_is_ambiguous_or_lost_is_refused_with_its_cause(
+def test_ambiguous_or_mangled_csv_is_rejected_with_its_cause(
     row: str, fault: str, tmp_path: Path
 ) -> None:
     (found,) = faults_of(tmp_path, HEAD + row)

@@ -23,7 +23,7 @@ def test_the_recording_is_whole() -> None:
     assert (len(ROWS), len(DEMANDED)) == (93, 86)
 
 
-def test_what_is_refused_beyond_the_original_is_what_it_took_by_accident() -> None:
+def test_extra_rejections_are_definitions_the_original_accepted_by_accident() -> None:
     noted = {each["id"] for each in DEMANDED if each.get("note", "").startswith("accident")}
 
     assert set(ACCIDENTS) == noted - {"name.nil", "ok.local.private_function"}

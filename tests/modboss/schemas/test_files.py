@@ -389,7 +389,7 @@ def test_every_column_may_be_there(tmp_path: Path) -> None:
     ),
     st.sampled_from(["csv", "yaml"]),
 )
-def test_whatever_a_file_holds_is_a_schema_or_one_error(
+def test_arbitrary_file_yields_a_schema_or_one_error(
     tmp_path: Path, text: bytes, ending: str
 ) -> None:
     header = b"name,type,address,codec,enum,bits\n" if ending == "csv" else b"coils:\n  a: "

@@ -116,7 +116,7 @@ def test_a_read_that_raises_raises_for_it_too() -> None:
     assert read(Pump, "temp", held(0x7FFF, 0, 0), decode=False) == 0x7FFF
 
 
-def test_nothing_is_left_out_that_nobody_asked_for() -> None:
+def test_values_are_not_dropped_without_ignore_options() -> None:
     class Plain(Schema):
         temp = holding_register(0, "int16", scale="0.1", minimum=5, maximum=30, mode="rw")
         energy = holding_register(1, "uint32")
@@ -180,7 +180,7 @@ def test_a_value_that_is_made_of_an_impossible_one_is_missing() -> None:
     assert found == {"first": 8000, "second": 5000}
 
 
-def test_one_impossible_element_makes_a_list_impossible() -> None:
+def test_list_with_an_impossible_element_is_impossible() -> None:
     class Cells(Schema):
         cells = holding_register(0, "int16[3]", ignore_above=100)
 
@@ -237,7 +237,7 @@ async def test_logs_name_an_impossible_value_once() -> None:
         ({"codec": "ascii", "counter": True}, "counter requires a numeric codec, not ascii"),
     ],
 )
-def test_what_is_wrong_is_said(options: dict[str, Any], text: str) -> None:
+def test_invalid_ignore_option_is_reported(options: dict[str, Any], text: str) -> None:
     mapping = {"name": "x", "type": "input_register", "address": 0, **options}
     with pytest.raises(SchemaError) as caught:
         Schema.from_mappings("S", [mapping])

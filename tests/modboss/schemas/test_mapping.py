@@ -84,7 +84,7 @@ def test_a_mapping_does_not_change() -> None:
         mapping().name = "y"  # type: ignore[misc]  # on purpose
 
 
-def test_one_register_is_a_number_several_are_a_list() -> None:
+def test_raw_mapping_is_a_number_or_a_list_by_register_count() -> None:
     assert mapping().decode([5]) == 5
     assert mapping(address=range(7, 8)).decode((5,)) == 5
     assert mapping(count=2).decode((5, 6)) == [5, 6]
@@ -250,7 +250,7 @@ def test_a_value_that_does_not_fit_is_one_clear_error(
     assert str(caught.value) == text
 
 
-def test_what_is_no_value_at_all_is_a_type_error() -> None:
+def test_value_of_the_wrong_kind_is_a_type_error() -> None:
     each = mapping(codec="boolean")
 
     with pytest.raises(BadValueError) as encoding:
@@ -331,7 +331,7 @@ def test_built_in_codecs_can_be_decoded_by_struct(
         f"{key}={str(value)[:30].split(' at ')[0]}" for key, value in options.items()
     ),
 )
-def test_all_else_cannot(options: dict[str, Any]) -> None:
+def test_other_mappings_have_no_struct_code(options: dict[str, Any]) -> None:
     each = mapping(**options)
 
     assert (each.struct_code, each.finish) == (None, None)

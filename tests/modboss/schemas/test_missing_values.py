@@ -82,7 +82,7 @@ REFUSING: dict[str, tuple[dict[str, Any], list[int]]] = {
 
 @pytest.mark.parametrize("kind", REFUSING)
 @pytest.mark.parametrize("first", [True, False])
-def test_whatever_a_codec_refuses_the_others_arrive(kind: str, first: bool) -> None:
+def test_decode_error_does_not_affect_other_values(kind: str, first: bool) -> None:
     options, registers = REFUSING[kind]
     options = {"count": len(registers), **options}
     start = 0 if first else 2
@@ -148,7 +148,7 @@ def test_a_single_name_is_read_or_raises() -> None:
         read(Inverter, "state", held(7), on_decode_error="omit")
 
 
-def test_all_may_be_without_meaning() -> None:
+def test_reading_may_have_only_undecodable_values() -> None:
     found = read(Inverter, ["state"], held(7), on_decode_error="omit")
 
     assert (found, list(found.missing)) == ({}, ["state"])
@@ -163,7 +163,7 @@ def test_registers_are_described_as_far_as_they_are_decoded() -> None:
     assert raw == {"state": 7, "voltage": 2301}
 
 
-def test_what_is_refused_is_missing_beside_what_has_no_meaning() -> None:
+def test_refused_and_undecodable_values_are_both_missing() -> None:
     class Refusal(DeviceError):
         refusal = True
 
@@ -191,7 +191,7 @@ def test_an_option_that_is_none_is_refused() -> None:
         read(Inverter, "all", held(0, 0), on_decode_error="skip")  # type: ignore[call-overload]
 
 
-def test_each_missing_value_is_an_event() -> None:
+def test_missing_value_emits_an_event() -> None:
     with capture("modboss.value.undecoded") as captured:
         read(Inverter, "all", held(7, 2301), on_decode_error="omit")
         read(Inverter, "all", held(1, 2301), on_decode_error="omit")
@@ -324,7 +324,7 @@ async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> Non
 
 
 @in_loop
-async def test_what_is_read_once_is_read_until_it_has_a_meaning() -> None:
+async def test_read_once_value_is_retried_until_it_decodes() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
     group = polling.add(polled(client), every=None)

@@ -328,7 +328,7 @@ def test_a_field_may_be_used_in_several_schemas() -> None:
     assert (one.record({"left": 1}).left, other.record({"right": 2}).right) == (1, 2)
 
 
-def test_nothing_can_be_added_to_a_schema_that_would_be_no_part_of_it() -> None:
+def test_existing_schema_cannot_be_extended() -> None:
     made: Any = type("Made", (Schema,), {"voltage": holding_register(10, "uint16")})
 
     with pytest.raises(
@@ -400,7 +400,7 @@ def test_codec_methods_may_come_from_a_class_that_is_no_schema() -> None:
     assert Device.mappings["x"].decode([5]) == 2.5
 
 
-def test_what_is_inherited_clashes_like_all_else() -> None:
+def test_inherited_mappings_are_checked_for_conflicts() -> None:
     def derive() -> None:
         class Worse(Thermostat):
             other = holding_register(2)
@@ -417,7 +417,7 @@ def test_what_is_inherited_clashes_like_all_else() -> None:
 # -- Faults ---------------------------------------------------------------------------------------
 
 
-def test_all_faults_are_raised_at_once() -> None:
+def test_schema_errors_are_raised_together() -> None:
     def define() -> None:
         class Bad(Schema, max_batch_reads={"holding_register": 5}, bogus=1):
             all = coil(1)
@@ -447,7 +447,7 @@ def test_all_faults_are_raised_at_once() -> None:
     assert caught.value.schema == "Bad"
 
 
-def test_one_fault_is_one_line() -> None:
+def test_single_error_takes_one_line() -> None:
     with pytest.raises(SchemaError) as caught:
         Schema.from_mappings("Device", [{"name": "x", "type": "coil", "address": 65536}])
 
@@ -518,9 +518,7 @@ def test_one_fault_is_one_line() -> None:
     ],
     ids=repr,
 )
-def test_what_is_wrong_with_a_mapping_is_told(
-    mapping: dict[Any, Any], code: str, text: str
-) -> None:
+def test_invalid_mapping_is_reported(mapping: dict[Any, Any], code: str, text: str) -> None:
     (fault,) = faults_of(mapping)
 
     assert fault.code == code
@@ -558,16 +556,14 @@ def test_options_that_are_wrong_together_are_told() -> None:
     ],
     ids=repr,
 )
-def test_what_is_wrong_with_the_schema_itself_is_told(
-    options: dict[str, Any], code: str, text: str
-) -> None:
+def test_invalid_schema_option_is_reported(options: dict[str, Any], code: str, text: str) -> None:
     (fault,) = faults_of(**options)
 
     assert (fault.code, fault.mapping) == (code, None)
     assert text in fault.text
 
 
-def test_what_is_no_mapping_is_told() -> None:
+def test_non_mapping_entry_is_reported() -> None:
     (fault,) = faults(lambda: Schema.from_mappings("Device", [("a", "coil", 1)]))  # type: ignore[list-item]  # on purpose
 
     assert fault.code == "bad_argument"
@@ -716,7 +712,7 @@ LIKELY = {
     st.one_of(st.none(), ANYTHING),
     ANYTHING,
 )
-def test_whatever_data_says_is_a_schema_or_one_error(
+def test_arbitrary_data_yields_a_schema_or_one_error(
     mappings: list[dict[str, Any]], limits: Any, value: Any
 ) -> None:
     with suppress(SchemaError):

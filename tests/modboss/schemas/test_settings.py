@@ -213,7 +213,7 @@ def test_addresses_are_written_as_the_manual_has_them(first: int | None, address
     ]
 
 
-def test_each_type_may_begin_with_a_number_of_its_own() -> None:
+def test_first_address_can_differ_by_object_type() -> None:
     schema = Schema.from_mappings(
         "x",
         [
@@ -268,7 +268,7 @@ def test_an_address_below_the_first_one_is_refused() -> None:
         Schema.from_mappings("x", given, first_address=40001)
 
 
-def test_what_is_wrong_is_told_by_line(tmp_path: Path) -> None:
+def test_invalid_setting_is_reported_by_line(tmp_path: Path) -> None:
     yaml = "connection:\n  unit: 1\n  spacing: x\nabout: 5\n"
     with pytest.raises(SchemaError) as caught:
         Schema.from_file(write(tmp_path, "x.yaml", yaml))

@@ -53,7 +53,7 @@ async def test_the_marker_is_found_at_each_base(base):
     assert values["manufacturer"] == "Maker"
 
 
-async def test_each_value_has_the_time_of_its_own_request():
+async def test_values_have_the_time_of_their_own_request():
     virtual = device(block(1, **COMMON), block(103, **INVERTER), block(701, W=1500, W_SF=0))
     values = await read(virtual)
 
@@ -308,7 +308,7 @@ async def test_a_bit_field_whose_highest_bit_is_set_says_nothing():
     assert values == {"103.Evt1": None}
 
 
-async def test_what_a_device_says_of_itself_while_it_starts_is_not_kept():
+async def test_identity_reported_during_startup_is_not_cached():
     virtual = device(block(1, **{**COMMON, "Mn": "SolarEdge"}), block(203, W=-300, W_SF=0))
     name = virtual.raw("holding_register", 40004, 16)
     async with (

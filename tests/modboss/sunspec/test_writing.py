@@ -65,7 +65,7 @@ async def test_the_factor_is_the_one_that_the_device_has_now(server: VirtualServ
     assert elsewhere(server).models[123][0].WMaxLimPct.cvalue == 50
 
 
-def test_nothing_is_written_without_the_scale_factor(server: VirtualServer) -> None:
+def test_write_requires_the_scale_factor(server: VirtualServer) -> None:
     with Device(SunSpec, server.transport) as inverter:
         inverter.read("123.WMaxLimPct")
         factor = inverter._reader.layout.places["123.WMaxLimPct"].factor
@@ -87,7 +87,7 @@ def test_registers_that_have_moved_are_found_before_the_write(server: VirtualSer
     assert server.devices[0].raw("holding_register", old - 1) == [100]
 
 
-def test_what_cannot_be_written_is_refused_before_anything_is(server: VirtualServer) -> None:
+def test_unwritable_point_is_rejected_before_any_write(server: VirtualServer) -> None:
     with Device(SunSpec, server.transport) as inverter:
         with pytest.raises(NotWritableError, match=r"103\.W"):
             inverter.write({"123.WMaxLimPct": 50, "103.W": 5})

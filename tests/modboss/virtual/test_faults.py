@@ -163,7 +163,7 @@ def test_a_rule_is_lifted_by_hand_at_the_end_of_a_with_or_with_all_others() -> N
         (lambda: FaultPlan().inject(Corrupt(), only="reads"), "only='reads' is invalid"),  # type: ignore[arg-type]  # the mistake
     ],
 )
-def test_what_cannot_be_is_refused(make: Callable[[], object], complaint: str) -> None:
+def test_invalid_fault_arguments_are_rejected(make: Callable[[], object], complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         make()
 

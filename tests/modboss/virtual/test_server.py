@@ -141,7 +141,7 @@ async def ask_again(client: Any) -> list[int]:
 
 
 @pytest.mark.parametrize("over", OVER)
-def test_all_functions_work_over_all_transports(over: Over, contexts: Any) -> None:
+def test_function_codes_work_over_all_transports(over: Over, contexts: Any) -> None:
     async def main() -> None:
         device = make()
         async with serving(device, over=over, contexts=contexts) as (server, client):
@@ -328,7 +328,7 @@ def test_many_requests_at_once_are_all_answered() -> None:
         pytest.param("47 45 54 20 2f 20 48 54 54 50 2f 31 2e 31", id="HTTP"),
     ],
 )
-def test_what_is_no_frame_ends_the_connection(noise: str) -> None:
+def test_invalid_frame_closes_the_connection(noise: str) -> None:
     async def main() -> None:
         async with VirtualServer(make()) as server:
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
@@ -404,7 +404,7 @@ def test_a_malformed_request_is_refused_and_the_next_one_served(request_: str, a
     asyncio.run(main())
 
 
-def test_what_goes_wrong_unasked_is_a_failure_of_the_device(
+def test_unexpected_error_becomes_a_device_failure(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def main() -> None:
@@ -472,7 +472,7 @@ def test_a_server_comes_back_on_its_port() -> None:
 
 
 @pytest.mark.medium
-def test_it_may_end_while_connections_are_being_made() -> None:
+def test_server_can_stop_while_accepting_connections() -> None:
     for number in range(20):
         server = VirtualServer(make())
         server.start_thread()
@@ -483,7 +483,7 @@ def test_it_may_end_while_connections_are_being_made() -> None:
     gc.collect()  # what was left open is warned of now, and warnings are errors
 
 
-def test_it_serves_in_a_thread() -> None:
+def test_server_runs_in_a_thread() -> None:
     device = make()
     before = set(threading.enumerate())
     with VirtualServer(device) as server:
@@ -500,7 +500,7 @@ def test_it_serves_in_a_thread() -> None:
     assert set(threading.enumerate()) <= before
 
 
-def test_it_cannot_be_started_twice_or_stopped_wrongly() -> None:
+def test_server_cannot_be_started_twice_or_stopped_wrongly() -> None:
     async def main() -> None:
         async with VirtualServer(make()) as server:
             with pytest.raises(RuntimeError, match="is already running"):
@@ -524,7 +524,7 @@ def test_a_line_that_is_missing_is_said_to_be() -> None:
         VirtualServer(make(), over="rtu", line="/dev/nothing").start_thread()
 
 
-def test_it_serves_on_a_line_of_its_users() -> None:
+def test_server_uses_a_given_serial_line() -> None:
     async def main() -> None:
         with Line() as line:
             async with VirtualServer(make(), over="rtu", line=line.device, baudrate=9600) as server:
@@ -543,7 +543,7 @@ def test_before_it_is_started_it_is_nowhere() -> None:
             str(server.transport)
 
 
-def test_who_has_no_certificate_is_not_served(
+def test_client_without_a_certificate_is_not_served(
     contexts: tuple[ssl.SSLContext, ssl.SSLContext],
 ) -> None:
     nobody = ssl.create_default_context()
