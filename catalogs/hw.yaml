@@ -2,9 +2,9 @@
 # Device values, named after OpenTelemetry's hardware semantic conventions. The handler
 # heliograph.modboss.profiles.hardware:report emits these events if a gateway configuration attaches it.
 catalog: hw
-version: 0.1.0
+version: 0.1.1
 brief: Energy device values as OpenTelemetry hardware metrics.
-schema_url: https://heliograph.example/schemas/hw/0.1.0
+schema_url: https://heliograph.example/schemas/hw/0.1.1
 stability: development
 
 fields:

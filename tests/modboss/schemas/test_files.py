@@ -161,8 +161,8 @@ coils: 4
             "the schema has no decode_nope"
         ),
         (
-            "bad.yaml:10: duplicate key 'a' (first in line 9) in holding_registers; remove or rename "
-            "one of them"
+            "bad.yaml:10: duplicate key 'a' (first in line 9) in holding_registers; remove or "
+            "rename one of them"
         ),
         (
             "bad.yaml:11: mapping 'b': there is no option 'type'; there are codec, mode, gap_safe, "

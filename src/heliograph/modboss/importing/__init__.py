@@ -3,7 +3,7 @@
 
 A table passes through these modules in order. `sheets` reads the file, using `text_tables` to find
 the columns of plain text. `headings` classifies the columns, `cells` and `register_types` parse
-cells, `row_interpretation` turns each row into an entry, and `neighbouring_rows` refines entries
+cells, `row_interpretation` turns each row into an entry, and `table_entries` refines entries
 from the adjacent ones. `proposed_device_file` writes the file, and `trial_reads` resolves ambiguous
 options by reading a real device.
 

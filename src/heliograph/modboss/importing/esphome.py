@@ -12,7 +12,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
-from heliograph.modboss.importing.placed_yaml import (
+from heliograph.modboss.importing.yaml_with_lines import (
     Items,
     Table,
     Tagged,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
 from heliograph.modboss.importing.go_durations import seconds_in
-from heliograph.modboss.importing.placed_yaml import Items, Table, read_yaml
+from heliograph.modboss.importing.yaml_with_lines import Items, Table, read_yaml
 from heliograph.modboss.transports import Serial, full_url, transport_from_url
 
 if TYPE_CHECKING:

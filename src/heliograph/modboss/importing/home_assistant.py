@@ -12,14 +12,14 @@ import struct
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
-from heliograph.modboss.importing.placed_yaml import (
+from heliograph.modboss.importing.sheets import TableError
+from heliograph.modboss.importing.yaml_with_lines import (
     Items,
     Table,
     Tagged,
     UnknownValueError,
     read_yaml,
 )
-from heliograph.modboss.importing.sheets import TableError
 from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Udp, full_url
 
 if TYPE_CHECKING:

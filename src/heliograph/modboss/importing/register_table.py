@@ -14,7 +14,7 @@ from heliograph.modboss.importing.headings import columns_of, scaling_of
 if TYPE_CHECKING:
     from heliograph.modboss.importing.cells import Scaling
     from heliograph.modboss.importing.headings import Columns, Role
-    from heliograph.modboss.importing.neighbouring_rows import FoundTable
+    from heliograph.modboss.importing.table_entries import FoundTable
 
 # Numbers that vendors assign to the first object of a type.
 _FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})

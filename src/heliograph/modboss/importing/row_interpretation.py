@@ -25,12 +25,6 @@ from heliograph.modboss.importing.cells import (
     unit_of,
 )
 from heliograph.modboss.importing.headings import count_header_rows, joined
-from heliograph.modboss.importing.neighbouring_rows import (
-    FoundTable,
-    TableEntry,
-    fill_sizes,
-    find_factors,
-)
 from heliograph.modboss.importing.register_table import RegisterTable, table_of
 from heliograph.modboss.importing.register_types import (
     encoding_of,
@@ -40,6 +34,12 @@ from heliograph.modboss.importing.register_types import (
     parse_object_type,
 )
 from heliograph.modboss.importing.sheets import MAX_ROWS
+from heliograph.modboss.importing.table_entries import (
+    FoundTable,
+    TableEntry,
+    fill_sizes,
+    find_factors,
+)
 from heliograph.modboss.importing.text_tables import Aligned
 
 if TYPE_CHECKING:

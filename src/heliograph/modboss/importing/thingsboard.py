@@ -10,7 +10,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected, distinct_names
-from heliograph.modboss.importing.placed_yaml import Items, Table, read_yaml
+from heliograph.modboss.importing.yaml_with_lines import Items, Table, read_yaml
 from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp, full_url
 
 if TYPE_CHECKING:
