@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each step of the guide "From OpenTelemetry's distribution", as its reader does it."""
+"""Follow each step of "Migrating from the OpenTelemetry SDK"."""
 
 from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import sys
 import urllib.request
@@ -17,14 +18,14 @@ from tests.docs.test_pages import NOWHERE, ROOT, Reader
 from tests.otel.process.test_servers import BIN, PATIENCE, listens, retry
 from tests.ports import free_port
 
-PAGE = (ROOT / "docs/how-to/move-from-opentelemetry.md").read_text("utf-8")
+PAGE = (ROOT / "docs/opentelemetry/migration.md").read_text("utf-8")
 [BEFORE] = re.findall(r"(?ms)^```python\n(# shop.py\n.*?)^```$", PAGE)
 EDITS = re.findall(r"(?ms)^```diff\n(.*?)^```$", PAGE)
 
 
 @contextmanager
-def service(folder, command, **variables):
-    """Runs the service; gives its address and what arrives at the collector."""
+def service(folder, command, stop=signal.SIGTERM, **variables):
+    """Run the service, and yield its URL and the batches that the collector receives."""
     batches, port = [], free_port()
     with Receiver(batches.append) as receiver, (folder / "log").open("wb") as log:
         env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
@@ -39,7 +40,7 @@ def service(folder, command, **variables):
         try:
             retry(lambda: listens(port), server)
             yield f"http://127.0.0.1:{port}", batches
-            server.terminate()
+            server.send_signal(stop)
             server.wait(PATIENCE)
         finally:
             server.kill()
@@ -60,7 +61,9 @@ def test_without_a_change_of_the_code(distribution, tmp_path):
     (tmp_path / "shop.py").write_text(BEFORE, "utf-8")
     variables = {"OTEL_PYTHON_DISTRO": distribution} if distribution else {}
     command = ["opentelemetry-instrument", str(BIN / "uvicorn"), "shop:app"]
-    with service(tmp_path, command, **variables) as (url, batches):
+    # The SDK only flushes in `atexit`, which doesn't run when uvicorn re-raises SIGTERM.
+    stop = signal.SIGTERM if distribution else signal.SIGINT
+    with service(tmp_path, command, stop, **variables) as (url, batches):
         ask(f"{url}/order", b"")
         assert 'shop_orders_total{country="de"} 1.0' in ask(f"{url}/metrics/")
     assert "POST /order" in names(batches)

@@ -38,8 +38,6 @@ RUN_ELSEWHERE = {
     "docs/explanation/overlays.md",
     "docs/how-to/export-modbus.md",
     "docs/how-to/live-page.md",
-    "docs/how-to/metrics-of-workers.md",
-    "docs/how-to/move-from-opentelemetry.md",
     "docs/how-to/observe-a-beam-service.md",
     "docs/how-to/run-a-gateway.md",
     "docs/how-to/share-a-device.md",

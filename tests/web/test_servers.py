@@ -230,7 +230,7 @@ def test_prometheus_sees_what_was_served_by_workers_of_any_age(
 
 
 def test_the_program_of_the_guide(tmp_path: Path) -> None:
-    page = HERE.parents[1] / "docs" / "how-to" / "metrics-of-workers.md"
+    page = HERE.parents[1] / "docs" / "opentelemetry" / "multiprocess.md"
     for name, text in re.findall(
         r"(?ms)^```\w+\n# (shop\.\w+)\n(.*?)^```", page.read_text("utf-8")
     ):
