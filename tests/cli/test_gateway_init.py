@@ -89,7 +89,7 @@ def test_a_broker_that_the_gateway_would_refuse_is_refused(
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     """Silent ids on loopback cost little time."""
-    monkeypatch.setattr(identification, "_LEAST", 0.01)
+    monkeypatch.setattr(identification, "_MIN_SCAN_TIMEOUT_S", 0.01)
 
 
 @pytest.mark.parametrize("over", ["tcp", pytest.param("rtu+tcp", marks=pytest.mark.slow)])

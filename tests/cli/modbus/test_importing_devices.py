@@ -188,7 +188,7 @@ SOC = EVCC.replace("    power:", "    soc:")
         ("modbus.json", THINGSBOARD.replace("power", "frequency"), "it would be 50"),
         ("modbus.yaml", HOME_ASSISTANT, "with a scale 10 times smaller it would be 50"),
         ("node.yaml", ESPHOME, "with a scale 10 times smaller it would be 50"),
-        ("evcc.yaml", SOC, "is 500 %: a share is between 0 and 100 %"),
+        ("evcc.yaml", SOC, "is 500 %: a percentage is between 0 and 100 %"),
     ],
 )
 def test_devices_are_read_and_doubted_only_on_request(tmp_path, capsys, name, text, said):
@@ -242,7 +242,7 @@ def test_the_only_device_can_be_completed_as_its_comment_says(tmp_path, capsys):
     ("text", "said"),
     [
         ("[[inputs.cpu]]\n", "has no registers; name the file with"),
-        ("[[inputs.modbus]]\nslave_id = 1\n", "Telegraf reads no Modbus value by this file"),
+        ("[[inputs.modbus]]\nslave_id = 1\n", "Telegraf reads no Modbus values in this file"),
     ],
 )
 def test_a_configuration_without_registers_says_so(tmp_path, capsys, text, said):

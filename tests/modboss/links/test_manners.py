@@ -351,7 +351,7 @@ async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> N
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
         with pytest.raises(LinkLostError):
             await link.unit().read("holding_register", 1, 1)
-    with pytest.raises(ValueError, match="must be seconds, from 0"):
+    with pytest.raises(ValueError, match="must be finite and not negative"):
         Early(-1)
     with pytest.raises(ValueError, match="number"):
         WrongTransaction(number=-1)
