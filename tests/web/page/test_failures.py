@@ -48,7 +48,7 @@ def test_a_damaged_file_is_made_anew_though_nothing_is_written(tmp_path: Path) -
     history.file.write_bytes(b"no database" * 1000)
     routes = page_routes(history, dict)
 
-    assert b"page.sqlite was damaged, and begins anew" in get(routes, "latest").body
+    assert b"page.sqlite was corrupt and has been reset" in get(routes, "latest").body
     assert get(routes, "latest").status == 200
 
 
@@ -56,10 +56,10 @@ def test_a_full_disk_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     history = History(tmp_path / "page.sqlite")
     history.file.mkdir()  # SQLite can't open it, as on a disk without room for its log
     routes = page_routes(history, dict)
-    monkeypatch.setattr(database, "_FULL", 0)
+    monkeypatch.setattr(database, "_MIN_FREE_BYTES", 0)
     assert b"page.sqlite: unable to open database file" in get(routes, "latest").body
 
-    monkeypatch.setattr(database, "_FULL", 2**80)
+    monkeypatch.setattr(database, "_MIN_FREE_BYTES", 2**80)
     for name in READING:
         said = get(routes, name).body.decode()
         assert said == f"The live page is off: the disk of {tmp_path} is full\n"

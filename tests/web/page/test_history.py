@@ -22,8 +22,8 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from heliograph.otel.libraries.statement_spans import see_shortcuts_of_sqlite
 from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
-from heliograph.web.history.packing import outline_spans, pack_spans, whole_span
-from heliograph.web.history.pruning import DAY, HOUR, prune
+from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
+from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
 from tests.web.page.samples import NOW, log, span, worker
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
@@ -252,13 +252,13 @@ def test_failed_and_slow_traces_are_kept_for_longer(
         [log(name="usual", trace_id="t1"), log(name="of the failed", trace_id="t2")],
         worker(),
     )
-    at(monkeypatch, begin + HOUR + 1)
+    at(monkeypatch, begin + RETENTION_MS + 1)
     history.prune()
     assert sorted(names(history)) == ["failed", "slow"]
     assert [each["name"] for _, each in history.latest(0, MOST)["logs"]] == ["of the failed"]
     assert history.trace("t1") is None
 
-    at(monkeypatch, begin + DAY + 1)
+    at(monkeypatch, begin + FAILURE_RETENTION_MS + 1)
     history.prune()
     assert names(history) == []
     assert history.latest(0, MOST)["logs"] == []
@@ -296,13 +296,13 @@ def test_workers_take_turns_pruning(history: History, monkeypatch: pytest.Monkey
     begin = NOW // 1_000_000
     at(monkeypatch, begin)
     history.write([("t1", span("a"))], [], worker())
-    at(monkeypatch, begin + HOUR - 1000)
+    at(monkeypatch, begin + RETENTION_MS - 1000)
     history.prune(every=10)
-    at(monkeypatch, begin + HOUR + 1000)
+    at(monkeypatch, begin + RETENTION_MS + 1000)
     history.prune(every=10)
     assert names(history) == ["a"]
 
-    at(monkeypatch, begin + HOUR + 9001)
+    at(monkeypatch, begin + RETENTION_MS + 9001)
     history.prune(every=10)
     assert names(history) == []
 
@@ -440,7 +440,7 @@ def test_a_large_trace_is_read_without_work_for_the_garbage_collector() -> None:
     packed = pack_spans([span("a", attributes={"n": [1]}, events=[(NOW, "late", {})])])
     (outline,) = outline_spans(packed)
     assert not any(map(gc.is_tracked, outline.values()))
-    assert whole_span(outline)["events"] == [{"at": NOW, "name": "late", "attributes": {}}]
+    assert expand_outline(outline)["events"] == [{"at": NOW, "name": "late", "attributes": {}}]
 
 
 def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: History) -> None:

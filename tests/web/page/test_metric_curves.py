@@ -11,7 +11,7 @@ import pytest
 
 from heliograph import Telemetry, metrics
 from heliograph.web.history import History, Series
-from heliograph.web.history.metric_curves import Numbers
+from heliograph.web.history.metric_curves import MetricSampler
 from tests.web.page.samples import worker
 
 EVENT = "shop.order"
@@ -31,23 +31,23 @@ def order(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]]:
         yield lambda m, **tags: telemetry.execute(EVENT, {"m": m}, tags)
 
 
-def look(numbers: Numbers) -> dict[str, Series]:
+def snapshot(sampler: MetricSampler) -> dict[str, Series]:
     return {
-        name: each for each in numbers.look() if (name := each.data["name"]).startswith("shop.")
+        name: each for each in sampler.snapshot() if (name := each.data["name"]).startswith("shop.")
     }
 
 
 def test_curves_show_what_came_since_the_last_look(order: Callable[..., None]) -> None:
-    numbers = Numbers()
+    sampler = MetricSampler()
     order(0.5, country="no")
-    first = look(numbers)
+    first = snapshot(sampler)
     assert (first["shop.orders"].data["value"], first["shop.orders"].value) == (1, None)
     assert first["shop.load"].value == 0.5
     assert first["shop.size"].data["p50"] == pytest.approx(0.5, rel=0.1)
 
     for _ in range(9):
         order(4.0, country="no")
-    second = look(numbers)
+    second = snapshot(sampler)
     assert second["shop.orders"].data["value"] == 10
     rate = second["shop.orders"].value
     assert rate is not None
@@ -56,8 +56,8 @@ def test_curves_show_what_came_since_the_last_look(order: Callable[..., None]) -
     assert second["shop.time"].value == pytest.approx(2 + 0.95 * 3)
     assert second["shop.time"].data["count"] == 10
 
-    assert look(numbers)["shop.orders"].value == 0
-    assert look(numbers)["shop.time"].value is None
+    assert snapshot(sampler)["shop.orders"].value == 0
+    assert snapshot(sampler)["shop.time"].value is None
 
 
 def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -73,7 +73,7 @@ def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_pat
         monkeypatch.setattr("heliograph.web.history.metric_curves.attached", lambda: [one, two])
         for end in ("a", "b"):
             telemetry.execute(EVENT, {}, {"to": "/" * 390 + end})
-        found = [each for each in Numbers().look() if each.data["name"] == "shop.asked"]
+        found = [each for each in MetricSampler().snapshot() if each.data["name"] == "shop.asked"]
 
     history = History(tmp_path / "page.sqlite")
     history.write([], [], worker(), found)

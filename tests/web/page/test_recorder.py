@@ -95,7 +95,7 @@ def test_locked_database_never_blocks_and_drops_are_counted(
 ) -> None:
     buy(1)
     until(lambda: traces(history))
-    monkeypatch.setattr(recorder, "_QUEUE", 10)
+    monkeypatch.setattr(recorder, "_MAX_QUEUE_SIZE", 10)
     connection = sqlite3.connect(history.file, isolation_level=None)
     connection.execute("BEGIN IMMEDIATE")
     buy(2)
@@ -105,7 +105,7 @@ def test_locked_database_never_blocks_and_drops_are_counted(
     connection.execute("COMMIT")
     connection.close()
 
-    monkeypatch.setattr(recorder, "_QUEUE", 1000)
+    monkeypatch.setattr(recorder, "_MAX_QUEUE_SIZE", 1000)
     buy(3)
     until(lambda: history.latest(0, MOST)["workers"][0]["dropped"] == 20)
 
@@ -118,7 +118,7 @@ def test_a_damaged_file_is_made_anew(
     history.file.write_bytes(b"no database" * 1000)
     recording = Recorder(history)
     buy(1)
-    until(lambda: "The page misses data" in caplog.text)
+    until(lambda: "The live page is missing data" in caplog.text)
     buy(2)
 
     def made_anew() -> bool:
@@ -146,7 +146,7 @@ def test_page_requests_are_not_recorded(recording: Recorder, often: None) -> Non
             recording.ignore(uuid.uuid4().int)
 
     together(ask, ask, ask, ask)
-    assert len(recording._ignored) == recorder._IGNORED
+    assert len(recording._ignored) == recorder._MAX_IGNORED_TRACES
 
 
 @pytest.mark.medium

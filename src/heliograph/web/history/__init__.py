@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The last hour of a service: how it is written, kept and read."""
+"""Telemetry storage for the live page: recording, retention and queries over the last hour."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What requests that failed alike have in common, and others do not: a customer, a process."""
+"""Failure correlation: find attribute values, such as a customer, typical of failed requests."""
 
 from __future__ import annotations
 
@@ -8,46 +8,49 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import equal_failures
 from heliograph.web.history.outcomes import FAILED
-from heliograph.web.history.packing import outline_spans, whole_span
+from heliograph.web.history.packing import expand_outline, outline_spans
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable
 
-# All our choice: requests of each kind that are compared, the fewest that say anything, and how
-# much more often a value has to be among the failed ones.
-_COMPARED: Final = 100
-_FEWEST: Final = 3
-_MORE_OFTEN: Final = 0.4
-_SHOWN: Final = 3
-_LARGEST: Final = 65_536  # bytes of a request's last spans, compressed
-# Spans that are read of each kind; beyond them, no further request is compared.
-_SPANS: Final = 5000
-# They say that a request failed, and not why.
-_OUTCOMES: Final = frozenset({"error.type", "http.response.status_code", "http.status_code"})
+_MAX_COMPARED_REQUESTS: Final = 100  # per group (failed and successful)
+_MIN_SAMPLE_SIZE: Final = 3
+# A value is reported if its frequency among failed requests exceeds that among the others by this.
+_MIN_FREQUENCY_GAP: Final = 0.4
+_MAX_RESULTS: Final = 3
+_MAX_CHUNK_BYTES: Final = 65_536  # larger compressed chunks of spans are skipped
+_MAX_SPANS_READ: Final = 5000  # per group
+# These attributes indicate that a request failed, but not why.
+_OUTCOME_ATTRIBUTES: Final = frozenset(
+    {"error.type", "http.response.status_code", "http.status_code"}
+)
 
 
 def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, Any]]:
-    """Return values that most requests with a trace's failure have, and few others of its name.
+    """Return the values that distinguish requests with this trace's failure from successful ones.
 
-    `failed` says how many of `all_failed` have it, and `others` how many of `all_others`.
+    Only requests with the same name are compared. A value occurs in `failed` out of `all_failed`
+    failed requests, and in `others` out of `all_others` successful ones.
     """
     names = connection.execute("SELECT name FROM trace WHERE id = ?", (trace_id,)).fetchone() or ()
-    alike = [each for each, name, _ in equal_failures(connection, trace_id) if name in names]
-    if len(alike) < _FEWEST:
+    same_failure = [each for each, name, _ in equal_failures(connection, trace_id) if name in names]
+    if len(same_failure) < _MIN_SAMPLE_SIZE:
         return []
-    well = connection.execute(
+    successful = connection.execute(
         f"SELECT id FROM trace WHERE name = ? AND NOT {FAILED} ORDER BY changed DESC LIMIT ?",
-        (*names, _COMPARED),
+        (*names, _MAX_COMPARED_REQUESTS),
     ).fetchall()
-    failed, all_failed = _values(connection, alike[:_COMPARED])
-    others, all_others = _values(connection, (each for (each,) in well if each not in alike))
-    if min(all_failed, all_others) < _FEWEST:
+    failed, all_failed = _count_values(connection, same_failure[:_MAX_COMPARED_REQUESTS])
+    others, all_others = _count_values(
+        connection, (each for (each,) in successful if each not in same_failure)
+    )
+    if min(all_failed, all_others) < _MIN_SAMPLE_SIZE:
         return []
-    more = {
+    gaps = {
         each: count / all_failed - others[each] / all_others
         for each, count in failed.items()
-        if count >= _FEWEST
+        if count >= _MIN_SAMPLE_SIZE
     }
     return [
         {
@@ -58,35 +61,35 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
             "others": others[each],
             "all_others": all_others,
         }
-        for each in sorted(more, key=lambda each: -more[each])[:_SHOWN]
-        if more[each] >= _MORE_OFTEN
+        for each in sorted(gaps, key=lambda each: -gaps[each])[:_MAX_RESULTS]
+        if gaps[each] >= _MIN_FREQUENCY_GAP
     ]
 
 
-def _values(
+def _count_values(
     connection: sqlite3.Connection, traces: Iterable[str]
 ) -> tuple[Counter[tuple[str, Any]], int]:
-    """Count the attributes of requests and the processes that answered them; and the requests."""
-    found: Counter[tuple[str, Any]] = Counter()
+    """Count the attribute values and processes of requests, and the number of requests read."""
+    counts: Counter[tuple[str, Any]] = Counter()
     requests = read = 0
     for trace_id in traces:
-        if read >= _SPANS and requests >= _FEWEST:
+        if read >= _MAX_SPANS_READ and requests >= _MIN_SAMPLE_SIZE:
             break
-        # A request's own span ends last, so it is in the last part.
+        # The request's root span ends last, so it is in the last chunk.
         for (data,) in connection.execute(
             "SELECT data FROM spans WHERE trace = ? AND length(data) < ? ORDER BY id DESC LIMIT 1",
-            (trace_id, _LARGEST),
+            (trace_id, _MAX_CHUNK_BYTES),
         ):
             spans = list(outline_spans(data))
             known = {each["id"] for each in spans}
-            heads = [whole_span(each) for each in spans if each["parent"] not in known]
-            values = {("process", each["from"]) for each in heads}
-            for each in heads:
+            roots = [expand_outline(each) for each in spans if each["parent"] not in known]
+            values = {("process", each["from"]) for each in roots}
+            for each in roots:
                 values |= {
                     (key, value)
                     for key, value in each["attributes"].items()
-                    if key not in _OUTCOMES and isinstance(value, str | int | float)
+                    if key not in _OUTCOME_ATTRIBUTES and isinstance(value, str | int | float)
                 }
-            found.update(values)
+            counts.update(values)
             requests, read = requests + 1, read + len(spans)
-    return found, requests
+    return counts, requests

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The file that all workers of a service share: an SQLite database with a write-ahead log.
+"""The SQLite database that all workers of a service share: schema, connections and fork safety.
 
-A connection is opened for each use and closed again. SQLite keeps locks by process, and a child of
-a fork inherits what its parent's connections say of them: it would wait for ever, or delete the log
-that others write to. So a fork waits until no connection is open; nothing else does.
+Each operation opens its own connection. SQLite tracks locks per process, so a forked child that
+inherited an open connection could block forever, or delete the write-ahead log while others are
+writing to it. A fork therefore waits until all connections are closed.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-# Seconds that a thread waits for other workers; requests of the service never do.
-_PATIENCE: Final = 5.0
-# Seconds that a fork waits for connections of this process to be closed.
-_FORK: Final = 3.0
-# Bytes of the write-ahead log that stay when all of it is in the database.
-_LOG: Final = 4 * 2**20
-# Free bytes below which a failure is put down to the disk.
-_FULL: Final = 2**20
-_TABLES: Final = """
+# How long to wait for another worker's lock. The application's own requests never wait for it.
+_BUSY_TIMEOUT_S: Final = 5.0
+# How long a fork waits for this process's connections to close.
+_FORK_TIMEOUT_S: Final = 3.0
+# The write-ahead log is truncated to this size after a checkpoint.
+_JOURNAL_SIZE_LIMIT_BYTES: Final = 4 * 2**20
+# With less free space than this, an error is reported as a full disk.
+_MIN_FREE_BYTES: Final = 2**20
+_BASE_SCHEMA: Final = """
 CREATE TABLE state (run TEXT NOT NULL, number INTEGER NOT NULL, pruned INTEGER NOT NULL);
 INSERT INTO state VALUES (lower(hex(randomblob(4))), 0, 0);
 CREATE TABLE trace (
@@ -65,11 +65,11 @@ CREATE TABLE worker (
     ended INTEGER NOT NULL, taken INTEGER NOT NULL, dropped INTEGER NOT NULL
 ) WITHOUT ROWID;
 """
-FILE_NAME: Final = f"page-{zlib.crc32(_TABLES.encode()):08x}.sqlite"
-"""Says which tables it has: during a rolling update, old and new workers write to their own."""
-# What came later. Workers of earlier releases share the file, and know nothing of it.
-# A table with other columns needs a name that no file has yet; `outcome` is taken.
-_ADDED: Final = """
+FILE_NAME: Final = f"page-{zlib.crc32(_BASE_SCHEMA.encode()):08x}.sqlite"
+"""Includes a checksum of the schema, so that incompatible workers use separate files."""
+# Tables added after the first release. Older workers share the file and ignore them.
+# Changing a table's columns requires a name that no existing file uses; `outcome` is taken.
+_ADDED_SCHEMA: Final = """
 CREATE TABLE IF NOT EXISTS request_field (
     trace TEXT NOT NULL, name TEXT NOT NULL, value TEXT NOT NULL, PRIMARY KEY (trace, name)
 ) WITHOUT ROWID;
@@ -101,64 +101,64 @@ CREATE INDEX IF NOT EXISTS verdict_calls ON verdict (weight) WHERE weight < 0;
 CREATE TRIGGER IF NOT EXISTS forget_verdict AFTER DELETE ON trace
     BEGIN DELETE FROM verdict WHERE trace = old.id; END;
 """
-_LATEST: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'verdict'"
+_HAS_LATEST_SCHEMA: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'verdict'"
 
 
 @contextmanager
 def connected(file: Path, pages: int = 0) -> Iterator[sqlite3.Connection]:
-    """Open the database, and make it if there is none.
+    """Open the database, creating it if necessary.
 
-    The file may have so many pages; 0 is for a connection that only reads.
+    `pages` is the maximum size of the file in pages. Pass 0 for a connection that only reads.
     """
-    with _gate.open():
-        # Not by `sqlite3.connect`, which OpenTelemetry may observe: each span that is written would
-        # make the next ones, without an end.
-        connection = sqlite3.Connection(file, timeout=_PATIENCE, isolation_level=None)
+    with _fork_gate.open():
+        # Avoid `sqlite3.connect`, which OpenTelemetry may have instrumented. Writing a span would
+        # then create more spans, in an endless loop.
+        connection = sqlite3.Connection(file, timeout=_BUSY_TIMEOUT_S, isolation_level=None)
         try:
-            # Without waiting for the disk: after a power cut the file may be damaged, and is then
-            # made anew. It holds an hour.
+            # Skip fsync. A power failure may corrupt the file, but it only holds recent telemetry
+            # and is then recreated.
             connection.execute("PRAGMA synchronous = OFF")
             if pages:
                 connection.execute(f"PRAGMA max_page_count = {pages}")
-                connection.execute(f"PRAGMA journal_size_limit = {_LOG}")
-            if not connection.execute(_LATEST).fetchone()[0]:
-                _make(connection, file)
+                connection.execute(f"PRAGMA journal_size_limit = {_JOURNAL_SIZE_LIMIT_BYTES}")
+            if not connection.execute(_HAS_LATEST_SCHEMA).fetchone()[0]:
+                _create_schema(connection, file)
             yield connection
         finally:
             connection.close()
 
 
-def _make(connection: sqlite3.Connection, file: Path) -> None:
-    # WAL maps a file into memory.
+def _create_schema(connection: sqlite3.Connection, file: Path) -> None:
+    # WAL mode maps a file into memory, which risks SIGBUS on a full copy-on-write file system.
     connection.execute(f"PRAGMA journal_mode = {'WAL' if keeps_room(file) else 'TRUNCATE'}")
-    with suppress(sqlite3.OperationalError):  # another worker has made it, or an earlier release
-        connection.executescript(f"BEGIN IMMEDIATE; {_TABLES} COMMIT;")
+    with suppress(sqlite3.OperationalError):  # already created by another worker or release
+        connection.executescript(f"BEGIN IMMEDIATE; {_BASE_SCHEMA} COMMIT;")
     if connection.in_transaction:
         connection.execute("ROLLBACK")
-    connection.executescript(f"BEGIN IMMEDIATE; {_ADDED} COMMIT;")
+    connection.executescript(f"BEGIN IMMEDIATE; {_ADDED_SCHEMA} COMMIT;")
 
 
 def recover(file: Path, error: Exception) -> str:
-    """Return why the database has failed. Delete it if it is damaged, as after a power cut."""
+    """Describe a database error, and delete the file if it is corrupt (after a power failure)."""
     with suppress(OSError):
         if type(error) is sqlite3.DatabaseError:
             for end in ("", "-wal", "-shm"):
                 file.with_name(file.name + end).unlink(missing_ok=True)
-            return f"{file} was damaged, and begins anew"
+            return f"{file} was corrupt and has been reset"
         # SQLite reports a full disk in several ways, such as "disk I/O error".
-        if shutil.disk_usage(file.parent).free < _FULL:
+        if shutil.disk_usage(file.parent).free < _MIN_FREE_BYTES:
             return f"the disk of {file.parent} is full"
     return f"{file}: {error}"
 
 
-class _Gate:
-    """Lets forks wait for connections, and connections for forks."""
+class _ForkGate:
+    """Mutual exclusion between forks and open connections."""
 
     def __init__(self) -> None:
         self.restart()
 
     def restart(self) -> None:
-        """Begin anew in the child of a fork: the parent's lock may be held by a thread there."""
+        """Reset the state in a forked child, which may have inherited a held lock."""
         self._changed = threading.Condition()
         self._open = 0
         self._forking = False
@@ -166,7 +166,7 @@ class _Gate:
     @contextmanager
     def open(self) -> Iterator[None]:
         with self._changed:
-            self._changed.wait_for(lambda: not self._forking, _FORK)
+            self._changed.wait_for(lambda: not self._forking, _FORK_TIMEOUT_S)
             self._open += 1
         try:
             yield
@@ -177,7 +177,7 @@ class _Gate:
 
     def before(self) -> None:
         with self._changed:
-            self._changed.wait_for(lambda: not self._open, _FORK)
+            self._changed.wait_for(lambda: not self._open, _FORK_TIMEOUT_S)
             self._forking = True
 
     def after(self) -> None:
@@ -186,9 +186,11 @@ class _Gate:
             self._changed.notify_all()
 
 
-_gate: Final = _Gate()
+_fork_gate: Final = _ForkGate()
 
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
     os.register_at_fork(
-        before=_gate.before, after_in_parent=_gate.after, after_in_child=_gate.restart
+        before=_fork_gate.before,
+        after_in_parent=_fork_gate.after,
+        after_in_child=_fork_gate.restart,
     )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What was asked for and went wrong in the last hour, in a few lines: equal failures are one."""
+"""Error grouping and per-route statistics for the overview of the last hour."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.outcomes import COUNTS, FAILED
+from heliograph.web.history.outcomes import FAILED, IS_REQUEST
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.panels.stack_traces import failed_place, has_own_frames
 
@@ -15,102 +15,110 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Mapping
 
-_HOUR: Final = 3_600_000
-_MINUTE: Final = 60_000
-# Our choice: traces that are looked at, and lines that are made of them.
-MOST: Final = 3000
-_LINES: Final = 20
+_MS_PER_HOUR: Final = 3_600_000
+_MS_PER_MINUTE: Final = 60_000
+# Only the most recent failed or slow traces are grouped.
+_MAX_TRACES: Final = 3000
+_MAX_ROWS: Final = 20
 _STACKTRACE: Final = "exception.stacktrace"
-DIFFERENT: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
-"""Numbers and ids, which differ between equal failures."""
-_STATUS: Final = re.compile(r"[45]\d\d")
-# A request was only slow, went well in spite of an error, or failed.
-_SLOW, _HANDLED, _FAILED = range(3)
-_HOW: Final = f"(errors > 0) + {FAILED}"
-_KEPT: Final = f"""
-SELECT id, name, failure, {_HOW}, end - start, start / 1000000, reason, place
-FROM (SELECT * FROM trace WHERE kept AND changed > ? ORDER BY changed DESC LIMIT {MOST}) AS latest
+_IDS: Final = re.compile(r"\b[0-9a-f-]*\d[0-9a-f-]*\b", re.IGNORECASE)
+"""Matches numbers and IDs, which vary between occurrences of the same failure."""
+_HTTP_ERROR_STATUS: Final = re.compile(r"[45]\d\d")
+# A retained request was slow, succeeded despite an error, or failed. The SQL below computes which.
+_OUTCOME_SLOW, _OUTCOME_HANDLED, _OUTCOME_FAILED = range(3)
+_OUTCOME: Final = f"(errors > 0) + {FAILED}"
+_SELECT_RETAINED: Final = f"""
+SELECT id, name, failure, {_OUTCOME}, end - start, start / 1000000, reason, place
+FROM (SELECT * FROM trace WHERE kept AND changed > ?
+    ORDER BY changed DESC LIMIT {_MAX_TRACES}) AS latest
 LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
 
 
 def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str] | None:
-    """Return what equal failures share, and the failed line's place; None without a stack trace.
+    """Return a failure's fingerprint and source location, or None if it has no stack trace.
 
-    Equal failures have one exception and one innermost own function, whatever their message.
+    The fingerprint consists of the exception type and the innermost application function. It
+    ignores the message.
     """
-    told = [
+    exceptions = [
         (event["attributes"], is_request(each))
         for each in spans
         for event in each["events"]
         if failure.startswith(f"{event['attributes'].get('exception.type')}: ")
     ]
-    own = (raised for raised, _ in told if has_own_frames(str(raised.get(_STACKTRACE))))
+    own = (raised for raised, _ in exceptions if has_own_frames(str(raised.get(_STACKTRACE))))
     # An application that is installed as a package looks like a library.
-    whole = (raised for raised, of_request in told if of_request)
-    return next(filter(None, map(cause_in, chain(own, whole))), None)
+    on_request_span = (raised for raised, of_request in exceptions if of_request)
+    return next(filter(None, map(cause_in, chain(own, on_request_span))), None)
 
 
 def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
-    """Return the same as `cause_of`, from the attributes of one exception."""
+    """Return the fingerprint and source location from the attributes of one exception."""
     found = failed_place(str(raised.get(_STACKTRACE, "")))
     if found is None:
         return None
     file, line, function = found
-    folder, slash, name = file.rpartition("/")  # the folder may be that of a release
-    reason = f"{raised['exception.type']} in {function} ({DIFFERENT.sub('#', folder)}{slash}{name})"
+    directory, slash, name = file.rpartition("/")  # the directory may contain a release number
+    reason = f"{raised['exception.type']} in {function} ({_IDS.sub('#', directory)}{slash}{name})"
     return reason[:200], f"{file}:{line} in {function}"[:200]
 
 
 def without_numbers(failure: str) -> str:
-    """Return a failure without its numbers and ids. An HTTP status stays: 404 is not 503."""
-    return failure if _STATUS.fullmatch(failure) else DIFFERENT.sub("#", failure)
+    """Mask the numbers and IDs in a failure. A bare HTTP status is kept, because 404 is not 503."""
+    return failure if _HTTP_ERROR_STATUS.fullmatch(failure) else _IDS.sub("#", failure)
 
 
-def _key(name: str, failure: str, how: int, reason: str | None) -> tuple[object, ...]:
-    """Return what equal troubles share: without a stack trace, the route and the message."""
-    return (reason, how) if how != _SLOW and reason else (name, without_numbers(failure), how)
+def _group_key(name: str, failure: str, outcome: int, reason: str | None) -> tuple[object, ...]:
+    """Return the grouping key: the fingerprint if there is one, otherwise route and message."""
+    return (
+        (reason, outcome)
+        if outcome != _OUTCOME_SLOW and reason
+        else (name, without_numbers(failure), outcome)
+    )
 
 
 def equal_failures(connection: sqlite3.Connection, trace_id: str) -> list[tuple[str, str, int]]:
-    """Return id, name and time of the kept requests that failed as this one, the newest first."""
+    """Return the ID, name and time of stored requests with the same failure, newest first."""
     own = connection.execute(
-        f"SELECT name, failure, {_HOW}, reason FROM trace LEFT JOIN cause ON cause.trace = id"
+        f"SELECT name, failure, {_OUTCOME}, reason FROM trace LEFT JOIN cause ON cause.trace = id"
         " WHERE id = ?",
         (trace_id,),
     ).fetchone()
-    key = own and _key(*own)
+    key = own and _group_key(*own)
     return [
         (other, name, at)
-        for other, name, failure, how, _, at, reason, _ in connection.execute(_KEPT, (0,))
-        if _key(name, failure, how, reason) == key
+        for other, name, failure, outcome, _, at, reason, _ in connection.execute(
+            _SELECT_RETAINED, (0,)
+        )
+        if _group_key(name, failure, outcome, reason) == key
     ]
 
 
 def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
-    """Count the traces of each minute, and group the failed and slow ones.
+    """Count traces per minute, and group the failed and slow ones.
 
-    `minutes` has the minute's number since 1970, its traces, and how many of them failed.
-    `troubles` has the most frequent ones first, each with its latest trace and its number of
-    routes. `handled` ones are errors within requests that went well.
+    Each row of `minutes` holds the minute since the Unix epoch, the trace count and the failure
+    count. `troubles` lists the groups, failures first and then by frequency, each with its latest
+    trace and its number of routes. `handled` marks errors inside requests that succeeded.
     """
     minutes = connection.execute(
-        f"SELECT changed / {_MINUTE}, count(*), sum({FAILED}) FROM trace"
-        f" WHERE changed > ? AND {COUNTS} GROUP BY 1 ORDER BY 1",
-        (now - _HOUR,),
+        f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"
+        f" WHERE changed > ? AND {IS_REQUEST} GROUP BY 1 ORDER BY 1",
+        (now - _MS_PER_HOUR,),
     ).fetchall()
-    rows = connection.execute(_KEPT, (now - _HOUR,))
+    rows = connection.execute(_SELECT_RETAINED, (now - _MS_PER_HOUR,))
     troubles: dict[tuple[object, ...], dict[str, Any]] = {}
     names: dict[str, set[str]] = {}
-    for trace_id, name, failure, how, took, at, reason, place in rows:
+    for trace_id, name, failure, outcome, took, at, reason, place in rows:
         known = troubles.setdefault(
-            _key(name, failure, how, reason),
+            _group_key(name, failure, outcome, reason),
             {
                 "trace": trace_id,
                 "name": name,
                 "failure": failure,
                 "place": place or "",
-                "failed": how == _FAILED,
-                "handled": how == _HANDLED,
+                "failed": outcome == _OUTCOME_FAILED,
+                "handled": outcome == _OUTCOME_HANDLED,
                 "count": 0,
                 "at": at,
                 "took": 0,
@@ -121,13 +129,14 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
         known["count"] += 1
         known["took"] = max(known["took"], took)
     ordered = sorted(troubles.values(), key=lambda each: (not each["failed"], -each["count"]))
-    return {"minutes": minutes, "troubles": ordered[:_LINES]}
+    return {"minutes": minutes, "troubles": ordered[:_MAX_ROWS]}
 
 
-def is_unknown_address(name: str, about: str) -> bool:
-    """Whether a request got a 404 and has no route: its name is the method, or the path itself.
+def is_unmatched_route(name: str, about: str) -> bool:
+    """Return whether a request matched no route: a 404 named after just its method or raw path.
 
-    Starlette answers 307 without a route if an address lacks its last slash, as the page's may.
+    A 307 without a route also counts. Starlette sends it when a URL, such as that of the live
+    page, lacks its trailing slash.
     """
     path, _, status = about.rpartition(" ")
     method, _, route = name.partition(" ")
@@ -135,19 +144,19 @@ def is_unknown_address(name: str, about: str) -> bool:
 
 
 def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
-    """Count the requests of each name, the most frequent first, without unknown addresses.
+    """Return statistics per route, busiest first, omitting requests that matched no route.
 
-    `under` is the time in nanoseconds that 95 of 100 take at most; `slowest` is a trace.
+    `under` is the p95 latency in nanoseconds, and `slowest` is a trace ID.
     """
     found: dict[str, list[tuple[int, int, str]]] = {}
     known: set[str] = set()
     for name, about, took, failed, trace_id in connection.execute(
         f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
-        f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {COUNTS}",
-        (now - _HOUR,),
+        f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {IS_REQUEST}",
+        (now - _MS_PER_HOUR,),
     ):
         found.setdefault(name, []).append((took, failed, trace_id))
-        if name not in known and not is_unknown_address(name, about):
+        if name not in known and not is_unmatched_route(name, about):
             known.add(name)
     ordered = sorted(((name, found[name]) for name in known), key=lambda each: -len(each[1]))
     return [
@@ -158,5 +167,5 @@ def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
             "under": sorted(requests)[-(len(requests) // 20) - 1][0],
             "slowest": max(requests)[2],
         }
-        for name, requests in ordered[:_LINES]
+        for name, requests in ordered[:_MAX_ROWS]
     ]

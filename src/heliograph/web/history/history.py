@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a service did in the last hour: written by each worker, read by whichever answers.
+"""The trace, log and metric store behind the live page. Every worker writes to it and can query it.
 
-Spans of a trace are packed together, since they are read together. What a list shows of a trace is
-beside them. Each change has a number, the time in milliseconds or a little more: a page asks for
-what has changed since the last one it has seen.
+The spans of a trace are stored together because they are read together, and a summary row per
+trace serves the lists. Each write gets an increasing change number, which is the time in
+milliseconds or slightly more. The page polls for changes after the last number it has seen.
 """
 
 from __future__ import annotations
@@ -32,20 +32,20 @@ from heliograph.web.history.mounted_routes import MountedRoutes
 from heliograph.web.history.outcomes import (
     FAILED,
     STATUS,
-    about_request,
-    failed_if_unanswered,
+    describe_request,
+    mark_aborted_request,
     put_outcomes,
 )
 from heliograph.web.history.packing import (
     as_json,
+    expand_outline,
     outline_spans,
     pack_log,
     pack_spans,
     unpack_log,
-    whole_span,
 )
 from heliograph.web.history.pruning import prune
-from heliograph.web.history.request_fields import choices, fields_of, is_request, narrow
+from heliograph.web.history.request_fields import apply_filter, choices, fields_of, is_request
 from heliograph.web.history.search import search
 from heliograph.web.panels import display_data as shapes
 
@@ -56,23 +56,24 @@ if TYPE_CHECKING:
     from heliograph.web.history.worker import Worker
 
 
-_ALL: Final[Mapping[str, str]] = {}
-_PAGE: Final = 4096
-_LEAST_PAGES: Final = 256
-# Whether the added spans have the first one of the trace, as far as that is known.
-_FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"
-# The exception that ended a request is its failure, whatever else went wrong before or comes later.
+_NO_FILTER: Final[Mapping[str, str]] = {}
+_PAGE_SIZE_BYTES: Final = 4096
+_MIN_PAGES: Final = 256
+# SQL: whether the new spans include the trace's first span, judging by the spans seen so far.
+_IS_FIRST: Final = "excluded.rooted > rooted OR excluded.rooted = rooted AND excluded.start < start"
+# An exception that ended the request takes precedence over any earlier or later error.
 _PUT_TRACE: Final = f"""
 INSERT INTO trace VALUES (:id, :changed, :start, :end, :rooted, :name, :sender, :errors, :retries,
     :count, :errors > 0 OR :end - :start >= :slow, :about, :failure)
 ON CONFLICT (id) DO UPDATE SET
     changed = excluded.changed,
-    name = CASE WHEN {_FIRST} THEN excluded.name ELSE name END,
-    sender = CASE WHEN {_FIRST} THEN excluded.sender ELSE sender END,
-    about = CASE WHEN {_FIRST} THEN excluded.about ELSE about END,
+    name = CASE WHEN {_IS_FIRST} THEN excluded.name ELSE name END,
+    sender = CASE WHEN {_IS_FIRST} THEN excluded.sender ELSE sender END,
+    about = CASE WHEN {_IS_FIRST} THEN excluded.about ELSE about END,
     failure = CASE
-        WHEN :raised AND ({_FIRST}) AND instr(failure, excluded.failure) != 1 THEN excluded.failure
-        WHEN NOT ({_FIRST})
+        WHEN :raised AND ({_IS_FIRST}) AND instr(failure, excluded.failure) != 1
+            THEN excluded.failure
+        WHEN NOT ({_IS_FIRST})
             AND EXISTS (SELECT 1 FROM verdict JOIN cause USING (trace)
                 WHERE trace = :id AND failed AND weight >= 0)
             THEN failure
@@ -86,14 +87,14 @@ ON CONFLICT (id) DO UPDATE SET
     count = count + excluded.count,
     kept = kept OR excluded.kept OR max(end, excluded.end) - min(start, excluded.start) >= :slow
 """
-# A trace shows one of its failures, and has the cause of that one.
+# A trace displays one of its failures. Only store the cause that belongs to that failure.
 _PUT_CAUSE: Final = (
     "INSERT OR REPLACE INTO cause SELECT id, ?, ? FROM trace WHERE id = ? AND failure = ?"
 )
-_ERROR: Final = 17  # the least severity of an error's log record
-# Failed traces that have more spans than the page shows. Our choice: one of more than 50,000 takes
-# its memory only if it is opened.
-_LARGE: Final = (
+_ERROR_SEVERITY: Final = 17  # OpenTelemetry's lowest severity number for errors
+# Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
+# excluded, so that they are only loaded into memory if someone opens them.
+_SELECT_LARGE_TRACES: Final = (
     "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
 )
 _PUT_SERIES: Final = """
@@ -102,23 +103,23 @@ ON CONFLICT (key) DO UPDATE SET changed = excluded.changed, data = excluded.data
     WHERE data != excluded.data
 """
 _PUT_SAMPLE: Final = "INSERT OR REPLACE INTO sample SELECT id, ?, ? FROM series WHERE key = ?"
-_WORKER: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
-_LISTED: Final = (
+_WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
+_SUMMARY_COLUMNS: Final = (
     "id, changed, start, end, name, sender, errors, retries, count, kept, about, failure, fields"
 )
-_LISTED_TRACES: Final = f"""
-SELECT {_LISTED}, errors > 0 AND NOT {FAILED} FROM (SELECT *, (
+_SELECT_SUMMARIES: Final = f"""
+SELECT {_SUMMARY_COLUMNS}, errors > 0 AND NOT {FAILED} FROM (SELECT *, (
     SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id
 ) AS fields FROM trace)"""
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """A series at a time.
+    """A snapshot of one time series.
 
     Attributes:
-        data: What the panel of metrics shows of it.
-        value: The point of its curve, if there is one.
+        data: The values that the metrics panel displays.
+        value: The next point of the series' chart, if any.
     """
 
     data: Mapping[str, Any]
@@ -126,17 +127,17 @@ class Series:
 
 
 class History:
-    """The database of a service.
+    """The telemetry database of a service.
 
     Args:
-        file: Where it is; or what returns that, when it is needed.
-        secrets: What is left out.
-        slow: Seconds from which a trace counts as slow.
-        size: Bytes that it may have.
-        fields: Further attributes by which requests can be chosen.
+        file: The path of the database, or a function that returns it on demand.
+        secrets: Redacts data before it is stored.
+        slow: The duration in seconds at which a trace counts as slow.
+        size: The maximum size of the file in bytes.
+        fields: Additional attributes by which requests can be filtered.
 
     Attributes:
-        trouble: Why this process could not write its latest batch; empty if it could.
+        trouble: Why this process's last write failed, or an empty string if it succeeded.
     """
 
     slow: float
@@ -157,25 +158,25 @@ class History:
         self._file = file
         self._secrets = secrets or Secrets()
         self.slow = slow
-        self.pages: int = max(_LEAST_PAGES, size // _PAGE)
+        self.pages: int = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
 
     @property
     def file(self) -> Path:
-        """Where it is.
+        """The path of the database.
 
         Raises:
-            FolderError: It has no place in which the workers could share it.
+            FolderError: There is no usable directory that the workers can share.
         """
         return self._file() if callable(self._file) else self._file
 
     def recover(self, error: Exception) -> str:
-        """Return the cause of an error of this history. A damaged file is made anew."""
+        """Describe an error that this object raised, and reset the database if it is corrupt."""
         try:
             return recover(self.file, error)
         except FolderError as cause:
             return str(cause)
 
-    # -- For those that write ---------------------------------------------------------------------
+    # -- Writing ----------------------------------------------------------------------------------
 
     def write(
         self,
@@ -184,38 +185,38 @@ class History:
         worker: Worker,
         numbers: Iterable[Series] = (),
     ) -> None:
-        """Add what `panels.display_data` has made: spans with their traces' ids, and log records.
+        """Redact and store a batch of data in the format of `panels.display_data`.
 
         Args:
-            spans: The spans.
+            spans: Pairs of a trace ID and a span.
             logs: The log records.
-            worker: Which process writes.
-            numbers: The present numbers of its metrics.
+            worker: The process that is writing.
+            numbers: Snapshots of the worker's metrics.
 
         Raises:
-            sqlite3.Error: It can't be written; nothing of it is.
+            sqlite3.Error: The write failed and was rolled back.
         """
-        clean = self._secrets.cleaned
+        redact = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in spans:
-            made = failed_if_unanswered(self._routes.named(clean(span)), self.slow)
-            by_trace.setdefault(trace_id, []).append(made)
+            prepared = mark_aborted_request(self._routes.named(redact(span)), self.slow)
+            by_trace.setdefault(trace_id, []).append(prepared)
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
         fields = [
             (trace_id, *field)
             for trace_id, found in by_trace.items()
             for field in fields_of(found, self._fields).items()
         ]
-        summaries = [_summary(*each) for each in by_trace.items()]
+        summaries = [_summarize(*each) for each in by_trace.items()]
         causes = [
             (*cause, each["id"], each["failure"])
             for each in summaries
             if each["failure"] and (cause := cause_of(by_trace[each["id"]], each["failure"]))
         ]
-        lines = [(each["severity"], each["trace"], pack_log(each)) for each in map(clean, logs)]
-        curves = [(clean(each.data), each.value) for each in numbers]
+        lines = [(each["severity"], each["trace"], pack_log(each)) for each in map(redact, logs)]
+        snapshots = [(redact(each.data), each.value) for each in numbers]
         now = time.time_ns() // 1_000_000
-        with connected(self.file, self.pages) as connection, _Writing(connection):
+        with connected(self.file, self.pages) as connection, _WriteTransaction(connection):
             connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
             ((changed,),) = connection.execute("SELECT number FROM state")
             common = {"changed": changed, "slow": int(self.slow * 1e9)}
@@ -228,7 +229,7 @@ class History:
                 f"INSERT INTO log (changed, severity, trace, data) VALUES ({changed}, ?, ?, ?)",
                 lines,
             )
-            for data, value in curves:
+            for data, value in snapshots:
                 key = shapes.series_key(data)
                 connection.execute(_PUT_SERIES, (key, changed, data["name"], as_json(data)))
                 connection.execute(_PUT_SAMPLE, (now, value, key))
@@ -245,34 +246,36 @@ class History:
                 ),
             )
             count_requests(connection, worker, by_trace, now)
-            # After the counting: what a deploy counts must not depend on when a log record comes.
-            troubled = {each["id"] for each in summaries if each["errors"]}
-            troubled.update(trace for severity, trace, _ in lines if trace and severity >= _ERROR)
-            for trace_id in troubled:
-                _take_logged_cause(connection, trace_id)
-            large = connection.execute(_LARGE, (changed,)).fetchall()
+            # This comes last so that a deploy's counts don't depend on when a log record arrives.
+            with_errors = {each["id"] for each in summaries if each["errors"]}
+            with_errors.update(
+                trace for severity, trace, _ in lines if trace and severity >= _ERROR_SEVERITY
+            )
+            for trace_id in with_errors:
+                _adopt_logged_cause(connection, trace_id)
+            large = connection.execute(_SELECT_LARGE_TRACES, (changed,)).fetchall()
         for trace_id, count in large:
             if any(map(is_request, by_trace[trace_id])):
-                self._fold(trace_id, count)
+                self._cache_collapsed_trace(trace_id, count)
 
-    def _fold(self, trace_id: str, count: int) -> None:
-        """Keep what the page shows of a large request that has ended, so that it opens at once."""
-        # If that fails, `trace` reads all spans.
+    def _cache_collapsed_trace(self, trace_id: str, count: int) -> None:
+        """Cache the collapsed view of a large, finished request so that it opens quickly."""
+        # Without the cache, `trace` falls back to reading all spans.
         with suppress(sqlite3.Error), connected(self.file, self.pages) as connection:
             connection.execute(
                 "INSERT OR REPLACE INTO folded SELECT id, count, ? FROM trace"
                 " WHERE id = ? AND count = ?",
-                (as_json(_shown(connection, trace_id)), trace_id, count),
+                (as_json(_load_for_display(connection, trace_id)), trace_id, count),
             )
 
     def prune(self, every: float = 0.0) -> None:
-        """Forget what is too old or too much, unless a worker has done so a moment ago.
+        """Delete data that exceeds the retention time or the size limit.
 
         Args:
-            every: How many seconds ago that may be.
+            every: Do nothing if any worker has pruned within this many seconds.
 
         Raises:
-            sqlite3.Error: It can't be written.
+            sqlite3.Error: The database can't be written.
         """
         now = time.time_ns() // 1_000_000
         with connected(self.file, self.pages) as connection:
@@ -283,24 +286,25 @@ class History:
             if turn.rowcount:
                 prune(connection, now, self.pages)
 
-    # -- For the page -----------------------------------------------------------------------------
+    # -- Queries ----------------------------------------------------------------------------------
 
     def latest(
-        self, since: int, most: Mapping[str, int], only: Mapping[str, str] = _ALL
+        self, since: int, most: Mapping[str, int], only: Mapping[str, str] = _NO_FILTER
     ) -> dict[str, Any]:
-        """Return what has changed since a number, the oldest first.
+        """Return the data that changed after a change number, oldest first.
 
         Args:
-            since: The number; 0 for the latest of all.
-            most: How many `traces`, `kept` ones, which failed or were slow, `logs` and `series`.
-            only: Values that the requests must have, by the names that `choices` returns.
+            since: The last change number seen, or 0 for the most recent data.
+            most: The maximum number of `traces`, `kept` (failed or slow) traces, `logs` and
+                `series`.
+            only: Field values that requests must match. `choices` lists the fields.
         """
-        listed = f"{_LISTED_TRACES} WHERE changed > ?"
+        listed = f"{_SELECT_SUMMARIES} WHERE changed > ?"
         logged = "SELECT id, data FROM log WHERE changed > ?"
         newest = "ORDER BY changed DESC LIMIT ?"
         with connected(self.file) as connection:
-            narrow(connection, only)
-            connection.execute("BEGIN")  # all of it at the same moment
+            apply_filter(connection, only)
+            connection.execute("BEGIN")  # read from a consistent snapshot
             ((number, run),) = connection.execute("SELECT number, run FROM state")
             traces = connection.execute(f"{listed} {newest}", (since, most["traces"]))
             kept = connection.execute(f"{listed} AND kept {newest}", (since, most["kept"]))
@@ -315,17 +319,17 @@ class History:
                 "run": run,
                 "oldest": oldest,
                 "overview": overview(connection, number),
-                "traces": [_listed(row) for row in reversed(traces.fetchall())],
-                "kept": [_listed(row) for row in reversed(kept.fetchall())],
+                "traces": [_summary_from_row(row) for row in reversed(traces.fetchall())],
+                "kept": [_summary_from_row(row) for row in reversed(kept.fetchall())],
                 "logs": [(each, unpack_log(data)) for each, data in reversed(logs.fetchall())],
                 "series": [(key, json.loads(data)) for key, data in reversed(series.fetchall())],
-                "workers": [dict(zip(_WORKER, row, strict=True)) for row in workers],
+                "workers": [dict(zip(_WORKER_COLUMNS, row, strict=True)) for row in workers],
             }
 
     def trace(self, trace_id: str) -> dict[str, Any] | None:
-        """Return a trace with its spans and its log records; None if there is none."""
+        """Return a trace with its spans and log records, or None if it is not stored."""
         with connected(self.file) as connection:
-            shown = _shown(connection, trace_id)
+            shown = _load_for_display(connection, trace_id)
             logs = connection.execute(
                 "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
             ).fetchall()
@@ -339,22 +343,26 @@ class History:
             **dict(
                 zip(("name", "about", "failure"), listed or (shown["name"], "", ""), strict=True)
             ),
-            # Log records come in batches, a logger after the other.
+            # Log records arrive in batches, one logger at a time, so they may be out of order.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
         }
 
     def in_common(self, trace_id: str) -> list[dict[str, Any]]:
-        """Return what requests that failed as this one have in common."""
+        """Return attribute values that are typical of requests with the same failure."""
         with connected(self.file) as connection:
             return in_common(connection, trace_id)
 
-    def among_equal(self, trace_id: str, only: Mapping[str, str] = _ALL) -> dict[str, Any] | None:
-        """Return how many kept requests failed as this one, since when, and its two neighbours.
+    def among_equal(
+        self, trace_id: str, only: Mapping[str, str] = _NO_FILTER
+    ) -> dict[str, Any] | None:
+        """Locate a trace among those with the same failure.
 
-        Returns None if it is not among the latest failures that have the values of `only`.
+        Returns:
+            The trace's position, the size and start time of the group, and the IDs of its two
+            neighbors. None if the trace is not among the recent failures that match `only`.
         """
         with connected(self.file) as connection:
-            narrow(connection, only)
+            apply_filter(connection, only)
             equal = equal_failures(connection, trace_id)
         ids = [None, *(each for each, _, _ in equal), None]
         if trace_id not in ids:
@@ -369,33 +377,33 @@ class History:
         }
 
     def changes(self) -> list[dict[str, Any]]:
-        """Return what is worse since each service was deployed or started, or since yesterday."""
+        """Return each service's regressions since its last deploy or restart, or yesterday."""
         with connected(self.file) as connection:
             return changes(connection, time.time_ns() // 1_000_000)
 
     def choices(self) -> list[dict[str, Any]]:
-        """Return the values by which `latest`, `routes` and `search` can choose requests."""
+        """Return the field values by which `latest`, `routes` and `search` can filter."""
         with connected(self.file) as connection:
             return choices(connection)
 
-    def routes(self, only: Mapping[str, str] = _ALL) -> list[dict[str, Any]]:
-        """Return how often each kind of request came in the last hour, how it went and how fast."""
+    def routes(self, only: Mapping[str, str] = _NO_FILTER) -> list[dict[str, Any]]:
+        """Return each route's request count, error count and latency over the last hour."""
         with connected(self.file) as connection:
-            narrow(connection, only)
+            apply_filter(connection, only)
             return routes(connection, time.time_ns() // 1_000_000)
 
     def metric(self, name: str) -> list[tuple[str, dict[str, Any]]]:
-        """Return the series of a metric by their keys, each with its curve as `history`."""
+        """Return a metric's series as (key, data) pairs, with the chart points in `history`."""
         with connected(self.file) as connection:
             rows = connection.execute(
                 "SELECT id, key, data FROM series WHERE name = ? ORDER BY key LIMIT 100", (name,)
             ).fetchall()
             return [
-                (key, {**json.loads(data), "history": self._curve(connection, number)})
+                (key, {**json.loads(data), "history": self._chart_points(connection, number)})
                 for number, key, data in rows
             ]
 
-    def _curve(self, connection: sqlite3.Connection, series: int) -> list[float | None]:
+    def _chart_points(self, connection: sqlite3.Connection, series: int) -> list[float | None]:
         samples = connection.execute(
             "SELECT value FROM sample WHERE series = ? ORDER BY at", (series,)
         )
@@ -408,38 +416,38 @@ class History:
         begin: str = "",
         most: int = 100,
         seconds: float = 0.5,
-        only: Mapping[str, str] = _ALL,
+        only: Mapping[str, str] = _NO_FILTER,
     ) -> dict[str, Any]:
-        """Return the traces and log records that have all words of a text, the newest first.
+        """Return the traces and log records that contain every word of a query, newest first.
 
-        A trace is also found by its id, and by the words of its log records.
+        A trace also matches by its ID, and by the content of its log records.
 
         Args:
-            text: The words.
-            begin: The `rest` that the search has returned before, to go on with it.
-            most: How many of each are found at most.
-            seconds: How long it may take; it then returns as `rest` where it goes on.
-            only: Values that the requests must have.
+            text: The query.
+            begin: The `rest` cursor of a previous result, to continue that search.
+            most: The maximum number of matches among spans, and among log records.
+            seconds: The time limit. An incomplete search returns a cursor in `rest`.
+            only: Field values that requests must match.
         """
         with connected(self.file) as connection:
-            narrow(connection, only)
+            apply_filter(connection, only)
             found = search(connection, text, begin=begin, most=most, seconds=seconds)
             logs = [
                 (number, unpack_log(data))
                 for number in found.logs
                 for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (number,))
             ]
-            said = [each["trace"] for _, each in logs if each["trace"]]
+            logged_trace_ids = [each["trace"] for _, each in logs if each["trace"]]
             traces = [
-                _listed(row)
-                for trace_id in dict.fromkeys((text.strip(), *found.traces, *said))
-                for row in connection.execute(f"{_LISTED_TRACES} WHERE id = ?", (trace_id,))
+                _summary_from_row(row)
+                for trace_id in dict.fromkeys((text.strip(), *found.traces, *logged_trace_ids))
+                for row in connection.execute(f"{_SELECT_SUMMARIES} WHERE id = ?", (trace_id,))
             ]
         return {"traces": traces, "logs": logs, "rest": found.rest}
 
 
-class _Writing:
-    """A transaction that has the right to write from its beginning."""
+class _WriteTransaction:
+    """A transaction that acquires the write lock immediately."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
@@ -448,27 +456,27 @@ class _Writing:
         self._connection.execute("BEGIN IMMEDIATE")
 
     def __exit__(self, kind: object, *_: object) -> None:
-        if self._connection.in_transaction:  # a full disk has ended it already
+        if self._connection.in_transaction:  # SQLite may have rolled back on a full disk
             self._connection.execute("COMMIT" if kind is None else "ROLLBACK")
 
 
-def _take_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
-    """Give a failed request without a cause the exception that the program has logged."""
+def _adopt_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
+    """Use a logged exception as the cause of a failed request that has none yet."""
     logs = connection.execute(
         "SELECT data FROM log WHERE trace = :id AND severity >= :error"
         " AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)"
         " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
-        {"id": trace_id, "error": _ERROR},
+        {"id": trace_id, "error": _ERROR_SEVERITY},
     ).fetchall()
     for raised in (unpack_log(data)["attributes"] for (data,) in logs):
-        if (failure := _exception(raised)) and (cause := cause_in(raised)):
+        if (failure := _format_exception(raised)) and (cause := cause_in(raised)):
             connection.execute("UPDATE trace SET failure = ? WHERE id = ?", (failure, trace_id))
             connection.execute(_PUT_CAUSE, (*cause, trace_id, failure))
             return
 
 
-def _shown(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
-    """Return a trace with the spans that the page shows; None if there is none."""
+def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
+    """Load a trace with the spans that the page displays, or return None if it is not stored."""
     folded = connection.execute(
         "SELECT data FROM folded JOIN trace ON id = folded.trace"
         " WHERE id = ? AND folded.count = trace.count",
@@ -480,15 +488,15 @@ def _shown(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | No
         "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
     ).fetchall()
     spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
-    return shapes.trace(trace_id, spans.values(), whole_span) if spans else None
+    return shapes.trace(trace_id, spans.values(), expand_outline) if spans else None
 
 
-def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Return what a list shows of a trace, as far as these spans tell."""
+def _summarize(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """Build a trace's summary row from the spans in one batch."""
     known = {each["id"] for each in spans}
-    heads = [each for each in spans if each["parent"] not in known] or spans
-    first = min(heads, key=lambda each: (each["parent"] is not None, each["start"]))
-    raised = _raised(first) if is_request(first) and first["status"] == "error" else ""
+    roots = [each for each in spans if each["parent"] not in known] or spans
+    first = min(roots, key=lambda each: (each["parent"] is not None, each["start"]))
+    raised = _last_exception(first) if is_request(first) and first["status"] == "error" else ""
     return {
         "id": trace_id,
         "start": min(each["start"] for each in spans),
@@ -499,37 +507,39 @@ def _summary(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
         "errors": sum(each["status"] == "error" for each in spans),
         "retries": sum(each["retry"] for each in spans),
         "count": len(spans),
-        "about": about_request(first["attributes"]),
-        # Of an exception that several spans report, some may have the class alone.
-        "failure": max((each for each in map(_failure, spans) if each.startswith(raised)), key=len),
+        "about": describe_request(first["attributes"]),
+        # Prefer the longest text, because some spans may report only the exception's class.
+        "failure": max(
+            (each for each in map(_describe_failure, spans) if each.startswith(raised)), key=len
+        ),
         "raised": bool(raised),
     }
 
 
-def _exception(told: Mapping[str, Any]) -> str:
-    """Return the exception that the attributes of an event or a log record name, if they do."""
-    if "exception.type" not in told:
+def _format_exception(attributes: Mapping[str, Any]) -> str:
+    """Return "type: message" from an event's or log record's attributes, or an empty string."""
+    if "exception.type" not in attributes:
         return ""
-    return f"{told['exception.type']}: {told.get('exception.message', '')}"[:200]
+    return f"{attributes['exception.type']}: {attributes.get('exception.message', '')}"[:200]
 
 
-def _raised(span: Mapping[str, Any]) -> str:
-    """Return a span's last exception: the program may have recorded others, and gone on."""
-    found = (_exception(each["attributes"]) for each in reversed(span["events"]))
+def _last_exception(span: Mapping[str, Any]) -> str:
+    """Return a span's last exception. Earlier ones may have been recorded and handled."""
+    found = (_format_exception(each["attributes"]) for each in reversed(span["events"]))
     return next(filter(None, found), "")
 
 
-def _failure(span: Mapping[str, Any]) -> str:
-    """Return what went wrong, in a line."""
-    if (raised := _raised(span)) or span["status"] != "error":
+def _describe_failure(span: Mapping[str, Any]) -> str:
+    """Return a one-line description of a span's error."""
+    if (raised := _last_exception(span)) or span["status"] != "error":
         return raised
-    told = span["attributes"]
-    reasons = (span["message"], *(told.get(key) for key in ("error.type", *STATUS)))
+    attributes = span["attributes"]
+    reasons = (span["message"], *(attributes.get(key) for key in ("error.type", *STATUS)))
     return str(next(filter(None, reasons), ""))[:200]
 
 
-def _listed(row: tuple[Any, ...]) -> dict[str, Any]:
+def _summary_from_row(row: tuple[Any, ...]) -> dict[str, Any]:
     *columns, handled = row
-    found = dict(zip(_LISTED.split(", "), columns, strict=True), handled=bool(handled))
+    found = dict(zip(_SUMMARY_COLUMNS.split(", "), columns, strict=True), handled=bool(handled))
     start, end, sender = (found.pop(each) for each in ("start", "end", "sender"))
     return {**found, "from": sender, "at": start // 1_000_000, "took": end - start}

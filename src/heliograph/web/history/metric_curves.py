@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The metrics of this process, as the history keeps them: the present numbers, and one for a curve.
+"""Metric snapshots for the live page: each series' current values, plus one point for its chart.
 
-The curve of a counter is its rate, that of a histogram the 95th percentile of what came since the
-last look, and that of anything else its value.
+A counter is charted as its rate, a histogram as the p95 of the values recorded since the previous
+snapshot, and any other metric as its value.
 """
 
 from __future__ import annotations
@@ -24,26 +24,25 @@ if TYPE_CHECKING:
     from heliograph.metrics.points import ExponentialPoint, MetricPoints, Point
     from heliograph.metrics.quantiles import Bucket
 
-# Our choice: series that a worker writes at most.
-_MOST: Final = 500
+_MAX_SERIES_PER_WORKER: Final = 500
 _QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}
 
 
-class Numbers:
-    """Looks at the metrics now and then, and remembers the last look."""
+class MetricSampler:
+    """Takes snapshots of the metrics, and keeps the previous one to compute deltas."""
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[int, Any]] = {}
 
-    def look(self) -> list[Series]:
-        """Return the series of all metrics that this process counts now."""
-        found: list[Series] = []
+    def snapshot(self) -> list[Series]:
+        """Return a snapshot of every series in this process, up to the limit."""
+        series: list[Series] = []
         last, self._last = self._last, {}
         for sender, metric, point in _points():
-            if len(found) == _MOST:
+            if len(series) == _MAX_SERIES_PER_WORKER:
                 break
-            found.append(self._series(sender, metric, point, last))
-        return found
+            series.append(self._series(sender, metric, point, last))
+        return series
 
     def _series(
         self, sender: str, metric: MetricPoints, point: Point, last: Mapping[str, tuple[int, Any]]
@@ -63,9 +62,9 @@ class Numbers:
             buckets = _buckets(point)
             self._last[key] = (point.time, buckets)
             data |= {"count": point.count, "max": shapes.finite(point.max)}
-            for each, share in _QUANTILES.items():
-                data[each] = shapes.finite(quantile(buckets, share, point.min, point.max))
-            return Series(data, quantile(_since(buckets, before), 0.95))
+            for each, fraction in _QUANTILES.items():
+                data[each] = shapes.finite(quantile(buckets, fraction, point.min, point.max))
+            return Series(data, quantile(_bucket_deltas(buckets, before), 0.95))
         data["value"] = shapes.finite(point.value)
         if instrument_of(metric.definition) != "counter":
             return Series(data, data["value"])
@@ -77,10 +76,10 @@ class Numbers:
 
 
 def _points() -> Iterator[tuple[str, MetricPoints, Point]]:
-    """Yield each point with its metric, and the process that has counted it."""
+    """Yield the name of the reporting process, the metric and the data point for each series."""
     process = str(os.getpid())
     for aggregate in attached():
-        # Of workers that add their metrics up, one writes those of all.
+        # With multiprocess metrics, one worker writes the aggregate for all of them.
         if aggregate.workers is None or aggregate.workers.exports():
             sender = process if aggregate.workers is None else "all"
             for metric in aggregate.collect(looking=True):
@@ -95,8 +94,8 @@ def _buckets(point: HistogramPoint | ExponentialPoint) -> list[Bucket]:
     return list(exponential(point.scale, point.zero_count, (point.offset, point.counts)))
 
 
-def _since(buckets: Sequence[Bucket], before: Sequence[Bucket] | None) -> Sequence[Bucket]:
-    """Return what was added to the buckets; all of it if they are others than before."""
+def _bucket_deltas(buckets: Sequence[Bucket], before: Sequence[Bucket] | None) -> Sequence[Bucket]:
+    """Return the increase of each bucket, or the full counts if the histogram was reset."""
     known = {(low, high): count for low, high, count in before or ()}
     if any(known.get((low, high), 0) > count for low, high, count in buckets):
         return buckets

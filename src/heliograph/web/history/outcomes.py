@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How a request went for its caller, and how long that took: the request's own span says so.
+"""Request outcomes: the status and latency that the caller saw, taken from the request's own span.
 
-Its trace may have more: a query whose error the program has handled, an attempt that was repeated,
-or a task that went on after the answer.
+The trace as a whole can be misleading. It may contain a query whose error was handled, an attempt
+that was retried, or a background task that continued after the response.
 """
 
 from __future__ import annotations
@@ -19,28 +19,28 @@ FAILED: Final = (
     "CASE WHEN errors > 0 THEN "
     "coalesce((SELECT failed FROM verdict WHERE trace = id AND weight >= 0), 1) ELSE 0 END"
 )
-"""SQL for whether the request of a row of `trace` failed. Until it has ended, any error counts."""
-COUNTS: Final = (
+"""SQL: whether the request in a `trace` row failed. Until the request ends, any error counts."""
+IS_REQUEST: Final = (
     "(id NOT IN (SELECT trace FROM verdict WHERE weight < 0)"
     " OR NOT EXISTS (SELECT 1 FROM verdict WHERE weight >= 0))"
 )
-"""SQL for whether a row of `trace` counts as a request.
+"""SQL: whether a `trace` row counts as a request.
 
-A query or an HTTP call alone does not, such as a migration, or the first part of a running request.
-It does on a page that has nothing else, such as that of a script.
+A standalone query or HTTP call, such as a migration or the first part of an unfinished request,
+does not count unless the database contains no requests at all, as with a script.
 """
-_METHOD: Final = ("http.request.method", "http.method")
+_METHOD_ATTRIBUTES: Final = ("http.request.method", "http.method")
 STATUS: Final = ("http.response.status_code", "http.status_code")
-_OF_CALLS: Final = ("db.system.name", "db.system", *_METHOD)
-_REQUEST: Final = (("url.path", "http.target"), STATUS)
+_CLIENT_CALL_ATTRIBUTES: Final = ("db.system.name", "db.system", *_METHOD_ATTRIBUTES)
+_PATH_AND_STATUS_ATTRIBUTES: Final = (("url.path", "http.target"), STATUS)
 _UNNAMED: Final = (None, None, None)
-# If a trace has several requests, the one with the greatest weight decides. A failed job outweighs
-# the request that started it, since the job has no line of its own.
-_LONE_CALL, _CALLED, _ROOT, _FAILED_JOB = range(-1, 3)
-# Behind a caller that traces, all requests have one weight. One that begins during a request to
-# another service is that service's call, and does not decide. Of the others, the first failed one
-# does, or else the first.
-_PUT: Final = """
+# If a trace contains several requests, the one with the highest weight determines its outcome. A
+# failed job outweighs the request that enqueued it, because the job is not listed separately.
+_WEIGHT_STANDALONE_CALL, _WEIGHT_NON_ROOT, _WEIGHT_ROOT, _WEIGHT_FAILED_JOB = range(-1, 3)
+# Behind an instrumented caller, all requests have the same weight. A request that starts during a
+# request to another service is a downstream call and is ignored. Among the rest, the first failed
+# request wins, or else the first request.
+_PUT_OUTCOME: Final = """
 INSERT INTO verdict VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (trace) DO UPDATE SET
     (weight, failed, began, took, service, failed_name, failed_about, failed_sender) = (
@@ -53,72 +53,80 @@ ON CONFLICT (trace) DO UPDATE SET
             THEN 1
         ELSE (excluded.failed, began) > (failed, excluded.began) END
 """
-# A trace has the name of its first request. If a later one failed, the wrong route would count it.
+# A trace is named after its first request. If a later one failed, attribute it to that route.
 _NAME_BY_FAILED: Final = f"""
 UPDATE trace SET (name, about, sender) =
     (SELECT failed_name, failed_about, failed_sender FROM verdict WHERE trace = id)
 WHERE changed = ? AND errors > 0 AND NOT rooted
-    AND EXISTS (SELECT 1 FROM verdict WHERE trace = id AND failed AND weight = {_CALLED})
+    AND EXISTS (SELECT 1 FROM verdict WHERE trace = id AND failed AND weight = {_WEIGHT_NON_ROOT})
 """
 
 
 def put_outcomes(
     connection: sqlite3.Connection, traces: Mapping[str, Sequence[Mapping[str, Any]]], changed: int
 ) -> None:
-    """Keep how the requests among the spans of traces went, in whatever order their spans come.
+    """Store the outcomes of the requests in `traces`. Spans may arrive in any order.
 
-    The traces are written already, with the number `changed`.
+    The traces must already be stored under the change number `changed`.
     """
     connection.executemany(
-        _PUT,
+        _PUT_OUTCOME,
         (
-            (trace_id, *_verdict(each))
+            (trace_id, *_outcome_row(each))
             for trace_id, spans in traces.items()
-            for each in [*filter(is_request, spans)] or filter(_is_call, spans)
+            for each in [*filter(is_request, spans)] or filter(_is_client_call, spans)
         ),
     )
     connection.execute(_NAME_BY_FAILED, (changed,))
 
 
-def _verdict(request: Mapping[str, Any]) -> tuple[object, ...]:
+def _outcome_row(request: Mapping[str, Any]) -> tuple[object, ...]:
     failed, sender = request["status"] == "error", request["from"]
-    which = (request["name"], about_request(request["attributes"]), sender) if failed else _UNNAMED
+    identity = (
+        (request["name"], describe_request(request["attributes"]), sender) if failed else _UNNAMED
+    )
     service = sender.partition(":")[0]
-    return _weight(request), failed, request["start"], request["took"], service, *which
+    return _weight(request), failed, request["start"], request["took"], service, *identity
 
 
-def about_request(attributes: Mapping[str, Any]) -> str:
-    """Return which request it was, as its first span says in the old or the new words for HTTP."""
-    if "http.url" in attributes:  # all that Django's instrumentation says of the path
+def describe_request(attributes: Mapping[str, Any]) -> str:
+    """Return a request's path and status, under the old or the stable HTTP semantic conventions."""
+    if "http.url" in attributes:  # Django's instrumentation reports the path only in the URL
         path = str(attributes["http.url"]).partition("://")[2].partition("/")[2].partition("?")[0]
         attributes = {"http.target": f"/{path}", **attributes}
-    told = (next((attributes[key] for key in keys if key in attributes), "") for keys in _REQUEST)
-    return " ".join(str(each) for each in told if each != "")[:200]
+    present = (
+        next((attributes[key] for key in keys if key in attributes), "")
+        for keys in _PATH_AND_STATUS_ATTRIBUTES
+    )
+    return " ".join(str(each) for each in present if each != "")[:200]
 
 
-def _is_call(span: Mapping[str, Any]) -> bool:
-    return span["kind"] == "client" and any(key in span["attributes"] for key in _OF_CALLS)
+def _is_client_call(span: Mapping[str, Any]) -> bool:
+    return span["kind"] == "client" and any(
+        key in span["attributes"] for key in _CLIENT_CALL_ATTRIBUTES
+    )
 
 
 def _weight(request: Mapping[str, Any]) -> int:
-    if _is_call(request):
-        return _LONE_CALL
+    if _is_client_call(request):
+        return _WEIGHT_STANDALONE_CALL
     if request["kind"] == "consumer" and request["status"] == "error":
-        return _FAILED_JOB
-    return _ROOT if request["parent"] is None else _CALLED
+        return _WEIGHT_FAILED_JOB
+    return _WEIGHT_ROOT if request["parent"] is None else _WEIGHT_NON_ROOT
 
 
-def failed_if_unanswered(span: dict[str, Any], slow: float) -> dict[str, Any]:
-    """Return a span; as a failed one if it is a slow HTTP request that ended without a status.
+def mark_aborted_request(span: dict[str, Any], slow: float) -> dict[str, Any]:
+    """Return the span, marked as failed if it is a slow HTTP request that has no status code.
 
-    gunicorn ends a request that takes too long by `SystemExit`, which is no error to OpenTelemetry.
+    gunicorn aborts a timed-out request with `SystemExit`, which OpenTelemetry doesn't treat as an
+    error.
     """
-    told = span["attributes"].keys()
+    present = span["attributes"].keys()
     if (
         (span["kind"], span["status"]) == ("server", "unset")
         and span["took"] >= slow * 1e9
-        and not told.isdisjoint(_METHOD)
-        and told.isdisjoint(STATUS)
+        and not present.isdisjoint(_METHOD_ATTRIBUTES)
+        and present.isdisjoint(STATUS)
     ):
         return {**span, "status": "error", "message": "The request ended without an answer"}
     return span

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How spans and log records lie in the file: two lines of JSON.
+"""The storage format of spans and log records: two lines of JSON.
 
-The first line has what describes them: ids, times, the process. The second has what they say, which
-is what a search looks at. Otherwise the number of an order would be found in ids and times as well.
-The keys are left out, so that a search for "status" finds no span that only has one.
+The first line is the header (IDs, timestamps and process). The second is the content, which is what
+a search scans, so that an order number doesn't match IDs and timestamps. Field names are not
+stored, so that a search for "status" doesn't match every span.
 """
 
 from __future__ import annotations
@@ -13,59 +13,59 @@ import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-_ABOUT_SPAN: Final = ("id", "parent", "from", "start", "took", "retry", "links")
-_SAID_BY_SPAN: Final = ("name", "kind", "status", "message", "attributes")
-_OF_SPAN: Final = _ABOUT_SPAN + _SAID_BY_SPAN
-_ABOUT_LOG: Final = ("at", "severity", "from", "trace", "span")
-_SAID_BY_LOG: Final = ("name", "body", "attributes")
+_SPAN_HEADER: Final = ("id", "parent", "from", "start", "took", "retry", "links")
+_SPAN_CONTENT: Final = ("name", "kind", "status", "message", "attributes")
+_SPAN_FIELDS: Final = _SPAN_HEADER + _SPAN_CONTENT
+_LOG_HEADER: Final = ("at", "severity", "from", "trace", "span")
+_LOG_CONTENT: Final = ("name", "body", "attributes")
 _decode: Final = json.JSONDecoder().raw_decode
 
 
 def as_json(data: object) -> str:
-    """Return the shortest JSON of plain data, on one line."""
+    """Serialize plain data as compact, single-line JSON."""
     return json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def pack_spans(spans: Sequence[Mapping[str, Any]]) -> bytes:
-    """Return the spans of a trace, compressed."""
-    about = [
-        [*(each[key] for key in _ABOUT_SPAN), [event["at"] for event in each["events"]]]
+    """Serialize and compress the spans of one trace."""
+    header = [
+        [*(each[key] for key in _SPAN_HEADER), [event["at"] for event in each["events"]]]
         for each in spans
     ]
-    said_ = [
+    content = [
         [
-            *(each[key] for key in _SAID_BY_SPAN),
+            *(each[key] for key in _SPAN_CONTENT),
             [[event["name"], event["attributes"]] for event in each["events"]],
         ]
         for each in spans
     ]
-    return zlib.compress(f"{as_json(about)}\n{as_json(said_)}".encode(), 1)
+    return zlib.compress(f"{as_json(header)}\n{as_json(content)}".encode(), 1)
 
 
 def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
-    """Yield the spans that `pack_spans` has packed, as far as is needed to choose among them.
+    """Yield a lightweight outline of each packed span, with enough fields to select among them.
 
-    An outline holds only texts and numbers, so Python's garbage collector does not track it.
-    Thousands of whole spans would start a collection of the whole service, which stops its threads.
+    An outline holds only strings and numbers, so the garbage collector does not track it. Thousands
+    of complete spans would trigger a full collection, which pauses the application's threads.
     """
     lines = map(_items, zlib.decompress(data).decode().split("\n"))
-    for (about, about_text), (told, told_text) in zip(*lines, strict=True):
+    for (header, header_text), (content, content_text) in zip(*lines, strict=True):
         yield {
-            "id": about[0],
-            "parent": about[1],
-            "from": about[2],
-            "start": about[3],
-            "took": about[4],
-            "retry": about[5],
-            "name": told[0],
-            "status": told[2],
-            "about": about_text,
-            "told": told_text,
+            "id": header[0],
+            "parent": header[1],
+            "from": header[2],
+            "start": header[3],
+            "took": header[4],
+            "retry": header[5],
+            "name": content[0],
+            "status": content[2],
+            "about": header_text,
+            "told": content_text,
         }
 
 
 def _items(array: str) -> Iterator[tuple[Any, str]]:
-    """Yield each item of an array that `as_json` has written, with its text."""
+    """Yield each item of a compact JSON array together with its source text."""
     begin, last = 1, len(array) - 1
     while begin < last:
         item, end = _decode(array, begin)
@@ -73,10 +73,10 @@ def _items(array: str) -> Iterator[tuple[Any, str]]:
         begin = end + 1
 
 
-def whole_span(outline: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the span of an outline, with its attributes and events."""
-    (*about, times), (*told, events) = json.loads(outline["about"]), json.loads(outline["told"])
-    span: dict[str, Any] = dict(zip(_OF_SPAN, about + told, strict=True))
+def expand_outline(outline: Mapping[str, Any]) -> dict[str, Any]:
+    """Expand an outline into a complete span with attributes and events."""
+    (*header, times), (*content, events) = json.loads(outline["about"]), json.loads(outline["told"])
+    span: dict[str, Any] = dict(zip(_SPAN_FIELDS, header + content, strict=True))
     span["events"] = [
         {"at": at, "name": name, "attributes": attributes}
         for at, (name, attributes) in zip(times, events, strict=True)
@@ -85,18 +85,18 @@ def whole_span(outline: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def pack_log(log: Mapping[str, Any]) -> str:
-    """Return a log record."""
-    parts = ([log[key] for key in keys] for keys in (_ABOUT_LOG, _SAID_BY_LOG))
+    """Serialize a log record."""
+    parts = ([log[key] for key in keys] for keys in (_LOG_HEADER, _LOG_CONTENT))
     return "\n".join(map(as_json, parts))
 
 
 def unpack_log(data: str) -> dict[str, Any]:
-    """Return the log record that `pack_log` has packed."""
-    about, told = map(json.loads, data.split("\n"))
-    return dict(zip((*_ABOUT_LOG, *_SAID_BY_LOG), (*about, *told), strict=True))
+    """Deserialize the result of `pack_log`."""
+    header, content = map(json.loads, data.split("\n"))
+    return dict(zip((*_LOG_HEADER, *_LOG_CONTENT), (*header, *content), strict=True))
 
 
-def said(data: bytes | str, *, ids: bool) -> bytes:
-    """Return in small letters what spans or a log record say; `ids` adds what describes them."""
+def searchable_text(data: bytes | str, *, ids: bool) -> bytes:
+    """Return the lowercase content of packed spans or a log record. `ids` includes the header."""
     text = data.encode() if isinstance(data, str) else zlib.decompress(data)
     return text.lower() if ids else text[text.index(b"\n") :].lower()

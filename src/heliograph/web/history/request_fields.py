@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fields that the program has put on a request, such as its customer or its tenant.
+"""Request filters: application-defined fields of a request, such as its customer or tenant.
 
-A page can show only the requests that have some values. Its queries then see no others.
+A filter is applied to the connection, so every query on it only sees the matching requests.
 """
 
 from __future__ import annotations
@@ -16,46 +16,45 @@ if TYPE_CHECKING:
 
 SERVICE: Final = "service"
 PROCESS: Final = "process"
-_RECEIVING: Final = frozenset({"server", "consumer"})
-# Names that OpenTelemetry has defined for a request's user. Its other names say how it came.
-_USERS: Final = frozenset({"user", "enduser", "session"})
-# All our choice: fields of a request that are kept, characters of a value, and values of which a
-# user can choose one. A field with more values, such as an order's id, is for the search.
-_MOST: Final = 8
-_LONGEST: Final = 80
-_VALUES: Final = 200
+_ENTRY_SPAN_KINDS: Final = frozenset({"server", "consumer"})
+# Semantic convention namespaces that identify the user. The others describe the transport.
+_USER_NAMESPACES: Final = frozenset({"user", "enduser", "session"})
+_MAX_FIELDS_PER_REQUEST: Final = 8
+_MAX_VALUE_LENGTH: Final = 80
+# A field with more distinct values, such as an order ID, is not offered as a filter.
+_MAX_FILTER_CARDINALITY: Final = 200
 
 
 def is_request(span: Mapping[str, Any]) -> bool:
-    """Whether a span stands for a request, a message or a job: for what a service was asked."""
-    return span["parent"] is None or span["kind"] in _RECEIVING
+    """Return whether a span is an entry point of the service: a request, message or job."""
+    return span["parent"] is None or span["kind"] in _ENTRY_SPAN_KINDS
 
 
 def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -> dict[str, str]:
-    """Return the fields that a program has put on the requests among these spans, as texts.
+    """Return the application-defined fields of the request spans, as strings.
 
-    The `named` attributes are added, whichever span has them.
+    The attributes in `named` are included regardless of which span has them.
     """
-    own = {
+    custom = {
         name: value
         for each in spans
         if is_request(each)
         for name, value in each["attributes"].items()
-        if isinstance(value, str | int | float) and _is_own(name)
+        if isinstance(value, str | int | float) and _is_application_field(name)
     }
-    found = dict(list(own.items())[:_MOST])
-    for told in (each["attributes"] for each in spans):
-        found |= {name: told[name] for name in named if name in told}
-    return {name: str(value)[:_LONGEST] for name, value in found.items()}
+    fields = dict(list(custom.items())[:_MAX_FIELDS_PER_REQUEST])
+    for attributes in (each["attributes"] for each in spans):
+        fields |= {name: attributes[name] for name in named if name in attributes}
+    return {name: str(value)[:_MAX_VALUE_LENGTH] for name, value in fields.items()}
 
 
-def _is_own(name: str) -> bool:
+def _is_application_field(name: str) -> bool:
     first, dot, _ = name.partition(".")
-    return not dot or first in _USERS or first not in semconv.load().namespaces
+    return not dot or first in _USER_NAMESPACES or first not in semconv.load().namespaces
 
 
 def choices(connection: sqlite3.Connection) -> list[dict[str, Any]]:
-    """Return by what requests can be told apart: each name with its values and their requests."""
+    """Return the available filters: each field with its values and their request counts."""
     counted: dict[str, dict[str, int]] = {SERVICE: {}, PROCESS: {}}
     for sender, count in connection.execute("SELECT sender, count(*) FROM trace GROUP BY sender"):
         service = sender.partition(":")[0]
@@ -69,17 +68,17 @@ def choices(connection: sqlite3.Connection) -> list[dict[str, Any]]:
     return [
         {"name": name, "values": sorted(values.items())}
         for name, values in counted.items()
-        if len(values) <= _VALUES
+        if len(values) <= _MAX_FILTER_CARDINALITY
     ]
 
 
-def narrow(connection: sqlite3.Connection, only: Mapping[str, str]) -> None:
-    """Let this connection see only the requests that have all these values, and their log lines."""
+def apply_filter(connection: sqlite3.Connection, only: Mapping[str, str]) -> None:
+    """Restrict a connection to the requests that match all values in `only`, and their logs."""
     if not only:
         return
     wanted = " AND ".join(_conditions(connection, only))
     connection.execute("PRAGMA temp_store = MEMORY")  # the disk may be full
-    # Where a name is in both, SQLite takes the temporary one.
+    # Temporary views shadow the main tables of the same name.
     connection.execute(f"CREATE TEMP VIEW trace AS SELECT * FROM main.trace AS one WHERE {wanted}")
     connection.execute(
         "CREATE TEMP VIEW log AS SELECT * FROM main.log AS line"
@@ -89,7 +88,7 @@ def narrow(connection: sqlite3.Connection, only: Mapping[str, str]) -> None:
 
 def _conditions(connection: sqlite3.Connection, only: Mapping[str, str]) -> Iterator[str]:
     for each in only.items():
-        # A view takes no parameters.
+        # Views can't have bound parameters, so let SQLite quote the values.
         name, value = connection.execute("SELECT quote(?), quote(?)", each).fetchone()
         if each[0] == SERVICE:
             yield f"substr(sender, 1, instr(sender || ':', ':') - 1) = {value}"

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Find words in all that is kept, the newest first, until the time is over.
+"""Full-text search over stored spans and logs, newest first and with a time limit.
 
-There is no index of words: it would cost each request of the service more than a search costs now
-and then. Unpacking lets other threads go on, so a search does not hold up the worker.
+The search scans every row, because maintaining an index on each request would cost more than an
+occasional scan. Decompression releases the GIL, so a search does not stall the worker.
 """
 
 from __future__ import annotations
@@ -12,26 +12,26 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.packing import said
+from heliograph.web.history.packing import searchable_text
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Sequence
 
-# Characters of a span's id. Only words of this length are looked for among ids.
-_ID: Final = 16
-_TURN: Final = 200
-_NEWEST: Final = 2**62
-_MOST_WORDS: Final = 8
-_SPANS: Final = "SELECT id, trace, data FROM spans WHERE id < ? ORDER BY id DESC LIMIT ?"
-_LOGS: Final = "SELECT id, id, data FROM log WHERE id < ? ORDER BY id DESC LIMIT ?"
+# Headers, which contain the IDs, are only scanned for terms that are at least this long.
+_SPAN_ID_LENGTH: Final = 16
+_ROWS_PER_FETCH: Final = 200
+_MAX_ROW_ID: Final = 2**62
+_MAX_TERMS: Final = 8
+_SELECT_SPANS: Final = "SELECT id, trace, data FROM spans WHERE id < ? ORDER BY id DESC LIMIT ?"
+_SELECT_LOGS: Final = "SELECT id, id, data FROM log WHERE id < ? ORDER BY id DESC LIMIT ?"
 
 
 @dataclass(frozen=True, slots=True)
 class SearchResult:
-    """What a search has found, the newest first: ids of traces, and numbers of log records.
+    """The IDs of matching traces and the row IDs of matching log records, newest first.
 
-    `rest` is where the search goes on, if the time was over before all was looked at.
+    `rest` is a cursor for continuing the search, or None if all rows were scanned.
     """
 
     traces: Sequence[str]
@@ -42,60 +42,62 @@ class SearchResult:
 def search(
     connection: sqlite3.Connection, text: str, *, begin: str = "", most: int, seconds: float
 ) -> SearchResult:
-    """Find traces and log records that have all words of a text.
+    """Find traces and log records that contain every word of a query.
 
-    Letters from A to Z may be small or capital. `order.id=4711` finds an attribute. `begin` is the
-    `rest` of the search that this one continues.
+    Matching is case-insensitive for ASCII letters, and `order.id=4711` matches an attribute. To
+    continue a previous search, pass its `rest` as `begin`.
     """
-    asked = words(text)
+    terms = words(text)
     deadline = time.monotonic() + seconds
     spans, _, logs = begin.partition("-")
-    found_logs, last_log = _find(
-        connection, _LOGS, asked, most, deadline - seconds / 2, _place(logs)
+    found_logs, last_log = _scan(
+        connection, _SELECT_LOGS, terms, most, deadline - seconds / 2, _parse_cursor(logs)
     )
-    found, last = _find(connection, _SPANS, asked, most, deadline, _place(spans))
+    found, last = _scan(connection, _SELECT_SPANS, terms, most, deadline, _parse_cursor(spans))
     return SearchResult(found, found_logs, f"{last}-{last_log}" if last or last_log else None)
 
 
-def _place(digits: str) -> int:
-    return int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 19 else _NEWEST
+def _parse_cursor(digits: str) -> int:
+    return (
+        int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 19 else _MAX_ROW_ID
+    )
 
 
 def words(text: str) -> list[tuple[bytes, ...]]:
-    """For each word the sequences of bytes, in small letters, of which one must be there."""
+    """Parse a query into terms, each a tuple of lowercase byte strings of which one must match."""
     found: list[tuple[bytes, ...]] = []
-    for word in text.split()[:_MOST_WORDS]:
+    for word in text.split()[:_MAX_TERMS]:
         name, _, value = word.partition("=")
         if name and value:
-            # The value is a text, or a number with the next attribute or the end after it.
+            # The value is either a JSON string, or a number followed by a comma or a brace.
             ends = (f'"{value}"', f"{value},", f"{value}}}")
-            found.append(tuple(f'{_inside(name)}":{end}'.encode().lower() for end in ends))
+            found.append(tuple(f'{_json_escape(name)}":{end}'.encode().lower() for end in ends))
         else:
-            found.append((_inside(word).encode().lower(),))
+            found.append((_json_escape(word).encode().lower(),))
     return found
 
 
-def _inside(text: str) -> str:
-    """Return a text as it is within a string of JSON."""
+def _json_escape(text: str) -> str:
+    """Escape text as it would appear inside a JSON string."""
     return json.dumps(text, ensure_ascii=False)[1:-1]
 
 
-def _find(
+def _scan(
     connection: sqlite3.Connection,
     select: str,
-    asked: Sequence[Sequence[bytes]],
+    terms: Sequence[Sequence[bytes]],
     most: int,
     deadline: float,
     last: int,
 ) -> tuple[list[Any], int]:
-    """Return the keys of the rows that have all words, and the number of the last row."""
+    """Return the keys of matching rows, and the last row ID scanned (0 if no rows remain)."""
     found: dict[Any, None] = {}
-    ids = any(len(part) >= _ID for word in asked for part in word)
-    while rows := connection.execute(select, (last, _TURN)).fetchall():
+    ids = any(len(part) >= _SPAN_ID_LENGTH for word in terms for part in word)
+    while rows := connection.execute(select, (last, _ROWS_PER_FETCH)).fetchall():
         for number, key, data in rows:
             last = number
-            text = said(data, ids=ids)
-            if all(any(part in text for part in word) for word in asked):
+            text = searchable_text(data, ids=ids)
+            if all(any(part in text for part in word) for word in terms):
                 found[key] = None
                 if len(found) >= most:
                     return list(found), last

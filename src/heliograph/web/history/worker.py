@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The processes that write into the history."""
+"""The identity and write statistics of a worker process."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Worker:
-    """A process that writes.
+    """A process that writes to the history.
 
     Attributes:
-        id: Its instance's id.
-        name: What the page calls it.
-        since: When it began, in milliseconds since 1970.
-        taken: Spans and log records that it has written.
-        dropped: Those that it could not write in time.
-        ended: Whether it has ended in order.
-        version: The version of its service; empty if unknown.
+        id: The unique instance ID.
+        name: The display name.
+        since: The start time, in milliseconds since the Unix epoch.
+        taken: The number of spans and log records written.
+        dropped: The number of spans and log records dropped.
+        ended: Whether the process shut down cleanly.
+        version: The service version, or an empty string if unknown.
     """
 
     id: str
