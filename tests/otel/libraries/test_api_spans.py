@@ -202,9 +202,7 @@ def test_an_attribute_that_comes_too_late_is_named(caplog: pytest.LogCaptureFixt
     span = provider.get_tracer("orchard").start_span("press apples")
     span.end()
     span.set_attribute("apples", 12)
-    assert caplog.messages == [
-        "The span 'press apples' has ended, so its new attribute 'apples' is lost"
-    ]
+    assert caplog.messages == ["Span 'press apples' has already ended; dropping attribute 'apples'"]
 
 
 def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCaptureFixture) -> None:
@@ -223,7 +221,7 @@ def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCapt
     (link,) = exported.links
     told = [exported.attributes, link.attributes, *(each.attributes for each in exported.events)]
     assert [(each["apples"], "press" in each) for each in told] == [(12, False)] * 4
-    assert "The attribute 'press' is left out: its value raises when it is read" in caplog.messages
+    assert "Dropping attribute 'press': reading its value raised an exception" in caplog.messages
 
 
 @pytest.mark.parametrize("signal", ["traces", "metrics", "logs"])

@@ -90,8 +90,8 @@ def test_slow_traces_are_kept():
 
 
 def test_what_is_held_has_a_limit_and_an_end(monkeypatch):
-    monkeypatch.setattr(tail_sampling, "_MOST_SPANS", 10)
-    monkeypatch.setattr(tail_sampling, "_MOST_DECIDED", 5)
+    monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
+    monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
     with bridged(tail_sampling=TailSampling(rest=1)) as (telemetry, found):
         for _ in range(20):
             bake(telemetry)
@@ -127,7 +127,7 @@ def test_what_fails_after_its_request_has_ended_brings_the_whole_trace():
 
 
 def test_what_was_not_chosen_is_forgotten_first(monkeypatch):
-    monkeypatch.setattr(tail_sampling, "_MOST_SPANS", 10)
+    monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     rule = TailSampling(rest=0)
     with bridged(tail_sampling=rule) as (telemetry, found), telemetry.span("bakery.bake"):
         for _ in range(20):
@@ -227,5 +227,5 @@ def test_each_kind_of_sampler_says_what_it_can():
 
 @pytest.mark.parametrize(("name", "value"), [("rest", 1.5), ("rest", -1), ("slow", -1.0)])
 def test_wrong_numbers_are_named(name, value):
-    with pytest.raises(ValueError, match=f"TailSampling: {name} is {value}"):
+    with pytest.raises(ValueError, match=f"TailSampling: {name} must be .*, got {value}"):
         TailSampling(**{name: value})

@@ -17,7 +17,7 @@ from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
 from heliograph.catalog.redaction import REDACTED, sensitive_log_fields
-from heliograph.otel.recording.exceptions import span_left_by
+from heliograph.otel.recording.exceptions import span_tagged_on
 
 _OUTSIDE: Final[dict[str, Any]] = {
     "otelTraceID": "0",
@@ -63,7 +63,7 @@ def _complete(record: logging.LogRecord) -> None:
         fields.update(_OUTSIDE)
         context = get_current_span().get_span_context()
         if record.exc_info and not context.is_valid:
-            context = span_left_by(record.exc_info[1])
+            context = span_tagged_on(record.exc_info[1])
         if context.is_valid:
             fields["otelTraceID"] = f"{context.trace_id:032x}"
             fields["otelSpanID"] = f"{context.span_id:016x}"

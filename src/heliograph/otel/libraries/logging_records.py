@@ -38,7 +38,7 @@ from heliograph.otel.recording.exceptions import (
     class_name,
     encodable,
     message_of,
-    span_left_by,
+    span_tagged_on,
     stacktrace_of,
 )
 from heliograph.otel.recording.sdk_names import LogRecord, SeverityNumber
@@ -191,7 +191,7 @@ def _context(raised: BaseException | None) -> Context:
     context = get_current()
     if raised is None or get_current_span(context).get_span_context().is_valid:
         return context
-    return set_span_in_context(NonRecordingSpan(span_left_by(raised)), context)
+    return set_span_in_context(NonRecordingSpan(span_tagged_on(raised)), context)
 
 
 def _unrendered(logged: Any) -> Any:

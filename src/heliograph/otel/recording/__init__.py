@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes the spans and values that are exported."""
+"""Span recording, attribute conversion and tail sampling."""

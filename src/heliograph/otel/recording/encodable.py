@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Replaces what OTLP can't hold in metrics, such as an integer beyond 64 bits, by text or a float.
+"""Sanitize SDK metrics for OTLP, which can't represent lone surrogates or integers over 64 bits.
 
-Catalogued events have nothing of that kind. Other libraries and the application set attributes and
-names of their own. For such an attribute the SDK's encoder logs a traceback and leaves it out; for
-such a name it raises, which costs the whole request.
+Cataloged events never contain such values, but libraries and the application choose their own names
+and attributes. The SDK's encoder logs a traceback and drops an invalid attribute. For an invalid
+name it raises, which loses the entire export request.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from heliograph.otel.recording.exceptions import encodable
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_INT64: Final = 2**63
+_INT64_LIMIT: Final = 2**63
 _LIMITS: Final = AttributeLimits()
-# What the SDK's items consist of: values of the application, other items, and lists of those.
-_VALUES: Final = frozenset({"attributes", "filtered_attributes"})
-_ITEMS: Final = frozenset({"data", "scope"})
-_LISTS: Final = frozenset(
+# The properties of SDK objects that hold user values, nested objects, and lists of nested objects.
+_VALUE_PROPERTIES: Final = frozenset({"attributes", "filtered_attributes"})
+_OBJECT_PROPERTIES: Final = frozenset({"data", "scope"})
+_LIST_PROPERTIES: Final = frozenset(
     {"data_points", "exemplars", "metrics", "resource_metrics", "scope_metrics"}
 )
 
 
 def encodable_value(value: Any) -> Any:
-    """The value of an attribute, with texts for what OTLP lacks."""
+    """Return an attribute value with the parts that OTLP can't represent converted to strings."""
     if isinstance(value, str):
         return encodable(value)
     if isinstance(value, int):
@@ -39,63 +39,63 @@ def encodable_value(value: Any) -> Any:
 
 
 class Encodable:
-    """An item of the SDK's as its encoder reads it, with what OTLP can hold."""
+    """A proxy for an SDK metrics object that sanitizes values as the encoder reads them."""
 
     def __init__(self, item: Any) -> None:
         self._item = item
 
-    @property  # type: ignore[misc]  # the encoder asks which kind of metric it is
+    @property  # type: ignore[misc]  # the encoder dispatches on the metric's type
     def __class__(self) -> Any:
         return type(self._item)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Encodable) and self._item == other._item
 
-    def __hash__(self) -> int:  # it sorts items by their scope
+    def __hash__(self) -> int:  # the encoder groups metrics by scope
         return hash(self._item)
 
     def __getattr__(self, name: str) -> Any:
-        found = getattr(self._item, name)
-        if name in _VALUES:
-            return encodable_value(found)
-        if isinstance(found, str):
-            return encodable(found)
-        if name in _LISTS:
-            return [Encodable(each) for each in found or ()]
-        if name in _ITEMS and found is not None:
-            return Encodable(found)
-        if name == "value" and isinstance(found, int) and not -_INT64 <= found < _INT64:
-            return float(found)
-        if name == "start_time_unix_nano" and found is not None:
-            return min(found, self._item.time_unix_nano)
-        return found
+        value = getattr(self._item, name)
+        if name in _VALUE_PROPERTIES:
+            return encodable_value(value)
+        if isinstance(value, str):
+            return encodable(value)
+        if name in _LIST_PROPERTIES:
+            return [Encodable(each) for each in value or ()]
+        if name in _OBJECT_PROPERTIES and value is not None:
+            return Encodable(value)
+        if name == "value" and isinstance(value, int) and not -_INT64_LIMIT <= value < _INT64_LIMIT:
+            return float(value)
+        if name == "start_time_unix_nano" and value is not None:
+            return min(value, self._item.time_unix_nano)
+        return value
 
 
 def is_encodable(batch: Any) -> bool:
-    """Whether the SDK's encoder leaves no attribute out, and nothing ends before it begins.
+    """Return whether all attributes are encodable and no data point ends before it starts.
 
-    That happens when the clock is set back. Databases refuse such a metric.
+    The latter happens when the clock is set back, and backends reject such points.
     """
     return all(
         (point.start_time_unix_nano or 0) <= point.time_unix_nano
-        and _holds(point.attributes)
-        and all(_holds(each.filtered_attributes) for each in point.exemplars)
+        and _are_encodable(point.attributes)
+        and all(_are_encodable(each.filtered_attributes) for each in point.exemplars)
         for point in _points(batch)
     )
 
 
-def _holds(attributes: Any) -> bool:
-    # The SDK's own mappings are ten times as slow to look through as a copy of them.
+def _are_encodable(attributes: Any) -> bool:
+    # Iterating over a copy is ten times as fast as iterating over the SDK's mapping.
     for key, value in attributes.copy().items() if attributes else ():
         kind = type(value)
-        # Nearly all values are of these kinds, and a look is much faster than a conversion.
+        # Fast path: nearly all values have these types, which can be checked without converting.
         if kind is str:
-            plainly = value.isascii()
+            is_simple = value.isascii()
         elif kind is int:
-            plainly = -_INT64 <= value < _INT64
+            is_simple = -_INT64_LIMIT <= value < _INT64_LIMIT
         else:
-            plainly = kind is float or kind is bool
-        if not (plainly and key.isascii()) and encodable_value({key: value}) != {key: value}:
+            is_simple = kind is float or kind is bool
+        if not (is_simple and key.isascii()) and encodable_value({key: value}) != {key: value}:
             return False
     return True
 

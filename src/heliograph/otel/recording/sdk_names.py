@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OpenTelemetry's modules of logs, whose names differ between versions.
+"""Compatibility imports for OpenTelemetry's logs API and SDK.
 
-Version 1.46 renamed them, warns of the old names and will remove them.
+Version 1.46 renamed these modules and deprecated the old names.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    # The pinned version, by which types are checked, has the old names.
+    # Type checking uses the pinned version, which has the old names.
     from opentelemetry._logs import (
         Logger,
         LoggerProvider,
