@@ -41,7 +41,6 @@ RUN_ELSEWHERE = {
     "docs/how-to/observe-a-beam-service.md",
     "docs/how-to/run-a-gateway.md",
     "docs/how-to/share-a-device.md",
-    "docs/how-to/test-your-events.md",
 }
 PAGES = sorted(
     {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""docs/how-to/test-your-events.md: its examples run, and print what it says they do."""
+"""The examples in docs/core/testing.md run and print the output that the page shows."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from heliograph.catalog.new import starter
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits events of its own making")
 
-GUIDE = Path(__file__).parents[2] / "docs" / "how-to" / "test-your-events.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "core" / "testing.md"
 BLOCKS = re.findall(r"(?ms)^```(\w+)\n(.*?)^```", GUIDE.read_text(encoding="utf-8"))
 FILES = {
     block.partition("\n")[0].removeprefix("# "): block
@@ -20,12 +20,12 @@ FILES = {
     if language in {"python", "yaml", "toml"}
 }
 RUNS = [block.splitlines() for language, block in BLOCKS if language == "console"]
-BROKEN = "test_export.py"
+BROKEN = "test_invalid.py"
 
 
 @pytest.fixture
 def reader(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
-    """Somebody who has written the guide's files, apart from the broken one."""
+    """A project with the page's files, except for the one that fails on purpose."""
     starter.write("shop", pytester.path)
     for name, text in FILES.items():
         if name != BROKEN:
@@ -41,7 +41,7 @@ def test_every_file_has_a_name() -> None:
 def test_every_example_passes_and_conforms(reader: pytest.Pytester) -> None:
     result = reader.runpytest("--telemetry-strict")
 
-    result.assert_outcomes(passed=7)
+    result.assert_outcomes(passed=6)
 
 
 def test_the_broken_example_is_found_as_it_says(reader: pytest.Pytester) -> None:
