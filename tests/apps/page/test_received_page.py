@@ -86,7 +86,7 @@ def test_the_page_goes_on_after_its_folder_or_its_file_has_failed() -> None:
         file = page.history.file
         file.write_bytes(b"no database" * 1000)
         page.take(batch)
-        assert latest(page)["head"][0]["trouble"] == f"{file} was damaged, and begins anew"
+        assert latest(page)["head"][0]["trouble"] == f"{file} was corrupt and has been reset"
 
         shutil.rmtree(file.parent)
         page.take(batch)
