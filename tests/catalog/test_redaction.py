@@ -20,6 +20,7 @@ SECRET_NAMES = """
     password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken
     X-CSRFToken XSRF-TOKEN jwt JSESSIONID session session_key auth basic_auth SECRET_KEY api_keys
     aws_secret_access_key X-Amz-Signature AccountKey refresh_tokens otp ssn credit_card SAMLResponse
+    subscription-key auth_key APP_KEY license_key MASTER_KEY REDIS_PASS MYSQL_PASS RABBITMQ_PASS
 """
 HARMLESS_NAMES = """
     max_tokens tokenizer token_count llm.token_count.prompt gen_ai.token.type time_to_first_token
@@ -66,6 +67,41 @@ def test_url_redaction(url, route, expected):
     assert redact_url(url, route) == expected
 
 
+DJANGO_TOKEN = "dk7971-568ff095380c2f003b40c03fd31043b5"
+
+
+@pytest.mark.parametrize(
+    ("template", "token"),
+    [
+        ("/accounts/reset/MQ/{}", DJANGO_TOKEN),
+        ("/login/?next=%2Faccounts%2Freset%2FMQ%2F{}%2F&n=1", DJANGO_TOKEN),
+        ("http://h/password/reset/key/{}/?n=1", f"1-{DJANGO_TOKEN}"),
+        ("/reset/{0}/{0}/", DJANGO_TOKEN),
+        ("/confirm/{}", "WyJjZTNmNDZhNjA0MWY0OD.ay_a0w.GZphsYN-cUnUVaS"),
+        ("/confirm-email/{}/", "MQ%3A1tQx2b%3AGZphsYN-cUnUVaS"),
+    ],
+)
+def test_one_time_links_are_redacted_without_a_route(template, token):
+    url, expected = template.format(token), template.format("***")
+    assert redact_url(url) == expected
+    assert redact_text(f'"GET {url} HTTP/1.0" 301') == f'"GET {expected} HTTP/1.0" 301'
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "/reset/MQ/set-password/",
+        "/verify/frequently-asked-questions",
+        "/app/password_reset/migrations/0002_add_expiry_column.py",
+        f"/orders/{DJANGO_TOKEN}/confirm/",
+        f"/presets/{DJANGO_TOKEN}",
+        f"https://verify.example/{DJANGO_TOKEN}",
+    ],
+)
+def test_paths_that_resemble_one_time_links_are_unchanged(url):
+    assert redact_url(url) == redact_text(url) == url
+
+
 def test_only_changed_url_attributes_are_returned():
     attributes = {
         "http.route": "/reset/{token}",
@@ -103,6 +139,9 @@ def test_only_changed_url_attributes_are_returned():
         ("Cookie: a=x; b=y\r\nHost: h", "Cookie: ***\r\nHost: h"),
         ('name="password"\r\n\r\nx\r\n--', 'name="password"\r\n\r\n***\r\n--'),
         ("run --password x --user ada", "run --password *** --user ada"),
+        ("['run', '--password', 'a b', '-v']", "['run', '--password', ***, '-v']"),
+        ("['--password', 'x']", "['--password', ***]"),
+        ("ALTER ROLE a PASSWORD 'x' LOGIN", "ALTER ROLE a PASSWORD *** LOGIN"),
         ("Key (token)=(x) already exists", "Key (token)=*** already exists"),
         ("<Request: GET '/a?code=x'>", "<Request: GET '/a?code=***'>"),
         ("GET /a?next=%2Fb%3Ftoken%3Dx 200", "GET /a?next=%2Fb%3Ftoken%3D*** 200"),
@@ -125,6 +164,8 @@ def test_text_redaction(text, expected):
         'UPDATE users SET "password" = %s, token = ? WHERE id = 1',
         "    if not token:\n  File x",
         "if token == expected",
+        "['psql', '--password', '--host', 'db']",
+        "Unexpected token '<'",
     ],
 )
 def test_harmless_text_is_unchanged(text):
@@ -178,6 +219,7 @@ def test_former_import_path_still_works():
 REPEATED_UNITS = r"""
     a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
     token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
+    reset reset%2F /a1 %3A --a',' password
 """
 
 
@@ -192,7 +234,7 @@ def test_redaction_takes_linear_time(unit):
         redactor = Secrets()
         redactor.without({"http.route": "/reset/{token}"})
         started = time.thread_time()
-        for each in text, f"token={text}", f"token=[{text}", f"://{text}@=":
+        for each in text, f"token={text}", f"token=[{text}", f"://{text}@=", f"/reset/{text}":
             redactor.without({"url.full": each, "http.route": f"/{{token}}/{each}"})
         return time.thread_time() - started
 

@@ -46,11 +46,13 @@ URL_ATTRIBUTES: Final = frozenset({
 _SECRET_NAME: Final = re.compile(
     r"(?:pass_?(?:word|wd|phrase|code)s?|secrets?|cookies?|credentials?|authorization"
     r"|(?<!_first_)(?<!_max_)(?<!_per_)token|(?:access|api|auth|refresh)_?tokens"
-    r"|(?:api|access|account|encryption|hmac|private|secret|session|signing)_?keys?"
+    r"|(?:api|app|access|account|auth|encryption|hmac|license|master|private|secret"
+    r"|session|signing|subscription)_?keys?"
     r"|sess(?:ion)?_?id|saml_?response|credit_?card|card_?number|social_?security"
     r"|_(?:pwd|jwt|bearer|[cx]srf|t?otp|cv[cv]|ssn))"
     r"_(?!(?:count|expires|expiry|length|limit|ttl|type|usage)_)"
-    r"|(?:_auth|_signature|^_session|(?:admin|db|mail|smtp|user)_?pass)_$"
+    r"|(?:_auth|_signature|^_session"
+    r"|(?:admin|db|mail|mq|postgres|redis|smtp|sql|user)_?pass)_$"
 )
 # Too common to count as secrets anywhere but in a URL.
 _SECRET_IN_URLS: Final = frozenset({"code", "key", "pass", "sid", "sig"})
@@ -70,6 +72,11 @@ _PLACEHOLDER: Final = re.compile(r"[{<(*]|^:")
 _REGEX_SYNTAX: Final = re.compile(r"\[[^][]*\]|[$^\\]|(?<=/)\?")
 _VARIABLE_DEPTH: Final = re.compile(r"path:|:path|\.[*+]|/\*|\)\?|\(\?:")
 _ONE_TIME_LINK: Final = re.compile(r"activat|confirm|invit|reset|verif")
+# The rest of such a link's path, which may be percent-encoded, and its long segments.
+_ONE_TIME_PATH: Final = re.compile(
+    rf"(?:{_ONE_TIME_LINK.pattern})(?<!preset)[\w-]{{0,32}}(?:/|%2[Ff])[\w.:%/-]*"
+)
+_LONG_SEGMENT: Final = re.compile(r"(/|%2[Ff])((?:[\w.:-]|%3[Aa]){20,})")
 
 
 @lru_cache(4096)
@@ -99,7 +106,7 @@ def redact_url(url: str, route: str = "") -> str:
             parts = path.split("/")
             redacted = "/".join(p if p in literals else REDACTED for p in parts)
         url = origin + redacted + query
-    return url
+    return _ONE_TIME_PATH.sub(_redact_link_tokens, url)
 
 
 def redacted_urls(attributes: Mapping[str, Any]) -> dict[str, Any]:
@@ -135,6 +142,19 @@ def _redact_parameters(text: str, value_pattern: re.Pattern[str]) -> str:
             parts += text[copied:position], REDACTED
             copied = position = value.end()
     return "".join(parts) + text[copied:]
+
+
+def _redact_link_tokens(path: re.Match[str]) -> str:
+    """Redact the segments of a one-time link that look like tokens.
+
+    No route is known if middleware redirects the request, or for a link in `?next=`.
+    """
+
+    def redact(found: re.Match[str]) -> str:
+        is_token = any(map(str.isdigit, found[2])) and not found[2].endswith(".py")
+        return found[1] + REDACTED if is_token else found[0]
+
+    return _LONG_SEGMENT.sub(redact, path[0])
 
 
 @lru_cache(1024)
@@ -194,7 +214,9 @@ _SQL_PLACEHOLDER: Final = re.compile(r"(?:\?|%s|%\(\w++\)s|\$\d++|:[a-z_]\w*+)(?
 _NAMED_VALUE: Final = re.compile(
     r"""
     (?<![\w.-]) (?:
-        (--[\w-]++) [ ]++ (?!-)                             # --password x
+        (--[\w-]++) (?: [ ]++ | ["'],[ ]?(?=["']) )         # --password x, ["--password", "x"]
+        (?!["']?-)
+      | ((?i:password)) [ ]++ (?=')                         # ALTER ROLE a PASSWORD 'x'
       | ([\w.-]++) (?:
             [\\"'\]]*+ [ \t]*+ (?:=>|=(?!=[ ])|:) [ \t]*+   # password=x, "password": "x"
           | \)= | %5[Dd]=                                   # (password)=(x), a%5Bpassword%5D=x
@@ -236,6 +258,7 @@ def _redact_text(text: str) -> str:
     text = _PRIVATE_KEY.sub(rf"\1{REDACTED}", text)
     text = _USERINFO.sub(f"://{REDACTED}@", text)
     text = _redact_parameters(_redact_named_values(text), _QUERY_VALUE)
+    text = _ONE_TIME_PATH.sub(_redact_link_tokens, text)
     if "eyJ" in text:
         text = _SIGNED_JSON.sub(REDACTED, text)
     return _BEARER.sub(rf"\1 {REDACTED}", text)
@@ -248,7 +271,7 @@ def _redact_named_values(text: str) -> str:
     parts: list[str] = []
     copied = position = 0
     while found := _NAMED_VALUE.search(text, position):
-        name, position = (found[1] or found[2] or found[3])[-_MAX_NAME_LENGTH:], found.end()
+        name, position = "".join(found.groups(""))[-_MAX_NAME_LENGTH:], found.end()
         if not is_secret(name) or _SQL_PLACEHOLDER.match(text, position):
             continue
         pattern = _HEADER_VALUE if name.lower().endswith(_HEADER_NAMES) else _VALUE
