@@ -375,10 +375,10 @@ class TestTheOutput:
     @pytest.mark.parametrize(
         ("config", "error", "message"),
         [
-            ({"output": "stduot"}, ValueError, "output is 'stduot'; it must be stdout, stderr or"),
-            ({"output": 1}, ValueError, "output is 1"),
-            ({"color": "no"}, TypeError, "color is the text 'no'; it must be true or false"),
-            ({"width": "wide"}, TypeError, "width is 'wide'; it must be an integer"),
+            ({"output": "stduot"}, ValueError, "output must be stdout, stderr or .*, got 'stduot'"),
+            ({"output": 1}, ValueError, "output must be .*, got 1"),
+            ({"color": "no"}, TypeError, "color must be true or false, got the string 'no'"),
+            ({"width": "wide"}, TypeError, "width must be an integer, got 'wide'"),
             ({"colour": True}, ValueError, "unknown option 'colour'; did you mean 'color'"),
         ],
     )

@@ -58,8 +58,8 @@ def own(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
         ("json_line", "{pfad: x}", "unknown option 'pfad'; the options are path, max_line"),
         ("json_line", "{path: x, catalog: nothing}", "nothing"),
         ("json_line", "{}", "the option 'path' is missing"),
-        ("log_line", "{level: loud}", "there is no level 'loud'"),
-        ("console_line", "{output: stduot}", "output is 'stduot'"),
+        ("log_line", "{level: loud}", "unknown level 'loud'"),
+        ("console_line", "{output: stduot}", "text file, got 'stduot'"),
     ],
 )
 def test_an_option_that_cannot_work_is_a_fault_with_its_place(

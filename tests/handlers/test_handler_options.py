@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from heliograph.handlers import handler_options
-from heliograph.handlers.handler_options import Made
+from heliograph.handlers.handler_options import HandlerCache
 
 
 class Recording:
@@ -24,27 +24,27 @@ class Recording:
         raise AssertionError
 
 
-class TestMade:
+class TestHandlerCache:
     def test_a_handler_is_made_once_for_each_configuration(self) -> None:
-        made = Made(Recording)
+        made = HandlerCache(Recording)
         one, two = {"name": "one"}, {"name": "two"}
-        first, second = made.by(one), made.by(two)
+        first, second = made.get(one), made.get(two)
         assert isinstance(first, Recording)
         assert isinstance(second, Recording)
         assert (first.name, second.name) == ("one", "two")
-        assert made.by(one) is first
-        assert made.by({"name": "one"}) is first, "a file that is read again opens no file anew"
-        default = made.by(None)
+        assert made.get(one) is first
+        assert made.get({"name": "one"}) is first, "a file that is read again opens no file anew"
+        default = made.get(None)
         assert isinstance(default, Recording)
         assert default.name == "default"
 
     def test_only_so_many_are_remembered(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(handler_options, "_REMEMBERED", 2)
-        made = Made(Recording)
+        monkeypatch.setattr(handler_options, "_MAX_CACHED_CONFIGS", 2)
+        made = HandlerCache(Recording)
         configs = [{"name": str(number)} for number in range(3)]
-        handlers = [made.by(config) for config in configs]
-        assert made.by(configs[2]) is handlers[2]
-        assert made.by(configs[0]) is not handlers[0]
+        handlers = [made.get(config) for config in configs]
+        assert made.get(configs[2]) is handlers[2]
+        assert made.get(configs[0]) is not handlers[0]
 
     @pytest.mark.parametrize(
         ("config", "error", "message"),
@@ -63,7 +63,7 @@ class TestMade:
         def make(name: str, size: int = 1, clock: Any = None) -> Recording:
             raise AssertionError
 
-        made = Made(make, without=("clock",))
+        made = HandlerCache(make, without=("clock",))
         for _ in range(2):
             with pytest.raises(error, match=message):
-                made.by(config)
+                made.get(config)

@@ -489,7 +489,7 @@ class TestSharing:
     ) -> None:
         lines = JsonLines(path.parent / "missing" / "x", telemetry=telemetry)
         emit(lines, 1, 2)
-        jsonlines._begin_in_child()
+        jsonlines._reset_in_child()
         lines.close()
         assert drops == [(1, "write_failed")]
 
@@ -524,7 +524,7 @@ class TestFromAConfiguration:
         [
             (None, "the option 'path' is missing; the options are path, max_line, max_bytes"),
             ({"path": "x", "rotate": True}, "unknown option 'rotate'; the options are path"),
-            ({"path": "x", "max_line": 3}, "max_line is 3; it must be at least 256"),
+            ({"path": "x", "max_line": 3}, "max_line must be at least 256, got 3"),
         ],
     )
     def test_a_wrong_configuration_is_refused_when_it_is_attached(
@@ -537,11 +537,11 @@ class TestFromAConfiguration:
     @pytest.mark.parametrize(
         ("options", "error", "message"),
         [
-            ({"max_line": 255}, ValueError, "max_line is 255; it must be at least 256"),
-            ({"max_line": 1000, "max_bytes": 999}, ValueError, "max_bytes is 999"),
-            ({"backups": -1}, ValueError, "backups is -1; it must be at least 0"),
-            ({"backups": 1.5}, TypeError, "backups 1.5 is not an integer"),
-            ({"max_line": True}, TypeError, "max_line True is not an integer"),
+            ({"max_line": 255}, ValueError, "max_line must be at least 256, got 255"),
+            ({"max_line": 1000, "max_bytes": 999}, ValueError, "max_bytes must be at least 1000, got 999"),
+            ({"backups": -1}, ValueError, "backups must be at least 0, got -1"),
+            ({"backups": 1.5}, TypeError, "backups must be an integer, got 1.5"),
+            ({"max_line": True}, TypeError, "max_line must be an integer, got True"),
             ({"path": "a\0b"}, ValueError, "null character"),
         ],
     )

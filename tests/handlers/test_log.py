@@ -231,7 +231,7 @@ def test_a_level_that_is_off_costs_no_line(caplog: pytest.LogCaptureFixture) -> 
 
 
 def test_an_unknown_level_is_refused() -> None:
-    with pytest.raises(ValueError, match="no level 'loud'; use one of trace, debug"):
+    with pytest.raises(ValueError, match="unknown level 'loud'; use one of trace, debug"):
         LogLine(level="loud")
 
 
@@ -239,10 +239,10 @@ def test_an_unknown_level_is_refused() -> None:
     ("config", "error", "message"),
     [
         ({"levle": "info"}, ValueError, "unknown option 'levle'; did you mean 'level'"),
-        ({"level": "loud"}, ValueError, "no level 'loud'"),
-        ({"level": [1]}, TypeError, r"level is \[1\]; it must be a number or a name"),
-        ({"logger": 7}, TypeError, "logger is 7; it must be a logger or its name"),
-        ({"traceback": "no"}, TypeError, "traceback is the text 'no'; it must be true or false"),
+        ({"level": "loud"}, ValueError, "unknown level 'loud'"),
+        ({"level": [1]}, TypeError, r"level must be a number or a name, got \[1\]"),
+        ({"logger": 7}, TypeError, "logger must be a logger or its name, got 7"),
+        ({"traceback": "no"}, TypeError, "traceback must be true or false, got the string 'no'"),
         ({"catalog": "nothing"}, ValueError, "nothing"),
     ],
 )

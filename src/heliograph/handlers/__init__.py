@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ready-made handlers: log lines, lines of JSON in a file, and a console for people.
+"""Built-in event handlers: `logging` output, a rotating JSON Lines file, and a console.
 
-Each comes twice: as a class whose instances are handlers, and as a function that takes the class's
-arguments as its configuration, for files of handlers:
+Each handler is available as a class, and as a function that takes the class's arguments as its
+configuration, for use in handler configuration files:
 
     heliograph.attach("file", "shop.order.placed", JsonLines("events.jsonl", catalog="shop"))
     heliograph.attach("file", "shop.order.placed", json_line, {"path": "events.jsonl"})

@@ -22,42 +22,42 @@ if TYPE_CHECKING:
 
 _Name: TypeAlias = "str | os.PathLike[str]"
 CatalogLike: TypeAlias = "Catalog | Document | _Name | Iterable[_Name]"
-"""A catalog, or what `heliograph.catalog.load` takes: a name, a path, or several."""
+"""A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
-_DURATION: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
+_DEFAULT_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
 
 
 @dataclass(frozen=True, slots=True)
 class Traits:
-    """What is declared of one event, or assumed of one that no catalog declares."""
+    """The declared properties of an event, or the defaults for an undeclared one."""
 
     severity: Severity | None
     """`"error"` for a span's exception; None if it is not declared."""
     kind: Literal["point", "start", "stop", "exception"]
-    """By the name's last segment if it is not declared."""
+    """For an undeclared event, this is inferred from the last segment of its name."""
     hidden_measurements: frozenset[str] = frozenset()
     hidden_metadata: frozenset[str] = frozenset()
     messages: bool = True
-    """Whether the text of exceptions may be shown, not only their class."""
-    units: Mapping[str, str] = field(default_factory=lambda: _DURATION)
-    """By key; the two clocks have none."""
+    """Whether exception messages may be shown, rather than just the exception's class."""
+    units: Mapping[str, str] = field(default_factory=lambda: _DEFAULT_UNITS)
+    """The unit of each measurement, except the two timestamps."""
 
 
 _UNDECLARED: Final = Traits(None, "point")
-_UNDECLARED_OF_SPANS: Final = {
+_UNDECLARED_SPAN_EVENTS: Final = {
     "start": Traits(None, "start"),
     "stop": Traits(None, "stop"),
     "exception": Traits("error", "exception"),
 }
 # A failing handler's event may be sensitive, even if heliograph's own catalog is not loaded.
-_FAILURE: Final = Traits(
+_HANDLER_FAILURE_TRAITS: Final = Traits(
     "error", "point", hidden_metadata=frozenset({"handler_config", "measurements", "metadata"})
 )
-_CLOCKS: Final = frozenset({"monotonic_time", "system_time"})
+_TIMESTAMP_KEYS: Final = frozenset({"monotonic_time", "system_time"})
 
 
 class Declared:
-    """The traits of every event in a catalog; without one, what a name shows."""
+    """Looks up event traits in a catalog, and falls back to what the event's name implies."""
 
     __slots__ = ("_class_only", "_reports", "_sensitive", "_specs", "_traits", "_url_keys")
     _class_only: Callable[[Mapping[str, EventSpec], str, object], bool]
@@ -73,7 +73,7 @@ class Declared:
             from heliograph.catalog.model import Document
             from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
 
-            loaded = _loaded(catalog)
+            loaded = _load_catalog(catalog)
             self._specs = loaded.events
             documents = [loaded] if isinstance(loaded, Document) else loaded.documents
             self._sensitive = sensitive_keys(documents)
@@ -84,11 +84,11 @@ class Declared:
                 if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
             }
             self._reports, self._class_only = REPORTS, class_only
-            self._traits[FAILURE] = _FAILURE
+            self._traits[FAILURE] = _HANDLER_FAILURE_TRAITS
             if FAILURE in self._specs:
                 self._traits[FAILURE] = _traits(self._specs[FAILURE])
 
-    def described(
+    def prepare_metadata(
         self, metadata: Mapping[str, Any], others: Iterable[Declared] = ()
     ) -> Mapping[str, Any]:
         """Return an event's metadata plus the bound fields, with declared URLs redacted.
@@ -109,24 +109,24 @@ class Declared:
         return found
 
     def of(self, event: str, metadata: object = EMPTY) -> Traits:
-        """Return the traits of an event; an unknown one hides nothing.
+        """Return an event's traits. Nothing is hidden for an undeclared event.
 
-        An event that reports a failure says in its metadata for which other event code has failed.
-        The catalog of that one decides what may be shown of the exception.
+        A failure report names the event whose handler failed in its metadata. That event's catalog
+        decides how much of the exception may be shown.
         """
-        traits = self._of(event)
+        traits = self._lookup(event)
         if event in self._reports and self._class_only(self._specs, event, metadata):
             hidden = traits.hidden_metadata | {"stacktrace"}
             return replace(traits, hidden_metadata=hidden, messages=False)
         return traits
 
-    def _of(self, event: str) -> Traits:
+    def _lookup(self, event: str) -> Traits:
         traits = self._traits.get(event)
         if traits is None:
             spec = self._specs.get(event)
             if spec is None:
-                # Not remembered: there may be any number of unknown names.
-                return _UNDECLARED_OF_SPANS.get(event.rpartition(".")[2], _UNDECLARED)
+                # Not cached, because the number of undeclared names is unbounded.
+                return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
             traits = self._traits[event] = _traits(spec)
         return traits
 
@@ -135,7 +135,9 @@ def _traits(spec: EventSpec) -> Traits:
     from heliograph.catalog.exported import withheld
 
     hidden_measurements, hidden_metadata = withheld(spec)
-    units = {use.key: use.field.unit or "" for use in spec.measurements if use.key not in _CLOCKS}
+    units = {
+        use.key: use.field.unit or "" for use in spec.measurements if use.key not in _TIMESTAMP_KEYS
+    }
     return Traits(
         severity="error" if spec.kind == "exception" else spec.severity,
         kind=spec.kind,
@@ -146,7 +148,7 @@ def _traits(spec: EventSpec) -> Traits:
     )
 
 
-def _loaded(catalog: CatalogLike) -> Catalog | Document:
+def _load_catalog(catalog: CatalogLike) -> Catalog | Document:
     if isinstance(catalog, (str, os.PathLike)):
         from heliograph.catalog.find import load
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handlers made from the configuration that a file gives to a plain function."""
+"""Create and cache handler instances from the configuration passed to a handler function."""
 
 from __future__ import annotations
 
@@ -16,64 +16,66 @@ if TYPE_CHECKING:
 
 _H = TypeVar("_H", bound="Handler")
 
-# Our choice: so many configurations are remembered by a handler function; others are made again.
-_REMEMBERED: Final = 256
+# The cache is cleared when it reaches this size.
+_MAX_CACHED_CONFIGS: Final = 256
 
 
-class Made:
-    """Handlers made from configurations, each once, so that a file can name a plain function.
+class HandlerCache:
+    """Creates one handler per configuration, so that a file can refer to a plain function.
 
-    A configuration is recognised by its identity: a changed one is not made again. Equal ones share
-    a handler. Else, each time that a program reads its file again would leave an open file behind.
+    Configurations are looked up by identity, so mutating one has no effect. Equal configurations
+    share a handler; otherwise, every reload of a configuration file would leak an open file.
 
     Args:
-        make: Makes a handler; the options of a configuration are its arguments.
-        without: Those of its arguments that a configuration can't have.
+        make: The handler's constructor, which receives the options as keyword arguments.
+        without: Constructor arguments that can't be set in a configuration.
     """
 
-    __slots__ = ("_made", "_make", "_options", "_required")
+    __slots__ = ("_cache", "_make", "_options", "_required")
 
     def __init__(self, make: Callable[..., Handler], without: Iterable[str] = ()) -> None:
-        taken = signature(make).parameters
+        parameters = signature(make).parameters
         self._make = make
-        self._options = [name for name in taken if name not in without]
-        self._required = [name for name in taken if taken[name].default is Parameter.empty]
-        self._made: dict[int, tuple[Any, dict[str, Any], Handler]] = {}
+        self._options = [name for name in parameters if name not in without]
+        self._required = [
+            name for name in parameters if parameters[name].default is Parameter.empty
+        ]
+        self._cache: dict[int, tuple[Any, dict[str, Any], Handler]] = {}
 
-    def checked(self, function: _H) -> _H:
-        """Decorate the plain function, so that `attach` checks the configuration at once."""
+    def validated(self, function: _H) -> _H:
+        """Decorate a handler function so that `attach` validates its configuration."""
         function.__dict__["check_config"] = self.check
         return function
 
     def check(self, config: object) -> None:
-        """Refuse a configuration with which the handler can't work.
+        """Validate a configuration.
 
-        `by` raises what is wrong for good, and this an `OSError` if, for example, a folder is
-        missing.
+        Permanent errors are raised by `get`. This method also raises `OSError` for problems that
+        may be temporary, such as a missing directory.
         """
-        check = config_check(self.by(config))
+        check = config_check(self.get(config))
         if check is not None:
             check(config)
 
-    def by(self, config: object) -> Handler:
-        """Return the handler that a configuration describes; None describes the default one."""
-        # The configuration is kept beside the handler, so that no other object gets its identity.
-        known = self._made.get(id(config))
+    def get(self, config: object) -> Handler:
+        """Return the handler for a configuration, or the default handler for None."""
+        # The cache keeps the configuration alive, so that its ID can't be reused.
+        known = self._cache.get(id(config))
         if known is None:
-            if len(self._made) >= _REMEMBERED:
-                self._made.clear()
-            options = self._given(config)
-            alike = [made for _, given, made in [*self._made.values()] if given == options]
-            handler = alike[0] if alike else self._make(**options)
-            known = self._made.setdefault(id(config), (config, options, handler))
+            if len(self._cache) >= _MAX_CACHED_CONFIGS:
+                self._cache.clear()
+            options = self._parse_options(config)
+            equal = [cached for _, given, cached in [*self._cache.values()] if given == options]
+            handler = equal[0] if equal else self._make(**options)
+            known = self._cache.setdefault(id(config), (config, options, handler))
         return known[2]
 
-    def _given(self, config: object) -> dict[str, Any]:
+    def _parse_options(self, config: object) -> dict[str, Any]:
         options: dict[str, Any] = {}
         known = ", ".join(self._options)
         if config is not None:
             try:
-                options = dict(config)  # type: ignore[call-overload]  # refused if it can't be
+                options = dict(config)  # type: ignore[call-overload]  # errors are handled below
             except (TypeError, ValueError):
                 raise TypeError(
                     f"the configuration is {type(config).__name__}, not a mapping; "

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The ids of the trace and of the span in which a line is written, for lines of every kind."""
+"""Log correlation: the current trace and span IDs, for JSON lines and structlog."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 
 
 def trace_ids() -> dict[str, str]:
-    """Return `trace_id` and `span_id` as hexadecimal digits; nothing outside a span."""
-    # A program that has not imported OpenTelemetry has no span.
+    """Return `trace_id` and `span_id` in hexadecimal, or an empty dictionary outside a span."""
+    # There can't be a span unless the application has imported OpenTelemetry.
     current = getattr(sys.modules.get("opentelemetry.trace"), "get_current_span", None)
     context = None if current is None else current().get_span_context()
     if context is None or not context.is_valid:
@@ -26,7 +26,7 @@ def trace_ids() -> dict[str, str]:
 def add_context(
     _logger: object, _method: str, event_dict: MutableMapping[str, Any]
 ) -> MutableMapping[str, Any]:
-    """Add the trace's ids and the bound fields to a log line of structlog.
+    """Add the trace ID, span ID and bound fields to a structlog event, as a processor.
 
         structlog.configure(processors=[add_context, structlog.processors.JSONRenderer()])
 

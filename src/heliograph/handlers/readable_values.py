@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an event carries as people read it: times that fit, values with units, reasons in words."""
+"""Human-readable formatting of event values: durations, numbers with units, and errors."""
 
 from __future__ import annotations
 
@@ -14,65 +14,71 @@ if TYPE_CHECKING:
     from heliograph.handlers.catalog_traits import Traits
     from heliograph.plain import Plain
 
-# The metadata that names the unit of a measurement whose unit depends on what is measured.
-_UNIT: Final = "unit"
-_VARYING: Final = "{value}"
+# A measurement declared with the unit "{value}" takes its unit from this metadata key.
+_UNIT_KEY: Final = "unit"
+_DYNAMIC_UNIT: Final = "{value}"
 
 
-def words(
+def format_fields(
     traits: Traits,
     measured: Mapping[str, Plain],
-    known: Mapping[str, Plain],
+    plain_metadata: Mapping[str, Plain],
     metadata: Mapping[str, Any],
     gap: str = " ",
 ) -> Iterator[tuple[str, str]]:
-    """Yield each key with its value, as text in which nothing can be misread.
+    """Yield each key and value as text, quoted where it would otherwise be ambiguous.
 
-    `measured` and `known` are the measurements and metadata as plain data. The metadata as it is
-    shows what was an exception. `gap` stands between a number and its unit.
+    `measured` and `plain_metadata` are the event's values as plain data. The original `metadata`
+    identifies exceptions and results. `gap` separates a number from its unit.
     """
     for key, value in measured.items():
-        yield rendered(key), _amount(value, traits.units.get(key), known, gap)
-    varying = _VARYING in traits.units.values()
-    for key, value in known.items():
-        if not (varying and key == _UNIT):  # it stands with the values
-            yield rendered(key), _spoken(metadata.get(key), value)
+        yield rendered(key), _format_measurement(value, traits.units.get(key), plain_metadata, gap)
+    has_dynamic_unit = _DYNAMIC_UNIT in traits.units.values()
+    for key, value in plain_metadata.items():
+        if not (has_dynamic_unit and key == _UNIT_KEY):  # already printed next to the values
+            yield rendered(key), _format_metadata(metadata.get(key), value)
 
 
-def _amount(value: Plain, unit: str | None, known: Mapping[str, Plain], gap: str) -> str:
+def _format_measurement(
+    value: Plain, unit: str | None, plain_metadata: Mapping[str, Plain], gap: str
+) -> str:
     if unit == "ns" and type(value) is int:
         return duration(value).replace(" ", gap)
-    if unit == _VARYING:
-        unit = str(known.get(_UNIT, _VARYING))
+    if unit == _DYNAMIC_UNIT:
+        unit = str(plain_metadata.get(_UNIT_KEY, _DYNAMIC_UNIT))
     text = rendered(value)
     if unit in {None, "ns"} or not isinstance(value, int | float) or isinstance(value, bool):
         return text
     from heliograph.catalog.units import symbol  # a catalog is loaded, for it has named the unit
 
-    mark = symbol(unit)
-    if not mark:
+    unit_symbol = symbol(unit)
+    if not unit_symbol:
         return text
-    return f"{text}{gap}{mark}" if rendered(mark) == mark else rendered(f"{text} {mark}")
+    return (
+        f"{text}{gap}{unit_symbol}"
+        if rendered(unit_symbol) == unit_symbol
+        else rendered(f"{text} {unit_symbol}")
+    )
 
 
-def _spoken(original: object, value: Plain) -> str:
-    """Return a value as one word."""
+def _format_metadata(original: object, value: Plain) -> str:
+    """Format a metadata value as a single token."""
     match original, value:
         case Ok(), {"ok": None}:
             return "Ok()"
         case Ok(), {"ok": inner}:
-            return f"Ok({_spoken(original.value, inner)})"
+            return f"Ok({_format_metadata(original.value, inner)})"
         case Error(), {"error": inner}:
-            return f"Error({_spoken(original.reason, inner)})"
+            return f"Error({_format_metadata(original.reason, inner)})"
         case BaseException(), dict():
-            return rendered(_reason(original, value))
+            return rendered(_format_exception(original, value))
         case _:
-            text = _listed(value) or "none" if isinstance(value, list | dict) else value
+            text = _format_collection(value) or "none" if isinstance(value, list | dict) else value
             return rendered(text)
 
 
-def _reason(error: BaseException, value: dict[str, Plain]) -> str:
-    """Return why something failed: a sentence, and the class where the text needs it."""
+def _format_exception(error: BaseException, value: dict[str, Plain]) -> str:
+    """Describe an exception by its message, adding the class if the message needs context."""
     kind, message = type(error).__name__, value.get("message")
     if not message:
         return kind
@@ -83,27 +89,27 @@ def _reason(error: BaseException, value: dict[str, Plain]) -> str:
     return str(message) if ours or isinstance(error, OSError) else f"{kind}: {message}"
 
 
-def _listed(value: list[Plain] | dict[str, Plain]) -> str:
-    """Return a list or an object as people write it; those within it are in parentheses."""
+def _format_collection(value: list[Plain] | dict[str, Plain]) -> str:
+    """Format a list or mapping as comma-separated items, with nested ones in parentheses."""
     if isinstance(value, dict):
-        return ", ".join([f"{key}: {_item(each)}" for key, each in value.items()])
-    return ", ".join([_item(each) for each in value])
+        return ", ".join([f"{key}: {_format_item(each)}" for key, each in value.items()])
+    return ", ".join([_format_item(each) for each in value])
 
 
-def _item(value: Plain) -> str:
+def _format_item(value: Plain) -> str:
     if isinstance(value, list | dict):
-        return f"({_listed(value)})"
+        return f"({_format_collection(value)})"
     return value if isinstance(value, str) else rendered(value)
 
 
 def duration(nanoseconds: int) -> str:
-    """Return a time in nanoseconds as people say it: `850 ns`, `7.20 ms`, `2 min 03 s`."""
+    """Format nanoseconds in a readable unit, such as `850 ns`, `7.20 ms` or `2 min 03 s`."""
     sign = "-" if nanoseconds < 0 else ""
     amount = abs(nanoseconds)
     if amount < 1000:
         return f"{sign}{amount} ns"
     for unit, size in (("µs", 1_000), ("ms", 1_000_000), ("s", 1_000_000_000)):
-        # Three digits, and what would be rounded up to 1000 is 1.00 of the next unit.
+        # Use three significant digits. A value that would round to 1000 moves to the next unit.
         if amount < 999.5 * size and not (unit == "s" and amount >= 59.95 * size):
             value = amount / size
             digits = 2 if value < 9.995 else 1 if value < 99.95 else 0

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A file that lines are appended to, within a bound, for `heliograph.handlers.jsonlines`.
+"""Size-based log rotation for `heliograph.handlers.jsonlines`.
 
-*   A line is one `write` to a file opened for appending, without a buffer. So a forked child or
-    another process may write to the same file: lines don't mix, and none is written twice.
-*   Before each line the path is looked up, so that others may rotate or remove the file.
-*   The path may be a link. The link stays; what it leads to is rotated. What leads to an open file
-    of a process, as /dev/stdout does, is never rotated: it belongs to the program that opened it.
+*   Each line is one unbuffered `write` in append mode. Forked children and other processes can
+    therefore share the file without interleaving or duplicating lines.
+*   The path is checked before each line, so external tools may rotate or delete the file.
+*   If the path is a symlink, the target is rotated and the link is kept. A path that resolves to a
+    process's file descriptor, such as /dev/stdout, is never rotated, because we don't own the file.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ from typing import Final
 from heliograph._util.files.appending import lock, open_to_append
 
 MAX_BYTES: Final = 16 * 2**20
-"""Bytes of a file of events, by default."""
+"""The default maximum file size."""
 BACKUPS: Final = 3
-"""How many full files are kept beside it, by default."""
-_LINKS: Final = 40  # as many as Linux follows
-_DESCRIPTORS: Final = re.compile(r"/proc/(\d+)(?:/task/\d+)?/fd")
+"""The default number of rotated files to keep."""
+_MAX_SYMLINK_DEPTH: Final = 40  # the same limit as Linux
+_PROC_FD_DIRECTORY: Final = re.compile(r"/proc/(\d+)(?:/task/\d+)?/fd")
 
 
 class RotatingFile:
-    """Appends lines to a file; a full file is renamed, and a new one begins.
+    """Appends lines to a file, and rotates it when it is full.
 
-    Not for several threads at a time. A forked child has to call `close` first: a file that it
-    shares with its parent would share its lock, too.
+    This class is not thread-safe. A forked child must call `close` first, because an inherited
+    descriptor would share the parent's file lock.
 
-    A line that would exceed `max_bytes` goes into a new file, and so many `backups` of full ones
-    are kept. A full one that can't be renamed is copied, if its folder allows that, and emptied.
+    The file is rotated before a line would exceed `max_bytes`, and `backups` rotated files are
+    kept. A file that can't be renamed is copied, if its directory is writable, and then truncated.
     """
 
     __slots__ = ("_backups", "_identity", "_max_bytes", "_path", "_target", "_torn", "descriptor")
@@ -45,57 +45,57 @@ class RotatingFile:
         self._path = path
         self._max_bytes = max_bytes
         self._backups = backups
-        self._target = path  # the file itself, links followed
+        self._target = path  # the path with symlinks resolved
         self._identity = (0, 0)  # device and inode of the open file
-        self._torn = False  # whether the last line was written in part
+        self._torn = False  # whether the last line was only partially written
         self.descriptor: int | None = None
 
     def append(self, line: bytes) -> None:
-        """Write a line. An `OSError` says that it was not written, or in part."""
+        """Write a line, or raise `OSError` if it could not be written completely."""
         file = self._open_for(len(line))
-        # A line that was cut short, by a full disk or a crash, is ended before the next begins.
+        # Terminate a partial line, left by a full disk or a crash, before starting the next.
         rest = memoryview(b"\n" + line if self._torn else line)
         while rest:
             rest = rest[os.write(file, rest) :]
             self._torn = bool(rest)
 
     def close(self) -> None:
-        """Close the file; the next line opens it again."""
+        """Close the file. The next `append` reopens it."""
         if self._is_same_file():
             assert self.descriptor is not None, "it is open here"
-            with suppress(OSError):  # a network's file system may complain about an earlier write
+            with suppress(OSError):  # network file systems may report an earlier write error here
                 os.close(self.descriptor)
         self.descriptor = None
 
     def check(self) -> None:
-        """Raise an `OSError` if lines can't be written. The file is not created."""
-        target, descriptor = _followed(self._path)
+        """Raise `OSError` if the file is not writable, without creating it."""
+        target, descriptor = _resolve(self._path)
         try:
-            os.close(_opened(target, descriptor, create=False))
+            os.close(_open_descriptor(target, descriptor, create=False))
         except FileNotFoundError:
-            folder = os.path.dirname(target)  # noqa: PTH120 - strings, as everywhere here
-            os.stat(folder)  # noqa: PTH116 - raises if there is none
+            directory = os.path.dirname(target)  # noqa: PTH120 - strings, as everywhere here
+            os.stat(directory)  # noqa: PTH116 - raises if the directory is missing
             effective = os.access in os.supports_effective_ids
-            if not os.access(folder, os.W_OK | os.X_OK, effective_ids=effective):
+            if not os.access(directory, os.W_OK | os.X_OK, effective_ids=effective):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES)) from None
 
-    def why(self, error: OSError) -> str:
-        """Describe an error of this file, with the fix."""
-        folder = os.path.dirname(_followed(self._path)[0])  # noqa: PTH120
-        if isinstance(error, FileNotFoundError) and not os.path.isdir(folder):  # noqa: PTH112
-            return f"can't write {self._path}: there is no folder {folder}; create it"
+    def describe_error(self, error: OSError) -> str:
+        """Describe an error for this file, with a fix if one is known."""
+        directory = os.path.dirname(_resolve(self._path)[0])  # noqa: PTH120
+        if isinstance(error, FileNotFoundError) and not os.path.isdir(directory):  # noqa: PTH112
+            return f"can't write {self._path}: directory {directory} does not exist; create it"
         return f"can't write {self._path}: {error.strerror}"
 
     def _open_for(self, length: int) -> int:
-        """Return the file to which a line of this length may be written."""
-        present = _status(self._path)
-        if present is None or _identity(present) != self._identity or not self._is_same_file():
+        """Return the descriptor for a line of `length` bytes, reopening or rotating if needed."""
+        current = _stat_or_none(self._path)
+        if current is None or _identity(current) != self._identity or not self._is_same_file():
             self.close()
-            present = self._open()
+            current = self._open()
         if (
-            stat.S_ISREG(present.st_mode)
-            and present.st_size
-            and present.st_size + length > self._max_bytes
+            stat.S_ISREG(current.st_mode)
+            and current.st_size
+            and current.st_size + length > self._max_bytes
             and not self._target.startswith("/proc/")
         ):
             self._rotate(length)
@@ -103,24 +103,24 @@ class RotatingFile:
         return self.descriptor
 
     def _open(self) -> os.stat_result:
-        self._target, descriptor = _followed(self._path)
-        self.descriptor = file = _opened(self._target, descriptor, create=True)
+        self._target, descriptor = _resolve(self._path)
+        self.descriptor = file = _open_descriptor(self._target, descriptor, create=True)
         status = os.fstat(file)
         self._identity = _identity(status)
         self._torn = False
         if stat.S_ISREG(status.st_mode) and status.st_size:
-            # It may be written, but not read.
+            # The file may be writable but not readable.
             with suppress(OSError), open(self._target, "rb") as written:  # noqa: PTH123
-                # The program that wrote before may have been cut short.
+                # The previous writer may have been interrupted in the middle of a line.
                 written.seek(-1, os.SEEK_END)
                 self._torn = written.read(1) != b"\n"  # another process may write meanwhile
         return status
 
     def _is_same_file(self) -> bool:
-        """Return whether the open file is still the one that was opened.
+        """Return whether the descriptor still refers to the file that was opened.
 
-        A program that closes all its files closes this one too; its number may be another file's
-        now.
+        An application that closes all descriptors closes this one too, and its number may then be
+        reused for another file.
         """
         if self.descriptor is None:
             return False
@@ -133,27 +133,27 @@ class RotatingFile:
         assert self.descriptor is not None, "a file must be open in order to be full"
         try:
             if not lock(self.descriptor):
-                return  # another process is at it; this line still goes into the full file
+                return  # another process is rotating, so this line still goes into the full file
         except OSError:
-            pass  # a file system without locks: two processes may then rotate at the same time
-        present = _status(self._target)
-        if present is not None and _identity(present) == self._identity:
+            pass  # the file system has no locks, so two processes may rotate concurrently
+        current = _stat_or_none(self._target)
+        if current is not None and _identity(current) == self._identity:
             try:
-                self._rename()
+                self._shift_backups()
             except FileNotFoundError:
-                pass  # another program has just moved it, and keeps it
+                pass  # an external tool has just rotated the file
             except OSError:
-                # The folder is closed, the file is mounted, or a program on Windows reads it.
-                if present.st_size + length > self._max_bytes:
+                # The directory is read-only, the file is a mount point, or it is open on Windows.
+                if current.st_size + length > self._max_bytes:
                     if self._backups:
-                        with suppress(OSError):  # the newest events count most
+                        with suppress(OSError):  # new events matter more than the backup
                             shutil.copyfile(self._target, f"{self._target}.1")
                     os.truncate(self._target, 0)
                     self._torn = False
-        self.close()  # which unlocks it
+        self.close()  # this also releases the lock
         self._open()
 
-    def _rename(self) -> None:
+    def _shift_backups(self) -> None:
         for number in range(self._backups - 1, 0, -1):
             with suppress(FileNotFoundError):
                 os.replace(f"{self._target}.{number}", f"{self._target}.{number + 1}")  # noqa: PTH105
@@ -163,39 +163,39 @@ class RotatingFile:
             os.unlink(self._target)  # noqa: PTH108
 
 
-def _opened(target: str, descriptor: int | None, *, create: bool) -> int:
+def _open_descriptor(target: str, descriptor: int | None, *, create: bool) -> int:
     if descriptor is not None:
-        # Opened anew it could be no socket, as systemd gives, and would have a place of its own in
-        # the file: what the program prints there would overwrite the lines.
+        # Reopening by path fails for a socket, which systemd provides as stdout. For a file, it
+        # would create a separate offset, so that the application's output would overwrite lines.
         return os.dup(descriptor)
     return open_to_append(target, create=create)
 
 
-def _followed(path: str) -> tuple[str, int | None]:
-    """Return the file that a path leads to, or this process's descriptor that it stands for."""
-    for _ in range(_LINKS):
-        folder, name = os.path.split(path)
-        folder = os.path.realpath(folder)
-        path = f"{folder.rstrip('/')}/{name}"
-        process = _DESCRIPTORS.fullmatch(folder)
+def _resolve(path: str) -> tuple[str, int | None]:
+    """Resolve symlinks, and return the path plus the descriptor if it is one of this process's."""
+    for _ in range(_MAX_SYMLINK_DEPTH):
+        directory, name = os.path.split(path)
+        directory = os.path.realpath(directory)
+        path = f"{directory.rstrip('/')}/{name}"
+        process = _PROC_FD_DIRECTORY.fullmatch(directory)
         if process:
             own = int(process[1]) == os.getpid() and name.isdecimal()
             return path, int(name) if own else None
         try:
-            path = os.path.join(folder, os.readlink(path))  # noqa: PTH115, PTH118
-        except OSError:  # it is no link, or there is nothing yet
+            path = os.path.join(directory, os.readlink(path))  # noqa: PTH115, PTH118
+        except OSError:  # not a symlink, or it doesn't exist yet
             break
     return path, None
 
 
-def _status(path: str) -> os.stat_result | None:
-    """Return what a path is at present; None if there is no such file."""
+def _stat_or_none(path: str) -> os.stat_result | None:
+    """Return the result of `stat`, or None if the file does not exist."""
     try:
-        return os.stat(path)  # noqa: PTH116 - once a line: no Path is made for it
+        return os.stat(path)  # noqa: PTH116 - runs for each line, so avoid creating a Path
     except FileNotFoundError:
         return None
 
 
 def _identity(status: os.stat_result) -> tuple[int, int]:
-    # Wine gives an open file another device once it is renamed; the handler would never close it.
+    # Wine changes an open file's device number on rename, so the handler would never close it.
     return 0 if sys.platform == "win32" else status.st_dev, status.st_ino
