@@ -13,7 +13,7 @@ from opentelemetry import metrics, trace
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
 from heliograph.metrics import Aggregate
-from heliograph.otel.libraries.providers import _Ids, _Loggers, _Tracers
+from heliograph.otel.libraries.providers import _Ids, _LoggerProvider, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.recording.current_span import GivenSpan
 from heliograph.otel.recording.sdk_names import Logger, LoggerProvider, LogRecord, SeverityNumber
@@ -63,7 +63,7 @@ GIVEN: Final[dict[str, Any]] = {
 
 def tracers() -> _Tracers:
     provider = _Tracers(SETTINGS.resource, SETTINGS)
-    provider.decide_by(ALWAYS_ON, _Ids())
+    provider.set_sampling(ALWAYS_ON, _Ids())
     return provider
 
 
@@ -79,7 +79,7 @@ def meters(*, also_sdk: bool = False) -> Meters:
     provider = Meters(SETTINGS.resource)
     provider.instruments.share(Aggregate([]))
     if also_sdk:
-        provider.instruments.tell_sdk()
+        provider.instruments.forward_to_sdk()
     return provider
 
 
@@ -101,8 +101,8 @@ OBJECTS: Final[list[tuple[str, Callable[[], Any], Any]]] = [
     ("span over one of the application's", given_span, trace.Span),
     ("meter provider", meters, metrics.MeterProvider),
     ("meter", lambda: meters().get_meter("quay"), metrics.Meter),
-    ("logger provider", lambda: _Loggers(SETTINGS.resource, SETTINGS), LoggerProvider),
-    ("logger", lambda: _Loggers(SETTINGS.resource, SETTINGS).get_logger("quay"), Logger),
+    ("logger provider", lambda: _LoggerProvider(SETTINGS.resource, SETTINGS), LoggerProvider),
+    ("logger", lambda: _LoggerProvider(SETTINGS.resource, SETTINGS).get_logger("quay"), Logger),
     *(
         (name + also, partial(instrument, name, also_sdk=bool(also)), abstract)
         for name, abstract in INSTRUMENTS.items()
@@ -141,7 +141,7 @@ def test_each_method_takes_what_the_api_says_in_its_order_and_by_its_names(
 
 
 def test_a_logger_takes_a_whole_record_by_its_name() -> None:
-    provider, taken = _Loggers(SETTINGS.resource, SETTINGS), []
+    provider, taken = _LoggerProvider(SETTINGS.resource, SETTINGS), []
     provider.records.put = taken.append
     provider.get_logger("quay").emit(record=LogRecord(body="moored"))
     assert [each.log_record.body for each in taken] == ["moored"]

@@ -30,7 +30,7 @@ from opentelemetry.trace import (
     TraceState,
 )
 
-from heliograph.otel.libraries.providers import _Ids, _Loggers, _Tracers
+from heliograph.otel.libraries.providers import _Ids, _LoggerProvider, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.settings.configuration import Options, settle
 from heliograph.testing import frozen_clock
@@ -116,7 +116,7 @@ def ours(sampler: Sampler) -> tuple[_Tracers, list[Any]]:
     settings = settle(Options(), {})
     provider, taken = _Tracers(settings.resource, settings), []
     provider.spans.put = taken.append
-    provider.decide_by(sampler, _Ids())
+    provider.set_sampling(sampler, _Ids())
     return provider, taken
 
 
@@ -227,7 +227,7 @@ def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCapt
 @pytest.mark.parametrize("signal", ["traces", "metrics", "logs"])
 def test_a_provider_flushes_when_it_is_told_to(signal: str) -> None:
     settings = settle(Options(), {})
-    provider: Any = {"traces": _Tracers, "logs": _Loggers}.get(
+    provider: Any = {"traces": _Tracers, "logs": _LoggerProvider}.get(
         signal, lambda made, _: Meters(made)
     )(settings.resource, settings)
     asked: list[float] = []

@@ -127,7 +127,7 @@ def test_a_provider_of_the_application_stays_and_is_named(tmp_path: Path) -> Non
     with http_receiver() as receiver:
         said = run(OWN_PROVIDERS, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
 
-        assert "tracer provider of its own, opentelemetry.sdk.trace.TracerProvider" in said
+        assert "its own tracer provider, opentelemetry.sdk.trace.TracerProvider" in said
         assert receiver.taken("traces") == []
         assert "counted" in {each.name for each in receiver.taken("metrics")}
         bodies = [each.body.string_value for each in receiver.taken("logs")]

@@ -200,7 +200,7 @@ def totals(metrics):
 def test_a_collector_that_hangs_or_raises_costs_only_itself(
     register, exported, monkeypatch, caplog
 ):
-    monkeypatch.setattr(prometheus_families, "_PATIENCE", 0.05)
+    monkeypatch.setattr(prometheus_families, "_COLLECT_TIMEOUT_S", 0.05)
     slow, rooms = register(Rooms("slow")), register(Rooms("rooms"))
     register(Broken("broken"))
     programs = exported()
@@ -211,7 +211,7 @@ def test_a_collector_that_hangs_or_raises_costs_only_itself(
     assert totals(programs.collect()) == {"rooms": 3, "attic": 3}
     assert ["Broken" in each or "Rooms" in each for each in caplog.messages] == [True, True]
 
-    (late,) = programs._reader._slow.values()
+    (late,) = programs._reader._timed_out.values()
     slow.answers.set()
     late.join()
     assert totals(programs.collect()) == {"rooms": 3, "attic": 3, "slow": 3}
@@ -273,7 +273,7 @@ def test_a_histogram_begins_anew_with_all_of_its_buckets(register, exported):
 
 
 def test_totals_of_vanished_series_are_kept_up_to_a_limit(register, exported, monkeypatch):
-    monkeypatch.setattr(prometheus_metrics, "_MOST_ABSENT", 1)
+    monkeypatch.setattr(prometheus_metrics, "_MAX_ABSENT_SAMPLES", 1)
     collector, programs = register(Saying()), exported("delta")
     for names in (["old"], ["recent"], []):
         collector.families = [CounterMetricFamily(name, "Paid", 5) for name in names]
@@ -291,7 +291,7 @@ def test_quantiles_are_named_and_make_no_series(register, exported, caplog):
 
     (point,) = next(each.points for each in exported().collect() if each.name == "pauses")
     assert (point.attributes, point.count, point.sum) == ({"le": "a label like any other"}, 2, 4)
-    assert "quantiles of pauses are left out" in caplog.text
+    assert "quantiles of pauses: only counts" in caplog.text
 
 
 def test_what_is_no_family_costs_only_itself(register, exported, caplog):
@@ -300,8 +300,8 @@ def test_what_is_no_family_costs_only_itself(register, exported, caplog):
     register(Saying()).families = [None, odd, CounterMetricFamily("paid", "Paid", 5)]
 
     assert totals(exported("delta").collect()) == {"paid": 5}
-    assert "metric None are left out" in caplog.text
-    assert "metric odd are left out" in caplog.text
+    assert "metric None: " in caplog.text
+    assert "metric odd: " in caplog.text
 
 
 def test_a_label_that_cannot_be_read_costs_the_scrape_only_its_metric(caplog):
@@ -315,7 +315,7 @@ def test_a_label_that_cannot_be_read_costs_the_scrape_only_its_metric(caplog):
 
     (text,) = prometheus_families.texts(families, openmetrics=False)
     assert "paid_total 5" in text
-    assert "metric unreadable are left out: AttributeError" in caplog.text
+    assert "metric unreadable: AttributeError" in caplog.text
 
 
 def test_a_child_exports_what_it_has_counted_itself(register, exported):

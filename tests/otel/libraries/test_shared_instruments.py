@@ -138,7 +138,7 @@ def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application()
     assert of_sdk is not None
     scopes = of_sdk.resource_metrics[0].scope_metrics
     once = {
-        each.name: read.meters.instruments.is_twice(scope.scope.name, each)
+        each.name: read.meters.instruments.is_duplicate(scope.scope.name, each)
         for scope in scopes
         if scope.scope.name == "shop.page"
         for each in scope.metrics
@@ -150,7 +150,7 @@ def test_a_library_makes_instruments_during_an_export(often: None) -> None:
     service = Service(None)
     instruments = service.meters.instruments
     instruments.share(service.aggregate)
-    instruments.tell_sdk()
+    instruments.forward_to_sdk()
     unknown = Metric("shop.unknown", "", "", Gauge([]))
 
     def make() -> None:
@@ -158,7 +158,7 @@ def test_a_library_makes_instruments_during_an_export(often: None) -> None:
             service.meter().create_counter(f"shop.count{number}")
 
     def export() -> None:
-        assert not any(instruments.is_twice("shop.page", unknown) for _ in range(3_000))
+        assert not any(instruments.is_duplicate("shop.page", unknown) for _ in range(3_000))
 
     together(make, export)
 

@@ -56,7 +56,7 @@ for path in ("order", "telemetry/metrics", "healthz", "healthz?ill=true"):
 server.should_exit = True
 thread.join()
 whole = bridge._parts.pipeline._whole_traces  # it waits for the end of all that it saw begin
-assert whole is None or not any(each.under_way for each in whole._traces.values())
+assert whole is None or not any(each.open_roots for each in whole._traces.values())
 bridge.shutdown(60)
 """
 

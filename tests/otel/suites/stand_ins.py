@@ -58,7 +58,7 @@ class Tracers(_Tracers):
         super().__init__(resource or Resource.create({}), SETTINGS)
         self.exporters: list[SpanExporter] = []
         self.spans.put = self.export
-        self.decide_by(sampler or DEFAULT_ON, id_generator or _Ids())
+        self.set_sampling(sampler or DEFAULT_ON, id_generator or _Ids())
         if active_span_processor is not None:
             self.add_span_processor(active_span_processor)
 

@@ -19,7 +19,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph.otel.libraries.statement_spans import see_shortcuts_of_sqlite
+from heliograph.otel.libraries.statement_spans import trace_sqlite_shortcuts
 from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
@@ -63,7 +63,7 @@ def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.M
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     observe = dbapi.get_traced_connection_proxy
     monkeypatch.setattr(dbapi, "get_traced_connection_proxy", observe)  # is put back at the end
-    see_shortcuts_of_sqlite()
+    trace_sqlite_shortcuts()
     SQLite3Instrumentor().uninstrument()  # another test may have left it on
     SQLite3Instrumentor().instrument(tracer_provider=provider)
     try:

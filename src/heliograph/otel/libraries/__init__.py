@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Exports what other libraries make by OpenTelemetry's API: `configure(everything=True)`."""
+"""Auto-instrumentation (`configure(everything=True)`): export other libraries' telemetry."""

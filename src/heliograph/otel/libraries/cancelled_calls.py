@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ends the span of an asynchronous gRPC call that is cancelled while it waits for its answer.
+"""End the span of an asynchronous gRPC call that is canceled while it awaits the response.
 
-The instrumentation ends a span when the answer is there. Without it, the span would never be
-exported, and what the server did for the call would have no parent.
+The gRPC instrumentation only ends the span when a response arrives. The span of a canceled call
+would never be exported, leaving the server's spans without a parent.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def end_spans_of_cancelled_calls() -> None:
-    """Correct the instrumentation of asynchronous clients, once it is turned on."""
+    """Patch the asynchronous client instrumentation, which must already be enabled."""
     from opentelemetry.instrumentation.grpc import _aio_client
 
     interceptor: Any = _aio_client._BaseAioClientInterceptor
@@ -24,7 +24,7 @@ def end_spans_of_cancelled_calls() -> None:
         try:
             return await wait(self, call, span)
         except BaseException as failure:
-            if not isinstance(failure, Exception):  # those are on the span already
+            if not isinstance(failure, Exception):  # the instrumentation has recorded the others
                 self.add_error_details_to_span(span, failure)
             span.end()
             raise

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics of OpenTelemetry's SDK as points of ours, so that `/metrics` shows them, too."""
+"""Convert OpenTelemetry SDK metrics to heliograph data points, so that `/metrics` includes them."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
 
     from heliograph.metrics.points import Point
 
-_SCOPE: Final = ("name", "version", "schema_url")
+_SCOPE_PROPERTIES: Final = ("name", "version", "schema_url")
 
 
 def library_points() -> Iterable[MetricPoints]:
-    """The present totals of what other libraries count in this process, unless workers share it."""
+    """Yield the current totals of library metrics, except those aggregated across workers."""
     for scope, metric in library_metrics():
         common = {
             f"otel.scope.{name}": value
             for name, value in (scope.attributes or {}).items()
-            if name not in _SCOPE  # these names are the scope's own
+            if name not in _SCOPE_PROPERTIES  # reserved for the scope's own properties
         }
         points = tuple([_point(point, common) for point in metric.data.data_points])
         yield MetricPoints(_definition(scope, metric), "cumulative", points)
@@ -43,10 +43,10 @@ def library_points() -> Iterable[MetricPoints]:
 
 def _definition(scope: InstrumentationScope, metric: Metric) -> Definition:
     data: Any = metric.data
-    distributed = isinstance(data, Histogram | ExponentialHistogram)
+    is_histogram = isinstance(data, Histogram | ExponentialHistogram)
     return Definition(
         metric.name,
-        "histogram" if distributed else "last_value" if isinstance(data, Gauge) else "sum",
+        "histogram" if is_histogram else "last_value" if isinstance(data, Gauge) else "sum",
         (),
         unit=metric.unit or "",
         description=metric.description or "",

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The trace's id in the program's own log lines, by the names of OpenTelemetry's log correlation.
+"""Log correlation: add trace and span IDs to `logging` records, under OpenTelemetry's field names.
 
-Formats of `logging` such as `%(otelTraceID)s` find these names on every record that a logger hands
-to its handlers, together with the fields that are bound to the context. A record that comes another
-way, or from before `configure`, gets them when a formatter lacks them: a missing name would cost
-the whole line.
+Every record that a logger passes to its handlers gets the fields, so that formats can use
+`%(otelTraceID)s`. It also gets the fields bound to the context. Records that bypass a logger, or
+predate `configure`, get defaults at formatting time, because a missing field loses the whole line.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from heliograph._core.context import bound, ever_bound
 from heliograph.catalog.redaction import REDACTED, sensitive_log_fields
 from heliograph.otel.recording.exceptions import span_tagged_on
 
-_OUTSIDE: Final[dict[str, Any]] = {
+_DEFAULT_FIELDS: Final[dict[str, Any]] = {
     "otelTraceID": "0",
     "otelSpanID": "0",
     "otelTraceSampled": False,
     "otelServiceName": "",
 }
-"""What OpenTelemetry's log correlation says outside a span."""
+"""The values that OpenTelemetry's log correlation uses outside a span."""
 
-NAMES: Final = tuple(_OUTSIDE)
+CORRELATION_FIELDS: Final = tuple(_DEFAULT_FIELDS)
 
 _FORMAT: Final = (
     "%(asctime)s %(levelname)s [%(name)s] [%(filename)s:%(lineno)d] "
@@ -39,28 +38,28 @@ _format_message: Final = logging.Formatter.formatMessage
 
 
 def correlate(service_name: str) -> None:
-    """Give the records of all loggers the ids of their spans from now on."""
-    _OUTSIDE["otelServiceName"] = service_name
-    if _wrapped:
+    """Start adding trace and span IDs to the records of all loggers."""
+    _DEFAULT_FIELDS["otelServiceName"] = service_name
+    if _patched:
         return
-    _wrapped.append(True)
+    _patched.append(True)
     call_handlers = logging.Logger.callHandlers  # another tool may have wrapped it
 
     def call_with_fields(self: logging.Logger, record: logging.LogRecord) -> None:
-        _complete(record)
+        _add_fields(record)
         call_handlers(self, record)
 
     logging.Logger.callHandlers = call_with_fields  # type: ignore[method-assign] # there is no hook
 
 
-_wrapped: Final[list[bool]] = []
+_patched: Final[list[bool]] = []
 
 
-def _complete(record: logging.LogRecord) -> None:
-    # Here, and not where records are made: `extra` may have no name that a record has already.
+def _add_fields(record: logging.LogRecord) -> None:
+    # A record factory can't do this, because `extra` raises for keys that a record already has.
     fields = vars(record)
     if "otelTraceID" not in fields:
-        fields.update(_OUTSIDE)
+        fields.update(_DEFAULT_FIELDS)
         context = get_current_span().get_span_context()
         if record.exc_info and not context.is_valid:
             context = span_tagged_on(record.exc_info[1])
@@ -77,22 +76,24 @@ def _complete(record: logging.LogRecord) -> None:
 
 
 def set_format() -> None:
-    """Do what OTEL_PYTHON_LOG_CORRELATION=true asks for: a format with ids, unless there is one."""
+    """If OTEL_PYTHON_LOG_CORRELATION=true, set a format with IDs unless logging is configured."""
     if os.environ.get("OTEL_PYTHON_LOG_CORRELATION", "").strip().lower() == "true":
-        given = os.environ.get("OTEL_PYTHON_LOG_LEVEL", "").strip().upper()
-        level = logging.getLevelNamesMapping().get(given, logging.INFO)
+        level_name = os.environ.get("OTEL_PYTHON_LOG_LEVEL", "").strip().upper()
+        level = logging.getLevelNamesMapping().get(level_name, logging.INFO)
         logging.basicConfig(format=os.environ.get("OTEL_PYTHON_LOG_FORMAT") or _FORMAT, level=level)
 
 
-def _formatted(self: logging.Formatter, record: logging.LogRecord) -> str:
+def _format_with_defaults(self: logging.Formatter, record: logging.LogRecord) -> str:
     try:
         return _format_message(self, record)
     except (ValueError, KeyError):
-        missing = {name: value for name, value in _OUTSIDE.items() if name not in vars(record)}
+        missing = {
+            name: value for name, value in _DEFAULT_FIELDS.items() if name not in vars(record)
+        }
         if not missing:
             raise
     vars(record).update(missing)
     return _format_message(self, record)
 
 
-logging.Formatter.formatMessage = _formatted  # type: ignore[method-assign] # there is no hook
+logging.Formatter.formatMessage = _format_with_defaults  # type: ignore[method-assign] # there is no hook

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Records of `logging` as log records of our own pipeline, in the trace that they belong to.
+"""The `logging` bridge: export standard library log records, correlated with their traces.
 
-A handler on the root logger would change the application: `logging.basicConfig` does nothing where
-one is present, and warnings no longer reach the terminal by themselves. So this listens where each
-logger calls its handlers, also loggers that do not propagate, such as uvicorn's. It takes a record
-that a handler takes, by its level and its filters, or for which there is no handler at all. What no
-handler takes may be what the application must not show: a Jupyter kernel logs the code of each cell
-so.
+A handler on the root logger would change the application's behavior: `logging.basicConfig` would do
+nothing, and the last-resort handler would stop printing warnings. This module patches
+`Logger.callHandlers` instead, which also covers loggers that don't propagate, such as uvicorn's.
+
+A record is exported if a handler accepts it (by level and filters), or if there is no handler at
+all. Records that every handler rejects may be confidential: a Jupyter kernel logs the code of each
+cell that way.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from heliograph.catalog.exported import (
     EXCEPTION_TYPE,
 )
 from heliograph.catalog.redaction import REDACTED, is_secret, redact_text, sensitive_log_fields
-from heliograph.otel.libraries.log_fields import NAMES
+from heliograph.otel.libraries.log_fields import CORRELATION_FIELDS
 from heliograph.otel.process.forks import HOME, begin_anew
 from heliograph.otel.recording.attributes import add_text, free_value
 from heliograph.otel.recording.exceptions import (
@@ -55,27 +56,27 @@ if TYPE_CHECKING:
     from heliograph.otel.recording.attributes import AttributeLimits, Attributes
     from heliograph.otel.recording.bound_fields import BoundFields
 
-# What every record has; all else was given as `extra`.
-_USUAL: Final = frozenset(
+# Standard record attributes. Any others were passed as `extra`.
+_STANDARD_ATTRIBUTES: Final = frozenset(
     (
         *vars(logging.makeLogRecord({})),
         *("message", "asctime", "taskName", "color_message"),
         *("_logger", "_name"),  # structlog's own
-        *NAMES,
+        *CORRELATION_FIELDS,
     )
 )
-# Where a dictionary that is logged has its text: structlog's, and that of formatters for JSON.
-_TEXTS: Final = ("event", "message")
-# Characters of a line in JSON that is read; the thread that logs waits for that.
-_LONGEST_JSON: Final = 65_536
-# The exporter's threads: a record of each export would cause the next export.
-_EXPORTERS: Final = "heliograph-otel"
+# Keys that hold the message in a logged dictionary, for structlog and for JSON formatters.
+_MESSAGE_KEYS: Final = ("event", "message")
+# Longer JSON lines are not parsed, because parsing blocks the thread that logs.
+_MAX_JSON_LENGTH: Final = 65_536
+# Records from exporter threads are ignored, because each export would trigger another one.
+_EXPORTER_THREAD_PREFIX: Final = "heliograph-otel"
 
 
 class LoggingRecords:
-    """Takes the records of all loggers.
+    """Exports the records of all loggers.
 
-    `events` are exported already: what `LogLine` logs of them is left out.
+    `events` are already exported, so the records that `LogLine` writes for them are skipped.
     """
 
     def __init__(
@@ -90,40 +91,40 @@ class LoggingRecords:
         self._bound = bound
         self._own = own
         self._limits = limits
-        self._longest = longest
+        self._max_body_length = longest
         self._events = events
         self._counts = counts
 
     def attach(self) -> None:
-        _takers.append(self._take)
-        _listen()
+        _listeners.append(self._on_record)
+        _patch_logging()
 
     def detach(self) -> None:
-        if self._take in _takers:
-            _takers.remove(self._take)
+        if self._on_record in _listeners:
+            _listeners.remove(self._on_record)
 
-    def _take(self, record: logging.LogRecord) -> None:
+    def _on_record(self, record: logging.LogRecord) -> None:
         try:
-            self._put(record)
+            self._export(record)
         except Exception:  # noqa: BLE001 - the application must not notice a failure here
             self._counts["unreadable"] += 1
 
-    def _put(self, record: logging.LogRecord) -> None:
-        if (record.threadName or "").startswith(_EXPORTERS):
+    def _export(self, record: logging.LogRecord) -> None:
+        if (record.threadName or "").startswith(_EXPORTER_THREAD_PREFIX):
             return
         extra = vars(record)
         if "measurements" in extra and extra.get("event") in self._events:
             return
         if not HOME[0]:
             begin_anew()
-        text, fields, raised = _said(record)
+        text, fields, raised = _parse_record(record)
         log_record = LogRecord(
             timestamp=int(record.created * 1e9),
             observed_timestamp=now()[1],
             context=_context(raised),
             severity_text=record.levelname,
             severity_number=_severity(record.levelno),
-            body=text[: self._longest],
+            body=text[: self._max_body_length],
             attributes=self._attributes(record, fields, raised),
         )
         self._own.emit(log_record, _scope(record.name))
@@ -140,19 +141,19 @@ class LoggingRecords:
             "code.function.name": record.funcName or "",
             "code.line.number": record.lineno,
         }
-        # Bound fields are on the record too, for the program's own formatters.
+        # Bound fields were also copied to the record, for the application's formatters.
         fields = bound() if ever_bound else EMPTY
         extra = {
             key: value
             for key, value in vars(record).items()
-            if key not in _USUAL and (key not in fields or value is not fields[key])
+            if key not in _STANDARD_ATTRIBUTES and (key not in fields or value is not fields[key])
         } | dict(logged)
         sensitive = sensitive_log_fields()
         for key, value in islice(extra.items(), limits.items):
             name = encodable(str(key))
             if value is not None and name not in sensitive and not is_secret(name):
-                kept = free_value(value, limits)
-                found[name] = redact_text(kept) if isinstance(kept, str) else kept
+                converted = free_value(value, limits)
+                found[name] = redact_text(converted) if isinstance(converted, str) else converted
         if record.stack_info:
             add_text(found, "code.stacktrace", encodable(record.stack_info), limits.stacktrace)
         if raised is not None:
@@ -162,44 +163,48 @@ class LoggingRecords:
         return self._bound.add(found, extra) if fields else found
 
 
-def _said(
+def _parse_record(
     record: logging.LogRecord,
 ) -> tuple[str, Mapping[str, Any], BaseException | None]:
-    """Return a record's text, the fields of a dictionary that was logged, and the exception."""
+    """Return a record's message, the fields of a logged dictionary, and the exception."""
     raised = record.exc_info[1] if record.exc_info else None
-    logged = _unrendered(record.msg)
+    logged = _parse_rendered_json(record.msg)
     if not isinstance(logged, dict) or record.args:
         return _message(record), EMPTY, raised
     fields = dict(logged)
-    text = next((fields.pop(key) for key in _TEXTS if key in fields), logged)
+    text = next((fields.pop(key) for key in _MESSAGE_KEYS if key in fields), logged)
     if text is logged:  # without a message, the fields themselves become the body
         sensitive = sensitive_log_fields()
         text = {
             key: REDACTED if key in sensitive or is_secret(str(key)) else value
             for key, value in logged.items()
         }
-    failed = fields.pop("exc_info", None)  # structlog's: true, or what was raised
-    if failed is True:
-        failed = sys.exc_info()
-    if isinstance(failed, tuple):
-        failed = failed[1]
-    return encodable(_text(text)), fields, failed if isinstance(failed, BaseException) else raised
+    exc_info = fields.pop("exc_info", None)  # structlog accepts True, a tuple or an exception
+    if exc_info is True:
+        exc_info = sys.exc_info()
+    if isinstance(exc_info, tuple):
+        exc_info = exc_info[1]
+    return (
+        encodable(_safe_str(text)),
+        fields,
+        exc_info if isinstance(exc_info, BaseException) else raised,
+    )
 
 
 def _context(raised: BaseException | None) -> Context:
-    """Return the present context. Outside a span, an exception is in the one that it has ended."""
+    """Return the current context or, outside any span, that of the span the exception ended."""
     context = get_current()
     if raised is None or get_current_span(context).get_span_context().is_valid:
         return context
     return set_span_in_context(NonRecordingSpan(span_tagged_on(raised)), context)
 
 
-def _unrendered(logged: Any) -> Any:
-    """Return the fields of a line that structlog's JSONRenderer has made; all else as it is."""
+def _parse_rendered_json(logged: Any) -> Any:
+    """Parse a line from structlog's JSONRenderer into its fields. Return anything else as it is."""
     if type(logged) is str and logged[:1] == "{" and "structlog" in sys.modules:
         with suppress(ValueError, RecursionError):
-            fields = json.loads(logged) if len(logged) <= _LONGEST_JSON else {}
-            if any(isinstance(fields.get(key), str) for key in _TEXTS):
+            fields = json.loads(logged) if len(logged) <= _MAX_JSON_LENGTH else {}
+            if any(isinstance(fields.get(key), str) for key in _MESSAGE_KEYS):
                 return fields
     return logged
 
@@ -207,17 +212,17 @@ def _unrendered(logged: Any) -> Any:
 def _message(record: logging.LogRecord) -> str:
     try:
         return encodable(record.getMessage())
-    except Exception:  # noqa: BLE001 - the arguments do not fit; `logging` has reported that
-        return encodable(_text(record.msg))
+    except Exception:  # noqa: BLE001 - bad format arguments, which `logging` has reported
+        return encodable(_safe_str(record.msg))
 
 
-def _text(value: object) -> str:
-    """Return an object's text, also if its own method raises."""
+def _safe_str(value: object) -> str:
+    """Convert an object to a string, even if its own methods raise."""
     return value if isinstance(value, str) else str(plain(value))
 
 
 def _severity(level: int) -> SeverityNumber:
-    """DEBUG, INFO, WARNING, ERROR and CRITICAL are 10 apart here, and 4 there."""
+    """Map a `logging` level (steps of 10) to an OpenTelemetry severity number (steps of 4)."""
     tens, rest = divmod(max(0, level), 10)
     return SeverityNumber(min(24, 4 * tens + min(rest, 3) + 1))
 
@@ -227,64 +232,64 @@ def _scope(name: str) -> InstrumentationScope:
     return InstrumentationScope(encodable(name))
 
 
-# -- Where loggers call their handlers -------------------------------------------------------------
+# -- Patches to `logging` --------------------------------------------------------------------------
 
 
-class _Present(threading.local):
+class _DispatchState(threading.local):
     in_handlers = False
-    taken = False
-    """Whether a handler has taken the record that its logger hands out."""
+    accepted = False
+    """Whether a handler has accepted the record that is being dispatched."""
 
 
-_present: Final = _Present()
-_takers: Final[list[Callable[[logging.LogRecord], None]]] = []
-_wrapped: Final[list[Any]] = []
+_dispatch: Final = _DispatchState()
+_listeners: Final[list[Callable[[logging.LogRecord], None]]] = []
+_patched: Final[list[Any]] = []
 
 
 def is_in_handlers() -> bool:
-    """Whether a handler of `logging` runs: what it gives to OpenTelemetry is taken here already."""
-    return bool(_takers) and _present.in_handlers
+    """Return whether a `logging` handler is running, so that its record is already exported."""
+    return bool(_listeners) and _dispatch.in_handlers
 
 
-def _listen() -> None:
-    # Another tool may have wrapped the methods since. So these wrappers are set once and stay.
-    if _wrapped:
+def _patch_logging() -> None:
+    # The patches are never removed, because another tool may have wrapped them in turn.
+    if _patched:
         return
     call_handlers, handle = logging.Logger.callHandlers, logging.Handler.handle
-    _wrapped.append(call_handlers)
+    _patched.append(call_handlers)
 
-    def call_and_take(self: logging.Logger, record: logging.LogRecord) -> None:
-        before = _present.in_handlers, _present.taken
-        _present.in_handlers, _present.taken = True, False
+    def call_and_export(self: logging.Logger, record: logging.LogRecord) -> None:
+        before = _dispatch.in_handlers, _dispatch.accepted
+        _dispatch.in_handlers, _dispatch.accepted = True, False
         try:
             call_handlers(self, record)
         finally:
-            taken = _present.taken
-            _present.in_handlers, _present.taken = before
-            if taken or not _refuses(self, record):
-                for take in tuple(_takers):
-                    take(record)
+            accepted = _dispatch.accepted
+            _dispatch.in_handlers, _dispatch.accepted = before
+            if accepted or not _is_rejected(self, record):
+                for listener in tuple(_listeners):
+                    listener(record)
 
-    def handle_and_note(self: logging.Handler, record: logging.LogRecord) -> Any:
-        taken = handle(self, record)  # by its filters; only the application can call them again
-        if taken:
-            _present.taken = True
-        return taken
+    def handle_and_track(self: logging.Handler, record: logging.LogRecord) -> Any:
+        accepted = handle(self, record)  # filters may have side effects, so don't run them again
+        if accepted:
+            _dispatch.accepted = True
+        return accepted
 
-    logging.Logger.callHandlers = call_and_take  # type: ignore[method-assign] # `logging` has no hook
-    logging.Handler.handle = handle_and_note  # type: ignore[method-assign] # `logging` has no hook
+    logging.Logger.callHandlers = call_and_export  # type: ignore[method-assign] # `logging` has no hook
+    logging.Handler.handle = handle_and_track  # type: ignore[method-assign] # `logging` has no hook
 
 
-def _refuses(logger: logging.Logger, record: logging.LogRecord) -> bool:
-    """Return whether there are handlers for a record that none of them has taken."""
-    found, here = False, cast("logging.Logger | None", logger)
-    while here is not None:
-        for handler in here.handlers:
+def _is_rejected(logger: logging.Logger, record: logging.LogRecord) -> bool:
+    """For a record that no handler reported accepting, return whether handlers rejected it."""
+    found, current = False, cast("logging.Logger | None", logger)
+    while current is not None:
+        for handler in current.handlers:
             if isinstance(handler, logging.NullHandler):
-                continue  # libraries add it in order to have no say
+                continue  # libraries add this handler to leave the decision to the application
             found = True
-            way_of_its_own = type(handler).handle is not logging.Handler.handle
-            if record.levelno >= handler.level and way_of_its_own:
+            overrides_handle = type(handler).handle is not logging.Handler.handle
+            if record.levelno >= handler.level and overrides_handle:
                 return False
-        here = here.parent if here.propagate else None
+        current = current.parent if current.propagate else None
     return found

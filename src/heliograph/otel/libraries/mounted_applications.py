@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Applications of ASGI that another one has mounted, whose requests it counts already.
+"""Avoid counting requests twice when one ASGI application is mounted inside another.
 
-Each application of FastAPI and Starlette has a middleware of its own that counts and times its
-requests. A request for a mounted one goes through both, and would be two in the metrics.
+Every FastAPI or Starlette application has its own middleware that records request metrics, and a
+request to a mounted application passes through both.
 """
 
 from __future__ import annotations
@@ -13,24 +13,24 @@ from typing import Any, Final
 
 from opentelemetry.metrics import Histogram, NoOpHistogram, NoOpUpDownCounter, UpDownCounter
 
-_COUNTED: Final = "heliograph.counted"
-_BY_FASTAPI: Final = "fastapi.telemetry"
-"""What FastAPI adds to a request that it observes itself."""
+_COUNTED_KEY: Final = "heliograph.counted"
+_FASTAPI_KEY: Final = "fastapi.telemetry"
+"""The ASGI scope key that FastAPI sets when its built-in telemetry handles a request."""
 
 
 def count_once(middleware: Any) -> None:
-    """Let the middleware of OpenTelemetry count a request in the outermost application alone."""
-    answer = middleware.__call__
-    if hasattr(answer, "__wrapped__"):
+    """Patch OpenTelemetry's middleware so that only the outermost instance records metrics."""
+    original_call = middleware.__call__
+    if hasattr(original_call, "__wrapped__"):
         return
 
-    @wraps(answer)
-    async def answer_counted(self: Any, scope: Any, receive: Any, send: Any) -> None:
-        if _BY_FASTAPI in scope or scope.setdefault(_COUNTED, self) is not self:
+    @wraps(original_call)
+    async def call_counting_once(self: Any, scope: Any, receive: Any, send: Any) -> None:
+        if _FASTAPI_KEY in scope or scope.setdefault(_COUNTED_KEY, self) is not self:
             self = _without_metrics(self)
-        await answer(self, scope, receive, send)
+        await original_call(self, scope, receive, send)
 
-    middleware.__call__ = answer_counted
+    middleware.__call__ = call_counting_once
 
 
 def _without_metrics(middleware: Any) -> Any:

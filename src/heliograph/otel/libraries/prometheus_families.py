@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The metrics of prometheus_client's global registry: read, written as text, and made points.
+"""Read prometheus_client's global registry, and convert its metric families to text or points.
 
-prometheus_client calls a metric with all its series a family. Its own encoder writes the text, so
-`/metrics` has the names, types, labels and exemplars that a service had before it moved over.
+A metric family is a metric with all its series. The text is produced by prometheus_client's own
+encoder, so `/metrics` keeps the names, types, labels and exemplars that a service had before.
 """
 
 from __future__ import annotations
@@ -30,28 +30,28 @@ if TYPE_CHECKING:
 
 _log: Final = logging.getLogger("heliograph.otel")
 PROMETHEUS_CLIENT: Final = Scope("prometheus_client")
-_OWN: Final = ("heliograph.", "opentelemetry.")
-_PATIENCE: Final = 3.0
-"""Seconds that a collector may take; our choice: Prometheus waits 10 seconds for a scrape."""
-_SERIES: Final = 100_000
-"""Most series of a metric that workers share. prometheus_client has no limit."""
-_SHOWN: Final = {"counter": "_total", "info": "_info"}
-"""What a sample's name has beyond that of its family."""
+_EXCLUDED_MODULE_PREFIXES: Final = ("heliograph.", "opentelemetry.")
+_COLLECT_TIMEOUT_S: Final = 3.0
+"""The time limit per collector. Prometheus's default scrape timeout is 10 seconds."""
+_MAX_SERIES: Final = 100_000
+"""The cardinality limit for multiprocess metrics. prometheus_client itself has none."""
+_SAMPLE_SUFFIXES: Final = {"counter": "_total", "info": "_info"}
+"""The suffix that a sample's name adds to the family name, by metric type."""
 
 
 def registry() -> Any:
-    """Return prometheus_client's global registry; None if the program has not imported it."""
+    """Return prometheus_client's global registry, or None if the library is not imported."""
     return getattr(sys.modules.get("prometheus_client"), "REGISTRY", None)
 
 
 def collectors() -> list[Any]:
-    """Return the collectors of the global registry, and of those that are registered there."""
+    """Return the collectors of the global registry, including those of nested registries."""
     known = registry()
-    # What exports OpenTelemetry's metrics to Prometheus would come round again.
+    # Skip collectors that expose our own or OpenTelemetry's metrics, which would create a loop.
     return [
         each
         for each in (() if known is None else _collectors_in(known))
-        if not type(each).__module__.startswith(_OWN)
+        if not type(each).__module__.startswith(_EXCLUDED_MODULE_PREFIXES)
     ]
 
 
@@ -61,7 +61,7 @@ def _collectors_in(known: Any) -> Iterable[Any]:
 
 
 def is_registry(collector: object) -> bool:
-    """Whether a collector is a registry of the program's own."""
+    """Return whether a collector is itself a registry."""
     return hasattr(collector, "_collector_to_names")
 
 
@@ -69,67 +69,67 @@ def is_registry(collector: object) -> bool:
 
 
 class CollectorReader:
-    """Reads collectors, in a thread of its own: one that hangs or raises costs its metrics alone.
+    """Runs collectors in a separate thread, so that one that hangs or raises affects no others.
 
-    What a slow collector says too late is part of the next reading.
+    The result of a collector that timed out is included in a later read.
     """
 
     def __init__(self) -> None:
-        self._slow: dict[int, _Round] = {}
+        self._timed_out: dict[int, _CollectorThread] = {}
 
     def families(self, chosen: Iterable[Any]) -> list[Any]:
-        """Return what the collectors say now."""
+        """Collect and return the metric families of the given collectors."""
         found: list[Any] = []
-        left_out = set(self._slow)
-        for key, late in self._slow.copy().items():
+        still_running = set(self._timed_out)
+        for key, late in self._timed_out.copy().items():
             if not late.is_alive():
                 found += late.found
-                self._slow.pop(key, None)
-        waiting = deque(each for each in chosen if id(each) not in left_out)
-        while waiting:
-            reading = _Round(waiting)
+                self._timed_out.pop(key, None)
+        pending = deque(each for each in chosen if id(each) not in still_running)
+        while pending:
+            reading = _CollectorThread(pending)
             found += reading.read()
-            if reading.ended:
-                self._slow[id(reading.collector)] = reading
+            if reading.timed_out:
+                self._timed_out[id(reading.collector)] = reading
         return found
 
 
-class _Round(threading.Thread):
-    """Reads one collector after the other, until one takes too long."""
+class _CollectorThread(threading.Thread):
+    """Runs collectors one after another, until one of them times out."""
 
-    def __init__(self, waiting: deque[Any]) -> None:
+    def __init__(self, pending: deque[Any]) -> None:
         super().__init__(name="heliograph-prometheus-reader", daemon=True)
         self.found: list[Any] = []
         self.collector: Any = None
-        self.ended: bool = False
-        self._waiting = waiting
-        self._read = 0
+        self.timed_out: bool = False
+        self._pending = pending
+        self._completed = 0
 
     def read(self) -> list[Any]:
         try:
             self.start()
-        except RuntimeError:  # Python ends, and starts no thread any more
+        except RuntimeError:  # threads can't be started during interpreter shutdown
             self.run()
             return self.found
         before = -1
-        while self.is_alive() and self._read != before:
-            before = self._read
-            self.join(_PATIENCE)
-        self.ended = self.is_alive()
-        if self.ended:
-            report(_name(self.collector), f"it has not answered within {_PATIENCE:g} s")
+        while self.is_alive() and self._completed != before:
+            before = self._completed
+            self.join(_COLLECT_TIMEOUT_S)
+        self.timed_out = self.is_alive()
+        if self.timed_out:
+            report(_name(self.collector), f"timed out after {_COLLECT_TIMEOUT_S:g} s")
         found, self.found = self.found, []
         return found
 
     def run(self) -> None:
-        while self._waiting and not self.ended:
-            self.collector = self._waiting.popleft()
+        while self._pending and not self.timed_out:
+            self.collector = self._pending.popleft()
             try:
-                said = list(self.collector.collect())
-                self.found.extend(said)
-            except Exception as failure:  # noqa: BLE001 - the program's code
+                collected = list(self.collector.collect())
+                self.found.extend(collected)
+            except Exception as failure:  # noqa: BLE001 - collectors are application code
                 report(_name(self.collector), failure)
-            self._read += 1
+            self._completed += 1
 
 
 def _name(collector: object) -> str:
@@ -137,42 +137,42 @@ def _name(collector: object) -> str:
 
 
 def report(name: str, problem: str | Exception) -> None:
-    """Log why something of prometheus_client is left out."""
+    """Log why a prometheus_client metric or collector is skipped."""
     if isinstance(problem, Exception):
         # `repr` would raise for an exception that holds an object whose `repr` raises.
         problem = "".join(format_exception_only(problem)).strip()
     _report_once(name, problem)
 
 
-@lru_cache(maxsize=1024)  # so that the log has it once, and not with each scrape
+@lru_cache(maxsize=1024)  # log once instead of on every scrape
 def _report_once(name: str, problem: str) -> None:
-    _log.warning("Metrics of prometheus_client's %s are left out: %s", name, problem)
+    _log.warning("Skipping prometheus_client's %s: %s", name, problem)
 
 
 # -- Text ------------------------------------------------------------------------------------------
 
 
 def texts(families: Iterable[Any], *, openmetrics: bool) -> Iterable[str]:
-    """Write each family as prometheus_client does."""
-    form = "openmetrics.exposition" if openmetrics else "exposition"
-    encode: Any = import_module(f"prometheus_client.{form}").generate_latest
+    """Yield each family in the exposition format, as encoded by prometheus_client."""
+    module = "openmetrics.exposition" if openmetrics else "exposition"
+    encode: Any = import_module(f"prometheus_client.{module}").generate_latest
     for family in families:
         try:
             text: str = encode(SimpleNamespace(collect=lambda one=family: [one])).decode()
             title = text.split(" ", 3)[2]
-        except Exception as failure:  # noqa: BLE001 - a collector may say anything
+        except Exception as failure:  # noqa: BLE001 - a collector can return anything
             report(f"metric {getattr(family, 'name', family)}", failure)
         else:
-            # With `_` for `:`, as prometheus_client 0.26 writes it in OpenMetrics to Prometheus 2,
-            # a series would be called otherwise than in all other cases.
+            # In OpenMetrics output for Prometheus 2, prometheus_client 0.26 replaces `:` with `_`
+            # in sample names. Undo that, so that a series has the same name in every format.
             text = text.replace("\n" + title.replace(":", "_"), f"\n{title}")
             yield text.removesuffix("# EOF\n")
 
 
 def family_of(metric: MetricPoints, process_of: Callable[[Any], object]) -> Any:
-    """Return the family of a metric that workers share.
+    """Convert a multiprocess metric to a prometheus_client family.
 
-    `process_of` returns the process that has a slot: prometheus_client tells gauges apart by it.
+    `process_of` maps a worker slot to its process ID, which prometheus_client uses to label gauges.
     """
     client: Any = import_module("prometheus_client")
     kind = {"sum": "counter", "last_value": "gauge"}.get(metric.instrument, metric.instrument)
@@ -181,12 +181,12 @@ def family_of(metric: MetricPoints, process_of: Callable[[Any], object]) -> Any:
     for point in metric.points:
         labels: dict[str, Any] = dict(point.attributes)
         if by_process:
-            # A worker that can't use the folder has only its own.
+            # A worker that can't use the shared directory only has its own points, without a slot.
             slot = labels.pop(WORKER, None)
             labels["pid"] = os.getpid() if slot is None else process_of(slot)
         labels = {name: str(value) for name, value in labels.items()}
-        for name, more, value in _samples(metric, point):
-            family.add_sample(f"{metric.name}{name}", {**labels, **more}, value)
+        for name, extra_labels, value in _samples(metric, point):
+            family.add_sample(f"{metric.name}{name}", {**labels, **extra_labels}, value)
     return family
 
 
@@ -195,11 +195,11 @@ def _samples(metric: MetricPoints, point: Any) -> Iterable[tuple[str, dict[str, 
         yield "_total" if metric.instrument == "sum" else "", {}, point.value
         return
     if metric.instrument == "histogram":
-        go: Any = import_module("prometheus_client.utils").floatToGoString
+        format_bound: Any = import_module("prometheus_client.utils").floatToGoString
         total = 0
         for bound, count in zip((*point.bounds, inf), point.counts, strict=True):
             total += count
-            yield "_bucket", {"le": go(bound)}, total
+            yield "_bucket", {"le": format_bound(bound)}, total
     yield "_count", {}, point.count
     yield "_sum", {}, point.sum
 
@@ -216,20 +216,20 @@ def definition_of(
         {"counter": "sum", "histogram": "histogram", "summary": "summary"}.get(kind, "last_value"),  # type: ignore[arg-type] # the four instruments
         (),
         VALUE,
-        unit="",  # names have it
+        unit="",  # Prometheus names already include the unit
         description=about,
         tagging=scalars,
         buckets=bounds,
-        # Histograms of prometheus_client also take what is below 0.
+        # prometheus_client's histograms accept negative values.
         monotonic=kind == "counter",
-        cardinality_limit=_SERIES,
+        cardinality_limit=_MAX_SERIES,
         scope=PROMETHEUS_CLIENT,
         workers=workers,
     )
 
 
 def points_of(family: Any, start: int, now: int) -> MetricPoints | None:
-    """Return the points of a family; None for a kind that OTLP lacks, or if there are none."""
+    """Convert a family to data points. Return None if it is empty or OTLP lacks its type."""
     points: list[Point]
     name: str = family.name
     bounds: tuple[float, ...] = ()
@@ -240,12 +240,12 @@ def points_of(family: Any, start: int, now: int) -> MetricPoints | None:
         report(f"metric {name}", "OpenTelemetry has no gauge histograms")
         return None
     else:
-        shown = name + _SHOWN.get(family.type, "")
-        name = name if family.type == "counter" else shown
+        sample_name = name + _SAMPLE_SUFFIXES.get(family.type, "")
+        name = name if family.type == "counter" else sample_name
         points = [
             NumberPoint(dict(each.labels), start, now, value, _exemplars([each], now))
             for each in family.samples
-            if each.name == shown and isfinite(value := value_of(each.value))
+            if each.name == sample_name and isfinite(value := value_of(each.value))
         ]
         if family.type != "counter":
             for point in points:
@@ -258,18 +258,18 @@ def _distributions(family: Any, start: int, now: int) -> list[HistogramPoint]:
     series: dict[object, list[Any]] = {}
     for each in family.samples:
         if each.name == family.name:
-            report(f"quantiles of {family.name}", "only counts and sums can be added up")
+            report(f"quantiles of {family.name}", "only counts and sums can be aggregated")
         else:
             labels = series_of(family, each)
             series.setdefault(labels, [dict(labels)]).append(each)
     found = []
     for labels, *samples in series.values():
-        said = {each.name.removeprefix(family.name): value_of(each.value) for each in samples}
+        collected = {each.name.removeprefix(family.name): value_of(each.value) for each in samples}
         buckets = [each for each in samples if each.name == f"{family.name}_bucket"]
-        reached = sorted(
+        cumulative = sorted(
             [(float(each.labels["le"]), int(value_of(each.value))) for each in buckets]
         )
-        totals = [total for _, total in reached] or [int(said.get("_count", 0))]
+        totals = [total for _, total in cumulative] or [int(collected.get("_count", 0))]
         counts = [total - before for total, before in zip(totals, [0, *totals], strict=False)]
         found.append(
             HistogramPoint(
@@ -277,10 +277,10 @@ def _distributions(family: Any, start: int, now: int) -> list[HistogramPoint]:
                 start,
                 now,
                 totals[-1],
-                said.get("_sum", 0.0),
-                nan,  # prometheus_client does not keep the least and the greatest value
+                collected.get("_sum", 0.0),
+                nan,  # prometheus_client does not track the minimum and maximum
                 nan,
-                tuple([bound for bound, _ in reached if bound < inf]),
+                tuple([bound for bound, _ in cumulative if bound < inf]),
                 tuple(counts),
                 _exemplars(buckets, now),
             )
@@ -289,19 +289,19 @@ def _distributions(family: Any, start: int, now: int) -> list[HistogramPoint]:
 
 
 def series_of(family: Any, sample: Any) -> tuple[tuple[str, Any], ...]:
-    """Return the labels that a sample has in common with the other samples of its series."""
+    """Return the labels that identify a sample's series, which excludes a bucket's `le`."""
     bound = "le" if family.type == "histogram" else None
     return tuple(sorted([each for each in sample.labels.items() if each[0] != bound]))
 
 
 def value_of(value: Any) -> float:
-    """Return the value of a sample; prometheus_client also takes a number as text."""
+    """Return a sample's value as a number. prometheus_client also accepts numeric strings."""
     number = counted(float(value) if isinstance(value, str) else value)
     return nan if number is None else number
 
 
 def _exemplars(samples: Iterable[Any], now: int) -> tuple[Exemplar, ...]:
-    """Return the exemplars that name a span."""
+    """Return the exemplars that refer to a span."""
     found = []
     for exemplar in [each.exemplar for each in samples if each.exemplar]:
         labels: Mapping[str, str] = exemplar.labels

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whether a request has failed, where instrumentations say otherwise than the conventions do.
+"""Correct the status of request spans where instrumentations deviate from semantic conventions.
 
-*   A server is not to blame for a request with a status from 400 to 499. But frameworks raise an
-    exception for such an answer, such as Django's `Http404`, and the request's span then fails.
-*   A handler of gRPC that raises is a failure. Its span has the exception, and says that all is
-    well.
+*   A 4xx response is not a server error. Frameworks produce one by raising an exception, such as
+    Django's `Http404`, which marks the span as failed.
+*   A gRPC handler that raises has failed, but its span reports the OK status code.
 """
 
 from __future__ import annotations
@@ -19,28 +18,28 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _GRPC_STATUS: Final = "rpc.grpc.status_code"
-_UNKNOWN: Final = 2
-"""What the client of such a handler gets."""
+_GRPC_UNKNOWN: Final = 2
+"""The status code that a client receives when the handler raises."""
 
 
 def correct_outcome(span: Any) -> None:
-    """Correct the status of a request's span, before it ends."""
-    status, known = span.status, span.attributes
+    """Correct the status of a request's span before it ends."""
+    status, attributes = span.status, span.attributes
     if status.status_code is StatusCode.ERROR:
-        code = known.get("http.response.status_code") or known.get("http.status_code")
-        raised = _raised(span)
-        # Another description is the program's own, which has called the request a failure.
+        code = attributes.get("http.response.status_code") or attributes.get("http.status_code")
+        raised = _last_exception(span)
+        # Any other description was set by the application, whose decision is respected.
         if isinstance(code, int) and 400 <= code < 500 and raised is not None:
             name = str(raised.get(EXCEPTION_TYPE)).rpartition(".")[2]
             if str(status.description).startswith(f"{name}:"):
                 span._status = Status()
-    elif known.get(_GRPC_STATUS) == 0 and (raised := _raised(span)) is not None:
+    elif attributes.get(_GRPC_STATUS) == 0 and (raised := _last_exception(span)) is not None:
         text = f"{raised.get(EXCEPTION_TYPE)}: {raised.get(EXCEPTION_MESSAGE)}"
         span.set_status(Status(StatusCode.ERROR, text))
-        span.set_attribute(_GRPC_STATUS, _UNKNOWN)
+        span.set_attribute(_GRPC_STATUS, _GRPC_UNKNOWN)
 
 
-def _raised(span: Any) -> Mapping[str, Any] | None:
-    """Return what the span says of the last exception."""
+def _last_exception(span: Any) -> Mapping[str, Any] | None:
+    """Return the attributes of the span's last exception event, or None."""
     events = (each for each in reversed(span.events) if each.name == "exception")
     return next((each.attributes for each in events), None)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Exporters that others add to the global providers, which would send everything a second time.
+"""Detect duplicate exporters that other code adds to the global providers.
 
-FastAPI does if its variable FASTAPI_OTEL_AUTO_CONFIGURE is true.
+FastAPI adds them if the environment variable FASTAPI_OTEL_AUTO_CONFIGURE is true.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
 _log: Final = logging.getLogger("heliograph.otel")
 
 ENDPOINTS: Final[dict[Signal, str]] = {}
-"""Where the bridge sends what goes through the global providers."""
+"""The endpoint to which the bridge exports each signal of the global providers."""
 
 
 def is_second(component: object, signal: Signal) -> bool:
-    """Say whether a processor or reader exports to the same collector; the log names it."""
+    """Return whether a processor or reader exports to the bridge's endpoint, and warn if so."""
     endpoint = ENDPOINTS.get(signal)
     if endpoint is None or getattr(_exporter(component), "_endpoint", None) != endpoint:
         return False
     _log.warning(
-        "An exporter for %s to %s was added, which would send everything a second time, and is "
-        "left out. If FastAPI adds it, unset FASTAPI_OTEL_AUTO_CONFIGURE",
+        "Ignoring a second exporter for %s to %s, which would send duplicates. If FastAPI adds "
+        "it, unset FASTAPI_OTEL_AUTO_CONFIGURE",
         signal,
         endpoint,
     )
@@ -33,7 +33,7 @@ def is_second(component: object, signal: Signal) -> bool:
 
 
 def _exporter(component: Any) -> object:
-    """Find the exporter of one of the SDK's processors and readers, which have it in private."""
+    """Return the exporter of an SDK processor or reader, which is a private attribute."""
     for holder in (component, getattr(component, "_batch_processor", None)):
         for name in ("span_exporter", "_exporter"):
             if (found := getattr(holder, name, None)) is not None:

@@ -1,18 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Instruments of OpenTelemetry's API whose numbers are kept with those of events.
+"""Route measurements from OpenTelemetry API instruments into heliograph's metric aggregate.
 
-The instruments are the SDK's own. While a bridge exports metrics, the method that records a value
-is replaced on each of them. The value then goes to the `Aggregate` that also has the metrics of
-events, which takes a fifth of the time and adds up the values of all workers of a service. The SDK
-gets it only if the application has added a reader.
+The instruments are the SDK's. While a bridge exports metrics, each instrument's recording method is
+replaced with one that writes to the same `Aggregate` as the event metrics. That is five times as
+fast, and it aggregates across a service's workers. The SDK only receives the values too if the
+application has added its own reader.
 
-Callbacks are left to the SDK, unless workers share a folder. Then they are called in each worker,
-before each of its reports:
+Observable instruments are left to the SDK, except with multiprocess metrics. In that case, each
+worker runs the callbacks before each of its reports:
 
-*   What a gauge observes is reported for each worker.
-*   Totals are kept as what was added since the last call, so they survive their worker.
-*   Totals of the whole machine are the same in each worker. Adding them up would be wrong, so each
-    worker exports its own, through the SDK.
+*   Gauges are reported per worker.
+*   Counters are stored as the increase since the last call, so that totals survive their worker.
+*   Host-wide counters have the same value in every worker and must not be summed, so each worker
+    exports them separately through the SDK.
 """
 
 from __future__ import annotations
@@ -55,24 +55,24 @@ if TYPE_CHECKING:
     from heliograph.metrics.series.values_without_events import Record
 
     _Values = dict[object, tuple[Mapping[str, Any], float]]
-    """What was observed: attributes and a value for each series."""
+    """The observed attributes and value of each series."""
 
 _log: Final = logging.getLogger("heliograph.otel")
-AT_SHUTDOWN: Final = 10.0
-"""Seconds that `shutdown` of a provider waits for a collector that hangs."""
-_MACHINE: Final = ("system.", "container.", "k8s.", "hw.")
-"""Namespaces of OpenTelemetry's conventions that describe more than a process."""
-_TOTALS: Final = (ObservableCounter, ObservableUpDownCounter)
-_OBSERVED: Final = (*_TOTALS, ObservableGauge)
+SHUTDOWN_FLUSH_TIMEOUT_S: Final = 10.0
+"""How long a provider's `shutdown` waits for an unresponsive collector."""
+_HOST_NAMESPACES: Final = ("system.", "container.", "k8s.", "hw.")
+"""Semantic convention namespaces that describe more than one process."""
+_OBSERVABLE_COUNTERS: Final = (ObservableCounter, ObservableUpDownCounter)
+_OBSERVABLES: Final = (*_OBSERVABLE_COUNTERS, ObservableGauge)
 
 
 def flush_nothing(_timeout: float) -> object:
-    """What flushes while no bridge is on."""
+    """Stand in for the flush function while no bridge is connected."""
     return True
 
 
 class Meters(MeterProvider):
-    """The global meter provider: the SDK's, whose instruments can be shared."""
+    """The global meter provider: the SDK's, with instruments that can write to an aggregate."""
 
     instruments: SharedInstruments
     flush: Callable[[float], object] = staticmethod(flush_nothing)
@@ -82,17 +82,17 @@ class Meters(MeterProvider):
         given: dict[str, Any] = {"resource": resource, "shutdown_on_exit": False}
         try:
             super().__init__(**given)
-        except ValueError:  # for OTEL_METRICS_EXEMPLAR_FILTER, which the log has named
+        except ValueError:  # invalid OTEL_METRICS_EXEMPLAR_FILTER, which was already logged
             super().__init__(exemplar_filter=TraceBasedExemplarFilter(), **given)
         self.renew_lock()
-        # What `shutdown` adds would delay the exit: the bridge exports there by itself.
+        # Skip our `shutdown` at exit, whose flush would add delay. The bridge flushes then anyway.
         self._atexit_handler: Any = atexit.register(super().shutdown)
 
     def renew_lock(self) -> None:
-        """Replace the lock that the SDK holds while it calls callbacks.
+        """Replace the lock that the SDK holds during callbacks with a new, reentrant one.
 
-        A callback that makes an instrument would wait for itself for ever. And the child of a fork
-        inherits a lock that the parent may have held.
+        Otherwise, a callback that creates an instrument would deadlock, and a forked child could
+        inherit the lock in the locked state.
         """
         consumer: Any = getattr(self, "_measurement_consumer", None)
         if hasattr(consumer, "_lock"):
@@ -100,82 +100,82 @@ class Meters(MeterProvider):
 
     @contextmanager
     def lock_for(self, seconds: float) -> Iterator[bool]:
-        """Hold that lock, if it is free within so many seconds; say whether it was."""
+        """Try to hold the callback lock, and yield whether it was acquired within the timeout."""
         lock = getattr(getattr(self, "_measurement_consumer", None), "_lock", None)
-        free = lock is None or lock.acquire(timeout=seconds)
+        acquired = lock is None or lock.acquire(timeout=seconds)
         try:
-            yield free
+            yield acquired
         finally:
-            if free and lock is not None:
+            if acquired and lock is not None:
                 lock.release()
 
     def force_flush(self, timeout_millis: float = 10_000) -> bool:
-        """Export what waits; return whether that was possible in time."""
+        """Flush the metrics, and return whether that succeeded within the timeout."""
         flushed = bool(self.flush(timeout_millis / 1000))
         return super().force_flush(timeout_millis) and flushed
 
     def shutdown(self, timeout_millis: float = 30_000) -> None:
-        """Export what waits, and end the readers that the application has added."""
-        self.flush(min(timeout_millis / 1000, AT_SHUTDOWN))
+        """Flush the metrics, and shut down the application's readers."""
+        self.flush(min(timeout_millis / 1000, SHUTDOWN_FLUSH_TIMEOUT_S))
         super().shutdown(timeout_millis)
 
     def add_metric_reader(self, metric_reader: Any) -> None:
-        """Add a reader, unless it would export everything a second time."""
+        """Add a reader, unless it duplicates the bridge's export."""
         if is_second(metric_reader, "metrics"):
-            # It would log at each export that it belongs nowhere.
+            # An unregistered reader would log a warning on every export.
             metric_reader._set_collect_callback(lambda *_, **__: None)
         else:
             super().add_metric_reader(metric_reader)
-            self.instruments.tell_sdk()
+            self.instruments.forward_to_sdk()
 
     def add_own_reader(self, metric_reader: Any) -> None:
-        """Add a reader of what the SDK alone keeps."""
+        """Add one of the bridge's readers, without forwarding aggregated values to the SDK."""
         super().add_metric_reader(metric_reader)
 
-    @wraps(MeterProvider.get_meter)  # so the next line only looks as if it were another
+    @wraps(MeterProvider.get_meter)  # keeps the signature
     def get_meter(self, *args: Any, **options: Any) -> Any:  # type: ignore[override]
-        """A meter of the SDK whose instruments can be shared."""
+        """Return an SDK meter whose instruments can write to an aggregate."""
         meter: Any = super().get_meter(*args, **options)
-        if isinstance(meter, Meter):  # one that does nothing is none
+        if isinstance(meter, Meter):  # not a no-op meter
             meter.__class__ = _Meter
-            vars(meter)["made"] = self.instruments.add
+            vars(meter)["register_instrument"] = self.instruments.add
         return meter
 
     def restart(self) -> None:
-        """Go on in the child of a fork: a thread of the parent may have held any of the locks."""
+        """Replace all locks in a forked child, because a parent thread may have held them."""
         self.instruments.restart()
         for meter in self._meters.values():
             meter._instrument_registration_lock = threading.Lock()
             meter._instrument_ids_lock = threading.Lock()
-            # The SDK would never make an instrument that the parent was about to make.
+            # Forget half-registered instruments, which the SDK would otherwise never create.
             for each in meter._instrument_ids.keys() - meter._instrument_id_instrument.keys():
                 del meter._instrument_ids[each]
 
 
-def _shared(name: str) -> Any:
-    """A method of the SDK's meters whose instruments can be shared."""
+def _registering(name: str) -> Any:
+    """Wrap one of the SDK meter's `create_*` methods so that it registers the instrument."""
     create = getattr(Meter, name)
 
     @wraps(create)
-    def create_shared(self: Any, *args: Any, **options: Any) -> Any:
+    def create_and_register(self: Any, *args: Any, **options: Any) -> Any:
         bounds = options.get("explicit_bucket_boundaries_advisory")
         instrument = create(self, *args, **options)
-        if isinstance(instrument, _OBSERVED):
+        if isinstance(instrument, _OBSERVABLES):
             callbacks = instrument._callbacks
-            callbacks[:] = [_numbers_of(instrument.name, each) for each in callbacks]
-        return self.made(instrument, bounds)
+            callbacks[:] = [_numeric_only(instrument.name, each) for each in callbacks]
+        return self.register_instrument(instrument, bounds)
 
-    return create_shared
+    return create_and_register
 
 
-def _numbers_of(name: str, callback: Any) -> Any:
-    """Let a callback say integers and floats alone: a scrape with `True` in it is refused."""
+def _numeric_only(name: str, callback: Any) -> Any:
+    """Wrap a callback to yield only ints and floats. Prometheus rejects a scrape with `True`."""
 
     def observe(options: CallbackOptions) -> Iterable[Any]:
         for each in callback(options):
             value = counted(each.value)
             if value is None:
-                _report(name, type(each.value).__name__)
+                _warn_not_numeric(name, type(each.value).__name__)
             else:
                 same = value is each.value
                 yield each if same else Observation(value, each.attributes, each.context)
@@ -183,100 +183,100 @@ def _numbers_of(name: str, callback: Any) -> Any:
     return observe
 
 
-@lru_cache(maxsize=1024)  # so that the log has it once, and not with each export
-def _report(name: str, kind: str) -> None:
+@lru_cache(maxsize=1024)  # log once instead of on every export
+def _warn_not_numeric(name: str, kind: str) -> None:
     _log.warning(
-        "A callback of the metric %s returned a value of type %s, which is no number, so it is "
-        "left out. Correct the callback.",
+        "A callback of the metric %s returned a value of type %s, which is not a number. The "
+        "value is dropped; fix the callback.",
         name,
         kind,
     )
 
 
 class _Meter(Meter):
-    made: Any
+    register_instrument: Any
 
-    create_counter = _shared("create_counter")
-    create_up_down_counter = _shared("create_up_down_counter")
-    create_gauge = _shared("create_gauge")
-    create_histogram = _shared("create_histogram")
-    create_observable_counter = _shared("create_observable_counter")
-    create_observable_up_down_counter = _shared("create_observable_up_down_counter")
-    create_observable_gauge = _shared("create_observable_gauge")
+    create_counter = _registering("create_counter")
+    create_up_down_counter = _registering("create_up_down_counter")
+    create_gauge = _registering("create_gauge")
+    create_histogram = _registering("create_histogram")
+    create_observable_counter = _registering("create_observable_counter")
+    create_observable_up_down_counter = _registering("create_observable_up_down_counter")
+    create_observable_gauge = _registering("create_observable_gauge")
 
 
 class SharedInstruments:
-    """The instruments of a provider, and where their values go."""
+    """Tracks a provider's instruments, and routes their values to an aggregate or the SDK."""
 
     def __init__(self) -> None:
-        _living[id(self)] = self
+        _instances[id(self)] = self
         self.restart()
-        # By identity: two instruments may be equal.
-        self._made: dict[int, tuple[Any, Sequence[float] | None]] = {}
-        self._sdk_is_read = False
-        self._begin(None, exponential=False)
+        # Keyed by identity, because distinct instruments may compare equal.
+        self._instruments: dict[int, tuple[Any, Sequence[float] | None]] = {}
+        self._forwards_to_sdk = False
+        self._reset(None, exponential=False)
 
     def restart(self) -> None:
-        """Go on in the child of a fork: a thread of the parent may hold the lock."""
+        """Replace the lock in a forked child, because a thread of the parent may have held it."""
         self._lock: Any = threading.RLock()
 
-    def _begin(self, aggregate: Aggregate | None, *, exponential: bool) -> None:
+    def _reset(self, aggregate: Aggregate | None, *, exponential: bool) -> None:
         self._aggregate = aggregate
         self._exponential = exponential
         self._records: dict[tuple[str, ...], tuple[Definition, Record]] = {}
-        self._observed: list[_Observed] = []
+        self._pollers: list[_ObservablePoller] = []
 
     def add(self, instrument: Any, bounds: Sequence[float] | None = None) -> Any:
-        """Take in an instrument that was made, maybe not for the first time; return it."""
+        """Register an instrument if it is new, and return it."""
         with self._lock:
-            if id(instrument) not in self._made:
-                self._made[id(instrument)] = instrument, bounds
+            if id(instrument) not in self._instruments:
+                self._instruments[id(instrument)] = instrument, bounds
                 self._connect(instrument, bounds)
         return instrument
 
     def share(self, aggregate: Aggregate | None, *, exponential: bool = False) -> None:
-        """Let all instruments write to an aggregate from now on; to the SDK if None."""
+        """Route all instruments to `aggregate`, or back to the SDK if it is None."""
         with self._lock:
-            self._begin(aggregate, exponential=exponential)
-            for instrument, bounds in self._made.values():
+            self._reset(aggregate, exponential=exponential)
+            for instrument, bounds in self._instruments.values():
                 self._connect(instrument, bounds)
 
-    def tell_sdk(self) -> None:
-        """Let the SDK have each value as well from now on, for readers of the application."""
+    def forward_to_sdk(self) -> None:
+        """Start sending every value to the SDK as well, for the application's readers."""
         with self._lock:
-            self._sdk_is_read = True
-            for instrument, bounds in self._made.values():
-                if not isinstance(instrument, _OBSERVED):
+            self._forwards_to_sdk = True
+            for instrument, bounds in self._instruments.values():
+                if not isinstance(instrument, _OBSERVABLES):
                     self._connect(instrument, bounds)
 
-    def is_twice(self, scope: str, metric: Any) -> bool:
-        """Whether what the SDK says of a metric is in the aggregate as well."""
+    def is_duplicate(self, scope: str, metric: Any) -> bool:
+        """Return whether a metric from the SDK is also stored in the aggregate."""
         known = scope, metric.name, metric.unit
-        # A copy: other threads may make instruments meanwhile.
-        return self._sdk_is_read and any(each[:3] == known for each in [*self._records])
+        # Iterate over a copy, because other threads may be creating instruments.
+        return self._forwards_to_sdk and any(each[:3] == known for each in [*self._records])
 
     def observe(self) -> None:
-        """Call the callbacks, and keep what they say."""
-        for each in list(self._observed):
+        """Run the callbacks and record their observations."""
+        for each in list(self._pollers):
             each.observe()
 
-    def note(self) -> None:
-        """Note which totals the child of a fork inherits."""
-        for each in list(self._observed):
-            each.note()
+    def before_fork(self) -> None:
+        """Record the totals that a forked child will inherit."""
+        for each in list(self._pollers):
+            each.before_fork()
 
     def _connect(self, instrument: Any, bounds: Sequence[float] | None) -> None:
-        how = _method(instrument)
-        vars(instrument).pop(how, None)
+        method = _recording_method(instrument)
+        vars(instrument).pop(method, None)
         if self._aggregate is None or _is_for_sdk(instrument, self._aggregate.workers is not None):
             return
         definition = _definition(instrument, bounds, exponential=self._exponential)
-        # The SDK has reported already if one name is used for several things.
+        # The SDK has already warned about conflicting instruments with the same name.
         key = (definition.scope.name, definition.name, definition.unit, instrument_of(definition))
         if key not in self._records:
             try:
                 self._records[key] = definition, self._aggregate.recorder(definition)
-            except DefinitionError:  # the SDK keeps it
+            except DefinitionError:  # leave the instrument to the SDK
                 if self._aggregate.workers is not None:
                     _log.warning(
                         "%s of %s is the name of another metric as well. Each worker exports it "
@@ -286,18 +286,18 @@ class SharedInstruments:
                     )
                 return
         definition, record = self._records[key]
-        if not isinstance(instrument, _OBSERVED):
-            sdk = getattr(instrument, how)
-            record = _both(record, sdk) if self._sdk_is_read else record
+        if not isinstance(instrument, _OBSERVABLES):
+            sdk = getattr(instrument, method)
+            record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
             if definition.name.startswith(METRICS):
                 record = without_own_pages(definition.name, record)
-            setattr(instrument, how, record)
+            setattr(instrument, method, record)
             return
-        self._observed.append(_Observed(instrument, self._aggregate, definition, record))
-        setattr(instrument, how, _nothing)
+        self._pollers.append(_ObservablePoller(instrument, self._aggregate, definition, record))
+        setattr(instrument, method, _observe_nothing)
 
 
-class _Observed:
+class _ObservablePoller:
     def __init__(
         self, instrument: Any, aggregate: Aggregate, definition: Definition, record: Record
     ) -> None:
@@ -305,15 +305,15 @@ class _Observed:
         self._aggregate = aggregate
         self._definition = definition
         self._record = record
-        self._totals = isinstance(instrument, _TOTALS)
+        self._is_counter = isinstance(instrument, _OBSERVABLE_COUNTERS)
         self._lock = threading.Lock()
-        self._process = os.getpid()
-        self._before: _Values = {}
+        self._pid = os.getpid()
+        self._previous: _Values = {}
         self._inherited: _Values = {}
 
-    def note(self) -> None:
-        """Note what a child that is about to be forked inherits: it is not the child's."""
-        # Only if no thread is at it, such as this one: a callback may fork.
+    def before_fork(self) -> None:
+        """Record the totals that a forked child will inherit, so that it doesn't count them."""
+        # Don't block, because a callback may be forking while this thread holds the lock.
         if self._definition.monotonic and self._lock.acquire(blocking=False):
             try:
                 self._inherited = self._read()
@@ -321,62 +321,66 @@ class _Observed:
                 self._lock.release()
 
     def observe(self) -> None:
-        if self._process != os.getpid():  # pragma: no cover - a child reports no coverage
-            self._process = os.getpid()
+        if self._pid != os.getpid():  # pragma: no cover - a child reports no coverage
+            self._pid = os.getpid()
             self._lock = threading.Lock()
-            self._before = self._inherited
+            self._previous = self._inherited
         with self._lock:
-            before, self._before = self._before, self._read()
-            for key, (attributes, value) in self._before.items():
-                _, known = before.pop(key, (None, 0))
-                # A total that is less than before has begun anew.
-                is_step = self._totals and not (self._definition.monotonic and value < known)
-                self._record(value - known if is_step else value, attributes)
-            for key, (attributes, known) in before.items():  # these are not observed any more
-                if not self._totals:
+            previous, self._previous = self._previous, self._read()
+            for key, (attributes, value) in self._previous.items():
+                _, known = previous.pop(key, (None, 0))
+                # A monotonic total that decreased was reset.
+                is_delta = self._is_counter and not (self._definition.monotonic and value < known)
+                self._record(value - known if is_delta else value, attributes)
+            for key, (attributes, known) in previous.items():  # series that are no longer observed
+                if not self._is_counter:
                     self._aggregate.end(self._definition, attributes)
                 elif not self._definition.monotonic:
                     self._record(-known, attributes)
-                elif len(self._before) < self._definition.cardinality_limit:
-                    # Its callback may have failed once. All of the total would then be new again.
-                    self._before[key] = attributes, known
+                elif len(self._previous) < self._definition.cardinality_limit:
+                    # Keep the baseline in case the callback only failed once, to avoid recounting.
+                    self._previous[key] = attributes, known
 
     def _read(self) -> _Values:
-        """Ask the callbacks. What they say twice is added up, unless it is a gauge."""
+        """Run the callbacks. Duplicate observations are summed, except for gauges."""
         found: _Values = {}
         for each in self._call(CallbackOptions()):
             attributes = scalars(each.attributes or {})
             key = frozenset((name, type(value), value) for name, value in attributes.items())
-            _, more = found.get(key, (None, 0)) if self._totals else (None, 0)
+            _, more = found.get(key, (None, 0)) if self._is_counter else (None, 0)
             found[key] = attributes, each.value + more
         return found
 
 
-def _note() -> None:
-    for reference in _living.valuerefs():  # a list: other threads may make some meanwhile
+def _before_fork() -> None:
+    for reference in _instances.valuerefs():  # a list, so other threads can safely add entries
         instruments = reference()
         if instruments is not None:
-            instruments.note()
+            instruments.before_fork()
 
 
-_living: Final[weakref.WeakValueDictionary[int, SharedInstruments]] = weakref.WeakValueDictionary()
+_instances: Final[weakref.WeakValueDictionary[int, SharedInstruments]] = (
+    weakref.WeakValueDictionary()
+)
 if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(before=_note)
+    os.register_at_fork(before=_before_fork)
 
 
-def _nothing(_options: CallbackOptions) -> Iterable[Any]:
-    """What the SDK gets of an instrument that is shared."""
+def _observe_nothing(_options: CallbackOptions) -> Iterable[Any]:
+    """Replace the callback that the SDK sees for an instrument that writes to the aggregate."""
     return ()
 
 
 def _is_for_sdk(instrument: Any, workers: bool) -> bool:
-    """Whether the SDK keeps the values. It alone tells scopes apart by their attributes."""
+    """Return whether to leave an instrument to the SDK. Only the SDK supports scope attributes."""
     if workers:
-        return isinstance(instrument, _TOTALS) and instrument.name.startswith(_MACHINE)
-    return isinstance(instrument, _OBSERVED) or bool(instrument.instrumentation_scope.attributes)
+        return isinstance(instrument, _OBSERVABLE_COUNTERS) and instrument.name.startswith(
+            _HOST_NAMESPACES
+        )
+    return isinstance(instrument, _OBSERVABLES) or bool(instrument.instrumentation_scope.attributes)
 
 
-def _both(record: Record, sdk: Record) -> Record:
+def _record_to_both(record: Record, sdk: Record) -> Record:
     def record_twice(amount: float, attributes: Any = None, context: Any = None) -> None:
         record(amount, attributes, context)
         sdk(amount, attributes, context)
@@ -384,9 +388,9 @@ def _both(record: Record, sdk: Record) -> Record:
     return record_twice
 
 
-def _method(instrument: Any) -> str:
-    """The name of what brings an instrument's values."""
-    if isinstance(instrument, _OBSERVED):
+def _recording_method(instrument: Any) -> str:
+    """Return the name of the method through which an instrument's values arrive."""
+    if isinstance(instrument, _OBSERVABLES):
         return "callback"
     if isinstance(instrument, Counter | UpDownCounter):
         return "add"
@@ -416,10 +420,10 @@ def _definition(
             double=True,
             **common,
         )
-    # Whole totals of seconds must not be integers now and then.
+    # Always export durations as doubles, even if the total happens to be a whole number.
     common["double"] = instrument.unit in same_family("s")
-    if isinstance(instrument, (Counter, UpDownCounter, *_TOTALS)):
+    if isinstance(instrument, (Counter, UpDownCounter, *_OBSERVABLE_COUNTERS)):
         monotonic = isinstance(instrument, Counter | ObservableCounter)
         return Definition(instrument.name, "sum", monotonic=monotonic, **common)
-    # Any other combination could be wrong: the API does not say what a gauge is about.
+    # Report gauges per worker, because the API doesn't specify how they could be combined.
     return Definition(instrument.name, "last_value", monotonic=False, workers="each", **common)

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Takes over the providers that `opentelemetry-instrument` has made before the program began.
+"""Take over the providers that `opentelemetry-instrument` created before the application started.
 
-OpenTelemetry accepts each global provider once, and the launcher's instrumentations hold on to what
-they got from it. So the provider there is becomes another one: it gets that one's class and state,
-and so do its tracers and loggers. What the launcher has set up to export them ends.
+A global provider can only be set once, and the launcher's instrumentations keep the tracers and
+loggers that they got from it. The existing objects are therefore converted in place, by replacing
+their class and state. The launcher's export pipeline is shut down.
 """
 
 from __future__ import annotations
@@ -18,70 +18,72 @@ if TYPE_CHECKING:
 
     from heliograph.otel.settings.configuration import Signal
 
-_PATIENCE: Final = 2.0
-"""Seconds for which the program waits until the launcher's exporters have sent what they have."""
+_SHUTDOWN_TIMEOUT_S: Final = 2.0
+"""How long startup waits for the launcher's exporters to flush."""
 
 
-def take_over(signal: Signal, present: Any, made: Any) -> bool:
-    """Let a provider of the SDK be another one; return whether it is one of the SDK's."""
+def take_over(signal: Signal, existing: Any, replacement: Any) -> bool:
+    """Convert the SDK provider `existing` into `replacement`, and return whether it worked."""
     try:
-        _take_over(signal, present, made)
-    except AttributeError:  # of another package, or of a version that keeps other things in it
+        _take_over(signal, existing, replacement)
+    except AttributeError:  # not an SDK provider, or an SDK version with different internals
         return False
     return True
 
 
-def _take_over(signal: Signal, present: Any, made: Any) -> None:
+def _take_over(signal: Signal, existing: Any, replacement: Any) -> None:
     if signal == "metrics":
-        _take_meters(present, made)
+        _take_over_meters(existing, replacement)
     elif signal == "traces":
-        given, end = present._tracers, present._active_span_processor.shutdown
+        given, shut_down = existing._tracers, existing._active_span_processor.shutdown
         for scope, tracer in given.items():
-            _become(tracer, made.get_tracer(*_named(scope)))
-            made.given.add(tracer)
-        _become(present, made)
-        _finish(end)
+            _replace_in_place(tracer, replacement.get_tracer(*_scope_arguments(scope)))
+            replacement.given.add(tracer)
+        _replace_in_place(existing, replacement)
+        _run_with_timeout(shut_down)
     else:
-        given, end = present._active_loggers, present._multi_log_record_processor.shutdown
+        given, shut_down = existing._active_loggers, existing._multi_log_record_processor.shutdown
         for logger in list(given):
-            _become(logger, made.get_logger(*_named(logger._instrumentation_scope)))
-        _become(present, made)
-        _finish(end)
+            _replace_in_place(
+                logger, replacement.get_logger(*_scope_arguments(logger._instrumentation_scope))
+            )
+        _replace_in_place(existing, replacement)
+        _run_with_timeout(shut_down)
 
 
-def _take_meters(present: Any, made: Any) -> None:
-    """Read the instruments there are by our own reader: they hold on to where they write."""
-    readers, meters = present._metric_readers, present._meters
-    consumer = present._measurement_consumer
-    present.__class__ = type(made)
-    present.renew_lock()  # with the SDK's own lock, the bridge's end would wait for itself
-    present.instruments = made.instruments
-    present._metric_readers = ()
+def _take_over_meters(existing: Any, replacement: Any) -> None:
+    """Attach existing instruments to our reader, because they keep their measurement consumer."""
+    readers, meters = existing._metric_readers, existing._meters
+    consumer = existing._measurement_consumer
+    existing.__class__ = type(replacement)
+    existing.renew_lock()  # the SDK's non-reentrant lock would deadlock the bridge's shutdown
+    existing.instruments = replacement.instruments
+    existing._metric_readers = ()
     for scope, meter in meters.copy().items():
-        present.get_meter(*_named(scope))
+        existing.get_meter(*_scope_arguments(scope))
         for instrument in meter._instrument_id_instrument.copy().values():
-            present.instruments.add(instrument)
+            existing.instruments.add(instrument)
 
-    def end() -> None:
+    def shut_down() -> None:
         for each in readers:
-            each.shutdown()  # first, since it collects for the last time
+            each.shutdown()  # must come first, because it collects one last time
             consumer.remove_metric_reader(each)
 
-    _finish(end)
-    forget(present)  # or what heliograph has counted there would be exported beside our own numbers
+    _run_with_timeout(shut_down)
+    forget(existing)  # otherwise, event metrics recorded there would be exported twice
 
 
-def _named(scope: Any) -> tuple[Any, ...]:
+def _scope_arguments(scope: Any) -> tuple[Any, ...]:
     return scope.name, scope.version, scope.schema_url, scope.attributes
 
 
-def _become(old: Any, new: Any) -> None:
+def _replace_in_place(old: Any, new: Any) -> None:
     old.__class__ = type(new)
     vars(old).clear()
     vars(old).update(vars(new))
 
 
-def _finish(end: Callable[[], object]) -> None:
-    thread = threading.Thread(target=end, name="heliograph-otel-launcher", daemon=True)
+def _run_with_timeout(shut_down: Callable[[], object]) -> None:
+    thread = threading.Thread(target=shut_down, name="heliograph-otel-launcher", daemon=True)
     thread.start()
-    thread.join(_PATIENCE)
+    thread.join(_SHUTDOWN_TIMEOUT_S)

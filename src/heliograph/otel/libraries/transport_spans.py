@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans of libraries that say nothing which their parents don't say: more than half of a service's.
+"""Filter out low-value library spans, which can be more than half of a service's spans.
 
-These are one for each message between a web server and an application ("http send"), one for each
-time that a connection is taken from a pool ("connect"), and requests for heliograph's own pages.
-Those that failed are exported.
+These are the spans for each ASGI message ("http send"), for each checkout from a connection pool
+("connect"), and for requests to heliograph's own pages. Failed spans are always exported.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ if TYPE_CHECKING:
 
 
 def without_transport(put: Callable[[Any], None]) -> Callable[[Any], None]:
-    """Return what takes spans, and passes the others on."""
+    """Wrap a span consumer so that it skips successful transport spans."""
 
-    def put_telling(span: Any) -> None:
+    def put_filtered(span: Any) -> None:
         if span.status.status_code is StatusCode.ERROR or not _is_transport(span):
             put(span)
 
-    return put_telling
+    return put_filtered
 
 
 def _is_transport(span: Any) -> bool:
-    known = span.attributes
-    if "asgi.event.type" in known or OWN_PAGE in known:
+    attributes = span.attributes
+    if "asgi.event.type" in attributes or OWN_PAGE in attributes:
         return True
     scope: str = span.instrumentation_scope.name
     return span.name == "connect" and scope.endswith(".sqlalchemy")
