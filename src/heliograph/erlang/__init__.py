@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Erlang's terms: the External Term Format, frames of it, and terms as text.
+"""Erlang terms: an External Term Format (ETF) codec, framing, term order and literal syntax.
 
-`heliograph.partisan` speaks with them. They know nothing of any protocol above them.
+`heliograph.partisan` and `heliograph.beam` build on this package, which is protocol-agnostic.
 """
 
 from heliograph.erlang.decode import decode, decode_forward, decode_next

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From the External Term Format to terms.
+"""Decode the Erlang External Term Format (ETF), like `binary_to_term`.
 
-The format is described in the Erlang/OTP documentation, "External Term Format". Whatever comes in,
-the only error is `DecodeError`.
+The format is specified in the Erlang/OTP documentation under "External Term Format". The input is
+untrusted, and `DecodeError` is the only exception that it can cause.
 
-How it stays both quick and safe: one function reads a term at a position and returns it with the
-position behind it. It does not ask whether a length reaches beyond the end: it goes there, and the
-next byte read, or the last comparison, shows that nothing is there. So every loop ends with the
-bytes at the latest, however large the count it was told. Atoms are looked up by their raw bytes.
+Each reader function takes the position of a term and returns the term and the position after it.
+For speed, readers don't check lengths against the end of the input. An overrun is instead detected
+by the next read or by the final position check. Every loop therefore stops at the end of the input,
+however large the declared element count is. Atoms are cached by their encoded bytes.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from collections.abc import Callable
 from itertools import repeat
 from math import inf, isfinite
 from struct import Struct
-from struct import error as StructError  # noqa: N812 - a class, though its name does not say so
+from struct import error as StructError  # noqa: N812 - a class with a lowercase name
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from heliograph.erlang.errors import DecodeError
-from heliograph.erlang.limits import DEFAULT_LIMITS, SAME_HASH
+from heliograph.erlang.limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS
 from heliograph.erlang.terms import (
     Atom,
     BitString,
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 
 __all__ = ["decode", "decode_forward", "decode_next"]
 
-Found: TypeAlias = tuple[Term, int]
-"""A term, and the position behind it."""
-Read: TypeAlias = Callable[["_TermReader", bytes, int, int], Found]
+Decoded: TypeAlias = tuple[Term, int]
+"""A term and the position after it."""
+ReadFunction: TypeAlias = Callable[["_TermReader", bytes, int, int], Decoded]
 
 VERSION: Final = 131
 COMPRESSED: Final = 80
@@ -81,54 +81,55 @@ _SHORT_ATOMS: Final = frozenset({SMALL_ATOM_UTF8, SMALL_ATOM})
 _LONG_ATOMS: Final = frozenset({ATOM, ATOM_UTF8})
 _LATIN_ATOMS: Final = frozenset({ATOM, SMALL_ATOM})
 
-_NONE: Final = b"v\x00\x09undefined"
-"""Python's None, as `encode` writes it; Erlang gives `undefined` a length of one byte."""
+_ENCODED_NONE: Final = b"v\x00\x09undefined"
+"""How `encode` writes None. Erlang itself writes `undefined` with a one-byte length."""
 
 _u16: Final = Struct(">H").unpack_from
 _u32: Final = Struct(">I").unpack_from
 _i32: Final = Struct(">i").unpack_from
 _u64: Final = Struct(">Q").unpack_from
-_WRITTEN_FLOAT: Final = re.compile(rb"( *[+-]?[0-9]+\.[0-9]+(?:e[+-]?[0-9]+)?)\0*")
+_FLOAT_TEXT: Final = re.compile(rb"( *[+-]?[0-9]+\.[0-9]+(?:e[+-]?[0-9]+)?)\0*")
 _double: Final = Struct(">d").unpack_from
 
-_ATOMS: Final[dict[bytes, Atom | bool]] = {}
-"""Atoms by their external form, tag and length included, so that no cut one is ever found here."""
-_ATOMS_KEPT: Final = 4096
+_ATOM_CACHE: Final[dict[bytes, Atom | bool]] = {}
+"""Atoms by their encoding. Keys include the tag and length, so a truncated atom never matches."""
+_MAX_CACHED_ATOMS: Final = 4096
 
 
 def decode(data: bytes, *, limits: Limits = DEFAULT_LIMITS) -> Term:
-    """Return the term that `data` is, its first byte being 131, with nothing behind it.
+    """Decode exactly one term, which must start with the version byte 131.
 
     Args:
-        data: What `term_to_binary` or Partisan's own encoder made.
-        limits: What it may take.
+        data: The output of `term_to_binary` or of Partisan's own encoder.
+        limits: The resource limits for the term.
 
     Raises:
-        DecodeError: It is no such term, or beyond a limit.
+        DecodeError: The data is malformed, has trailing bytes or exceeds a limit.
     """
     end = len(data)
     try:
         if data[0] != VERSION:
             raise DecodeError(f"a term starts with byte 131, not {data[0]}", 0)
         if data[1] == COMPRESSED:
-            return _inflated(data, limits)
+            return _decode_compressed(data, limits)
         term, pos = _read(data, 1, end, limits)
     except (IndexError, StructError):
         raise DecodeError("the bytes end inside a term", end) from None
     except RecursionError:
-        raise DecodeError("the stack is too full for terms nested so deep", 0) from None
+        raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
     if pos != end:
-        raise _misfit(pos, end)
+        raise _length_error(pos, end)
     return term
 
 
-def decode_next(data: bytes, start: int = 0) -> Found:
-    """Return the term that begins at `start`, with byte 131, and the position behind it.
+def decode_next(data: bytes, start: int = 0) -> Decoded:
+    """Decode the term whose version byte is at `start`, and return it and the position after it.
 
-    A frame of Erlang's distribution has two terms in a row. The default limits hold.
+    This is needed for Erlang distribution frames, which contain two consecutive terms. The default
+    limits apply.
 
     Raises:
-        DecodeError: There is no such term, or it is beyond a limit.
+        DecodeError: The data is malformed or exceeds a limit.
     """
     end = len(data)
     try:
@@ -138,20 +139,20 @@ def decode_next(data: bytes, start: int = 0) -> Found:
     except (IndexError, StructError):
         pos = end + 1
     except RecursionError:
-        raise DecodeError("the stack is too full for terms nested so deep", start) from None
+        raise DecodeError("terms are nested too deeply for the Python stack", start) from None
     if pos > end:
         raise DecodeError("the bytes end inside a term", end)
     return term, pos
 
 
 def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple[Atom, Term] | None:
-    """Return name and message of `{forward_message, Name, Message}`, or None for any other term.
+    """Decode `{forward_message, Name, Message}` to name and message; return None for other terms.
 
-    This is what nearly all frames of a busy cluster are. It reads in place, between `start` and
-    `end`, and with the default limits.
+    This is a fast path for almost all frames in a busy cluster. It reads `data[start:end]` in place
+    and applies the default limits.
 
     Raises:
-        DecodeError: The bytes begin so but are no term, or beyond a limit.
+        DecodeError: The data starts like such a tuple, but is malformed or exceeds a limit.
     """
     if end is None:
         end = len(data)
@@ -171,7 +172,7 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
             return None
         raw = data[pos:after]
         try:
-            name = _ATOMS[raw]
+            name = _ATOM_CACHE[raw]
         except KeyError:
             name, _ = _atom(data, pos)
         if type(name) is not Atom:
@@ -184,34 +185,34 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
     except (IndexError, StructError):
         raise DecodeError("the bytes end inside a term", end - start) from None
     except RecursionError:
-        raise DecodeError("the stack is too full for terms nested so deep", 0) from None
+        raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
     except DecodeError as error:
         raise DecodeError(error.reason, error.offset - start) from None
     if pos != end:
-        raise _misfit(pos - start, end - start)
+        raise _length_error(pos - start, end - start)
     return name, message
 
 
-def _misfit(pos: int, end: int) -> DecodeError:
+def _length_error(pos: int, end: int) -> DecodeError:
     if pos > end:
         return DecodeError("the bytes end inside a term", end)
     return DecodeError(f"{end - pos} bytes follow the term", pos)
 
 
-def _inflated(data: bytes, limits: Limits) -> Term:
+def _decode_compressed(data: bytes, limits: Limits) -> Term:
     size = _u32(data, 2)[0]
     if size > limits.inflated:
         raise DecodeError(
-            f"a compressed term announces {size} bytes, allowed are {limits.inflated}", 2
+            f"a compressed term declares {size} bytes, but the limit is {limits.inflated}", 2
         )
     stream = zlib.decompressobj()
     try:
-        # One byte more than announced would show that it goes on.
+        # Request one extra byte to detect output that is longer than declared.
         inflated = stream.decompress(data[6:], size + 1)
     except zlib.error as error:
         raise DecodeError(f"a compressed term cannot be inflated: {error}", 6) from None
     if len(inflated) != size or not stream.eof:
-        raise DecodeError(f"a compressed term does not inflate to the {size} bytes announced", 2)
+        raise DecodeError(f"a compressed term does not inflate to the declared {size} bytes", 2)
     if stream.unused_data:
         left = len(stream.unused_data)
         raise DecodeError(f"{left} bytes follow the term", len(data) - left)
@@ -220,10 +221,10 @@ def _inflated(data: bytes, limits: Limits) -> Term:
     except (IndexError, StructError):
         pos = size + 1
     except DecodeError as error:
-        raise DecodeError(f"{error.reason}, counted in what was inflated", error.offset) from None
+        raise DecodeError(f"{error.reason} in the inflated data", error.offset) from None
     if pos != size:
-        misfit = _misfit(pos, size)
-        raise DecodeError(f"{misfit.reason}, counted in what was inflated", misfit.offset)
+        length_error = _length_error(pos, size)
+        raise DecodeError(f"{length_error.reason} in the inflated data", length_error.offset)
     return term
 
 
@@ -239,7 +240,7 @@ def _atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
     else:
         raise DecodeError(f"expected an atom, got a term with the tag {tag}", pos)
     raw = data[pos:end]
-    atom = _ATOMS.get(raw)
+    atom = _ATOM_CACHE.get(raw)
     if atom is None:
         if end > len(data):
             raise DecodeError("the bytes end inside a term", len(data))
@@ -250,47 +251,48 @@ def _atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
         if len(text) > 255:
             raise DecodeError(f"an atom has {len(text)} characters, at most 255 are allowed", pos)
         atom = True if text == "true" else False if text == "false" else Atom(text)
-        if len(_ATOMS) >= _ATOMS_KEPT:
-            _ATOMS.clear()  # what is in use comes back at once, what was invented does not
-        _ATOMS[raw] = atom
+        if len(_ATOM_CACHE) >= _MAX_CACHED_ATOMS:
+            _ATOM_CACHE.clear()  # atoms that are in regular use are quickly cached again
+        _ATOM_CACHE[raw] = atom
     return atom, end
 
 
-def _name(data: bytes, pos: int) -> tuple[Atom, int]:
-    """Read an atom where `true` and `false` are names as any other."""
+def _plain_atom(data: bytes, pos: int) -> tuple[Atom, int]:
+    """Read an atom without converting `true` and `false` to booleans."""
     atom, end = _atom(data, pos)
     return (atom if isinstance(atom, Atom) else Atom("true" if atom else "false")), end
 
 
-def _text(body: bytes) -> str | bytes:
-    """Return the text that `encode` has written in this form, or bytes that are none."""
+def _decode_text(body: bytes) -> str | bytes:
+    """Decode a string written by `encode`, or return the bytes if they aren't valid UTF-8."""
     try:
         return body.decode("utf-8", "surrogatepass")
     except UnicodeDecodeError:
         return body
 
 
-def _collide(keys: list[Term], pos: int) -> None:
-    """Refuse keys with one and the same hash: Python's integers let anyone choose them so.
+def _check_hash_collisions(keys: list[Term], pos: int) -> None:
+    """Guard against hash flooding by rejecting a map with too many keys of the same hash.
 
-    A dictionary of n such keys takes n² steps to fill.
+    An attacker can easily choose integers that collide, and a dict of n such keys takes n² steps
+    to build.
     """
     try:
         counts = Counter(map(hash, keys))
     except TypeError:
-        return  # no dictionary then, but a map by bytes
-    if max(counts.values()) > SAME_HASH:
+        return  # unhashable keys go into a `TermMap`, which hashes bytes instead
+    if max(counts.values()) > MAX_HASH_COLLISIONS:
         raise DecodeError("too many keys of a map have the same hash", pos)
 
 
 class _TermReader:
-    """Reads terms within limits.
+    """Reads terms while enforcing limits.
 
-    Each function takes the bytes, the position of a term's tag, and how many levels may still nest.
-    It returns the term and the position behind it. `_TERMS` has one for each tag.
+    `_READERS` has a reader function for each tag. Each takes the data, the position of the tag and
+    the remaining nesting depth, and returns the term and the position after it.
 
-    A reader that `counts` keeps the limit of elements, and is good for one term. What has fewer
-    bytes than elements are allowed needs no counting.
+    If `counts` is true, the reader enforces the element limit and can only be used for one term.
+    Counting is unnecessary if the input has no more bytes than the element limit.
     """
 
     __slots__ = ("counts", "left", "limits")
@@ -300,28 +302,28 @@ class _TermReader:
         self.counts = counts
         self.left = limits.elements
 
-    def read_nested(self, data: bytes, start: int, room: int) -> Found:
+    def read_nested(self, data: bytes, start: int, depth_left: int) -> Decoded:
         """Read a tuple, a list or a map.
 
-        Most of what they hold are atoms and small integers: these are read here, without a call.
+        Most elements are atoms and small integers, so those are decoded inline to save a call.
         """
-        if not room:
+        if not depth_left:
             raise self.too_deep(start)
-        room -= 1
+        depth_left -= 1
         tag = data[start]
         if tag == SMALL_TUPLE:
             amount, pos = data[start + 1], start + 2
         else:
             amount, pos = _u32(data, start + 1)[0], start + 5
-        # A map is filled at once as long as its keys are atoms. Other keys may be equal in Python
-        # only, or collide: then `found` gets keys and values in turn.
-        filling = tag == MAP
-        if filling:
+        # A map goes directly into a dict as long as its keys are atoms. Other keys may collide, or
+        # be equal in Python but not in Erlang, so `items` then collects keys and values in turn.
+        atom_keys_only = tag == MAP
+        if atom_keys_only:
             amount *= 2
         pairs: dict[Term, Term] = {}
         key: Atom | None = None
-        atoms, terms = _ATOMS, _TERMS
-        found: list[Term] = []
+        atoms, terms = _ATOM_CACHE, _READERS
+        items: list[Term] = []
         while True:
             if self.counts:
                 self.count(amount, start)
@@ -331,7 +333,7 @@ class _TermReader:
                     term: Term = data[pos + 1]
                     pos += 2
                 elif inner == SMALL_ATOM_UTF8 or inner == ATOM:  # noqa: PLR1714, SIM109 - a set is slow
-                    # The longest ones of `ATOM` are not found below.
+                    # An `ATOM` over 255 bytes misses the cache and takes the slow path.
                     after = pos + 3 + data[pos + 2] if inner == ATOM else pos + 2 + data[pos + 1]
                     try:
                         term = atoms[data[pos:after]]
@@ -339,37 +341,37 @@ class _TermReader:
                     except KeyError:
                         term, pos = _atom(data, pos)
                 else:
-                    term, pos = terms[inner](self, data, pos, room)
-                if not filling:
-                    found.append(term)
+                    term, pos = terms[inner](self, data, pos, depth_left)
+                if not atom_keys_only:
+                    items.append(term)
                 elif key is not None:
                     pairs[key] = term
                     key = None
                 elif term.__class__ is Atom:
                     key = term
                 else:
-                    filling = False
-                    found = [each for pair in pairs.items() for each in pair]
-                    found.append(term)
+                    atom_keys_only = False
+                    items = [each for pair in pairs.items() for each in pair]
+                    items.append(term)
             if tag == MAP:
-                if filling and 2 * len(pairs) == amount:
+                if atom_keys_only and 2 * len(pairs) == amount:
                     return pairs, pos
-                return _any_map(found, amount, start), pos
+                return _build_map(items, amount, start), pos
             if tag != LIST:
-                return tuple(found), pos
+                return tuple(items), pos
             inner = data[pos]
             if inner == NIL:
-                return found, pos + 1
+                return items, pos + 1
             if inner != LIST:
                 break
-            # A list as the tail of a list goes on with it.
+            # If the tail is another list, continue with its elements.
             amount, start, pos = _u32(data, pos + 1)[0], pos, pos + 5
-        tail, after = terms[inner](self, data, pos, room)
+        tail, after = terms[inner](self, data, pos, depth_left)
         if isinstance(tail, list):  # a string as the tail
-            return found + tail, after
-        if not found:
+            return items + tail, after
+        if not items:
             raise DecodeError("a list without elements has a tail", pos)
-        return ImproperList(tuple(found), tail), after
+        return ImproperList(tuple(items), tail), after
 
     def too_deep(self, pos: int) -> DecodeError:
         return DecodeError(f"terms are nested deeper than {self.limits.depth} levels", pos)
@@ -377,73 +379,73 @@ class _TermReader:
     def count(self, amount: int, pos: int) -> None:
         self.left -= amount
         if self.left < 0:
-            most = self.limits.elements
-            raise DecodeError(f"a term has more elements than the {most} allowed", pos)
+            limit = self.limits.elements
+            raise DecodeError(f"a term exceeds the limit of {limit} elements", pos)
 
-    def read_fun(self, data: bytes, pos: int, room: int) -> Found:
-        if not room:
+    def read_fun(self, data: bytes, pos: int, depth_left: int) -> Decoded:
+        if not depth_left:
             raise self.too_deep(pos)
         end = pos + 1 + _u32(data, pos + 1)[0]
         index, free = _u32(data, pos + 22)[0], _u32(data, pos + 26)[0]
-        module, after = _name(data, pos + 30)
-        # An index of old, a number, the maker, and what was caught. The last two are passed on as
-        # they are, but must be terms.
+        module, after = _plain_atom(data, pos + 30)
+        # OldIndex, OldUniq, the creator's pid and the free variables follow. Only OldUniq is used,
+        # but all of them must be valid terms.
         if self.counts:
             self.count(free, pos)
-        found = []
+        items = []
         for _ in range(3 + free):
-            term, after = _TERMS[data[after]](self, data, after, room - 1)
-            found.append(term)
-        unique = found[1]
+            term, after = _READERS[data[after]](self, data, after, depth_left - 1)
+            items.append(term)
+        unique = items[1]
         if after != end or not isinstance(unique, int):
             raise DecodeError("malformed fun", pos)
         return Fun(module, index, unique, data[pos:end]), after
 
-    def read_string(self, data: bytes, pos: int, _room: int) -> Found:
+    def read_string(self, data: bytes, pos: int, _depth_left: int) -> Decoded:
         after = pos + 3 + _u16(data, pos + 1)[0]
         if self.counts:
             self.count(after - pos - 3, pos)
         return list(data[pos + 3 : after]), after
 
 
-def _any_map(found: list[Term], amount: int, pos: int) -> Term:
-    """Return the map of keys and values in turn, whatever the keys are."""
-    if len(found) != amount:
+def _build_map(items: list[Term], amount: int, pos: int) -> Term:
+    """Build a map from alternating keys and values, for any type of key."""
+    if len(items) != amount:
         raise DecodeError("a map has the same key twice", pos)
-    if amount > 2 * SAME_HASH:
-        _collide(found[::2], pos)
+    if amount > 2 * MAX_HASH_COLLISIONS:
+        _check_hash_collisions(items[::2], pos)
     try:
-        return term_map([*zip(found[::2], found[1::2], strict=True)])
+        return term_map([*zip(items[::2], items[1::2], strict=True)])
     except ValueError as error:
         raise DecodeError(str(error), pos) from None
 
 
-def _unknown(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _unknown(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     raise DecodeError(f"unknown tag {data[pos]}", pos)
 
 
-def _any_atom(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
-    if data.startswith(_NONE, pos):
-        return None, pos + len(_NONE)
+def _any_atom(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    if data.startswith(_ENCODED_NONE, pos):
+        return None, pos + len(_ENCODED_NONE)
     return _atom(data, pos)
 
 
-def _small_integer(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _small_integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     return data[pos + 1], pos + 2
 
 
-def _integer(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     return _i32(data, pos + 1)[0], pos + 5
 
 
-def _big(reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _big(reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     if data[pos] == SMALL_BIG:
         size, start = data[pos + 1], pos + 3
     else:
         size, start = _u32(data, pos + 1)[0], pos + 6
-        most = reader.limits.integer
-        if size > most:
-            raise DecodeError(f"an integer has {size} bytes, allowed are {most}", pos)
+        limit = reader.limits.integer
+        if size > limit:
+            raise DecodeError(f"an integer has {size} bytes, but the limit is {limit}", pos)
     sign = data[start - 1]
     if sign > 1:
         raise DecodeError(f"the sign of an integer is 0 or 1, not {sign}", start - 1)
@@ -452,53 +454,53 @@ def _big(reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
     return -number if sign else number, after
 
 
-def _float(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     number = _double(data, pos + 1)[0]
     if not isfinite(number):
         raise DecodeError("a float is infinite or not a number", pos)
     return number, pos + 9
 
 
-def _old_float(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
-    written = _WRITTEN_FLOAT.fullmatch(data, pos + 1, pos + 32)
+def _old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    written = _FLOAT_TEXT.fullmatch(data, pos + 1, pos + 32)
     number = float(written[1]) if written else inf
     if not isfinite(number):
         raise DecodeError("the text of a float is not a number", pos)
     return number, pos + 32
 
 
-def _nil(_reader: _TermReader, _data: bytes, pos: int, _room: int) -> Found:
+def _nil(_reader: _TermReader, _data: bytes, pos: int, _depth_left: int) -> Decoded:
     return [], pos + 1
 
 
-def _binary(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _binary(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     after = pos + 5 + _u32(data, pos + 1)[0]
     return data[pos + 5 : after], after
 
 
-def _bit_string(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _bit_string(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     size, bits = _u32(data, pos + 1)[0], data[pos + 5]
     after = pos + 6 + size
     if bits > 8 or (bits == 0) != (size == 0):
         raise DecodeError(f"a bit string of {size} bytes cannot end on {bits} bits", pos)
     body = data[pos + 6 : after]
     if bits in {0, 8}:
-        return _text(body), after
+        return _decode_text(body), after
     if after > len(data):
         raise DecodeError("the bytes end inside a term", len(data))
     return BitString(body, bits), after
 
 
-def _pid(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
-    node, after = _name(data, pos + 1)
+def _pid(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    node, after = _plain_atom(data, pos + 1)
     number, serial = _u32(data, after)[0], _u32(data, after + 4)[0]
     if data[pos] == PID:
         return Pid(node, number, serial, data[after + 8]), after + 9
     return Pid(node, number, serial, _u32(data, after + 8)[0]), after + 12
 
 
-def _port(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
-    node, after = _name(data, pos + 1)
+def _port(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    node, after = _plain_atom(data, pos + 1)
     if data[pos] == V4_PORT:
         return Port(node, _u64(data, after)[0], _u32(data, after + 8)[0]), after + 12
     number = _u32(data, after)[0]
@@ -507,11 +509,11 @@ def _port(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
     return Port(node, number, _u32(data, after + 4)[0]), after + 8
 
 
-def _reference(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
+def _reference(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     amount = _u16(data, pos + 1)[0]
     if not 1 <= amount <= 5:
         raise DecodeError(f"a reference has 1 to 5 words, not {amount}", pos)
-    node, after = _name(data, pos + 3)
+    node, after = _plain_atom(data, pos + 3)
     if data[pos] == NEW_REFERENCE:
         creation, after = data[after], after + 1
     else:
@@ -520,15 +522,15 @@ def _reference(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found
     return Reference(node, creation, words), after + 4 * amount
 
 
-def _export(_reader: _TermReader, data: bytes, pos: int, _room: int) -> Found:
-    module, after = _name(data, pos + 1)
-    function, after = _name(data, after)
+def _export(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    module, after = _plain_atom(data, pos + 1)
+    function, after = _plain_atom(data, after)
     if data[after] != SMALL_INTEGER:
         raise DecodeError("expected the arity of a function", after)
     return Export(module, function, data[after + 1]), after + 2
 
 
-_BY_TAG: Final[dict[int, Read]] = {
+_BY_TAG: Final[dict[int, ReadFunction]] = {
     SMALL_TUPLE: _TermReader.read_nested,
     LARGE_TUPLE: _TermReader.read_nested,
     LIST: _TermReader.read_nested,
@@ -557,18 +559,18 @@ _BY_TAG: Final[dict[int, Read]] = {
     NEW_REFERENCE: _reference,
     EXPORT: _export,
 }
-_TERMS: Final = tuple([_BY_TAG.get(tag, _unknown) for tag in range(256)])
+_READERS: Final = tuple([_BY_TAG.get(tag, _unknown) for tag in range(256)])
 
-_UNCOUNTED: Final = _TermReader(DEFAULT_LIMITS, counts=False)
+_NON_COUNTING_READER: Final = _TermReader(DEFAULT_LIMITS, counts=False)
 
 
 def _read(
     data: bytes, pos: int, size: int, limits: Limits = DEFAULT_LIMITS, level: int = 0
-) -> Found:
-    """Read the term at a position, which `size` bytes hold at most."""
+) -> Decoded:
+    """Read the term at `pos`, which occupies at most `size` bytes."""
     uncounted = limits is DEFAULT_LIMITS and size <= limits.elements
-    reader = _UNCOUNTED if uncounted else _TermReader(limits)
-    return _TERMS[data[pos]](reader, data, pos, limits.depth - level)
+    reader = _NON_COUNTING_READER if uncounted else _TermReader(limits)
+    return _READERS[data[pos]](reader, data, pos, limits.depth - level)
 
 
 _FORWARD: Final = b"\x83h\x03w\x0fforward_message"

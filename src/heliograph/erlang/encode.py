@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""From terms to the External Term Format, as Erlang/OTP 26 and later write it.
+"""Encode terms in the Erlang External Term Format (ETF), like `term_to_binary` in OTP 26 and later.
 
-The format is described in the Erlang/OTP documentation, "External Term Format". Atoms are written
-as UTF-8, lists of bytes as strings, as Erlang does; every release since OTP 20 reads it.
+The format is specified in the Erlang/OTP documentation under "External Term Format". Like Erlang,
+the encoder writes atoms as UTF-8 and lists of bytes as strings. OTP 20 and later can read this.
 
-Text and None are written in forms that Erlang reads as a binary and as `undefined`, but never
-writes itself: a bit string whose last byte has all its 8 bits, and an atom with a length of two
-bytes. So `heliograph.erlang.decode` tells them apart from `bytes` and from `Atom("undefined")`.
+`str` and None use encodings that Erlang reads as a binary and as `undefined` but never produces: a
+bit string with 8 bits in its last byte, and an atom with a two-byte length. That lets
+`heliograph.erlang.decode` distinguish them from `bytes` and `Atom("undefined")`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Callable, Iterable, Mapping
 from math import isfinite
 from struct import Struct
-from struct import error as StructError  # noqa: N812 - a class, though its name does not say so
+from struct import error as StructError  # noqa: N812 - a class with a lowercase name
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.erlang.errors import EncodeError
@@ -37,21 +37,21 @@ if TYPE_CHECKING:
 
 __all__ = ["encode", "encode_forward"]
 
-_ATOMS: Final[dict[Atom, bytes]] = {}
-"""External forms of atoms."""
-_FORWARDS: Final[dict[Atom, bytes]] = {}
-"""How `{forward_message, Name, ...` begins, by the name."""
-_KEPT: Final = 4096
+_ATOM_CACHE: Final[dict[Atom, bytes]] = {}
+"""The encoding of each recently used atom."""
+_FORWARD_PREFIX_CACHE: Final[dict[Atom, bytes]] = {}
+"""The encoded prefix `{forward_message, Name, ...` for each recently used name."""
+_MAX_CACHE_SIZE: Final = 4096
 
 _FORWARD: Final = b"\x83h\x03w\x0fforward_message"
-_BYTES: Final = tuple([bytes([97, number]) for number in range(256)])
+_SMALL_INTEGERS: Final = tuple([bytes([97, number]) for number in range(256)])
 _TRUE: Final = b"w\x04true"
 _FALSE: Final = b"w\x05false"
-_NONE: Final = b"v\x00\x09undefined"
-_TUPLES: Final = tuple([bytes([104, size]) for size in range(256)])
-_BINARIES: Final = tuple([bytes([109, 0, 0, 0, size]) for size in range(256)])
-_LISTS: Final = tuple([bytes([108, 0, 0, 0, size]) for size in range(256)])
-_MAPS: Final = tuple([bytes([116, 0, 0, 0, size]) for size in range(256)])
+_ENCODED_NONE: Final = b"v\x00\x09undefined"
+_TUPLE_HEADERS: Final = tuple([bytes([104, size]) for size in range(256)])
+_BINARY_HEADERS: Final = tuple([bytes([109, 0, 0, 0, size]) for size in range(256)])
+_LIST_HEADERS: Final = tuple([bytes([108, 0, 0, 0, size]) for size in range(256)])
+_MAP_HEADERS: Final = tuple([bytes([116, 0, 0, 0, size]) for size in range(256)])
 
 _tag_u16: Final = Struct(">BH").pack
 _tag_u32: Final = Struct(">BI").pack
@@ -67,18 +67,18 @@ Add = Callable[[bytes], object]
 
 
 def encode(term: Term, *, compression: int = 0, within: int = 0) -> bytes:
-    """Return the term in the External Term Format, its first byte being 131.
+    """Encode a term in the External Term Format, starting with the version byte 131.
 
     Args:
-        term: What `heliograph.erlang.terms` says a term is. Instances of subclasses, and
-            other mappings than `dict`, are taken for what they derive from.
-        compression: A level of zlib, 0 to 9. The plain form is kept where it is no longer, as
-            Erlang does it.
-        within: In how many levels of other terms it will stand.
+        term: One of the types listed in `heliograph.erlang.terms`. Subclasses are encoded like
+            their base class, and any mapping like a `dict`.
+        compression: The zlib level, from 0 to 9. As in Erlang, the term is only compressed if that
+            makes it smaller.
+        within: The nesting depth at which the term will be embedded in another term.
 
     Raises:
-        EncodeError: Part of it is no term, is not finite, too large for the format or for
-            decoding by the default limits, or is nested deeper than 128 levels.
+        EncodeError: The term contains an unsupported type or a non-finite float, is too large for
+            the format or for the default decoding limits, or is nested deeper than 128 levels.
     """
     plain = b"".join(pieces(term, within=within))
     if compression:
@@ -89,70 +89,70 @@ def encode(term: Term, *, compression: int = 0, within: int = 0) -> bytes:
 
 
 def pieces(term: Term, *, within: int = 0) -> list[bytes]:
-    """Return what `encode` does, in pieces: a frame joins them with what else it has, in one copy.
+    """Like `encode`, but return a list of chunks so that the caller can build a frame in one copy.
 
     Raises:
-        EncodeError: As `encode` does.
+        EncodeError: See `encode`.
     """
     parts = [b"\x83"]
     try:
         _write(term, parts.append, DEFAULT_LIMITS.depth - within)
     except RecursionError:
-        raise EncodeError("the stack is too full for terms nested so deep") from None
+        raise EncodeError("terms are nested too deeply for the Python stack") from None
     return parts
 
 
 def encode_forward(name: Atom, message: Term) -> bytes:
-    """Return `{forward_message, Name, Message}` in the External Term Format.
+    """Encode `{forward_message, Name, Message}`.
 
-    The result is that of `encode`, sooner.
+    This is a fast path with the same result as `encode`.
 
     Raises:
-        EncodeError: As `encode` does.
+        EncodeError: See `encode`.
     """
     try:
-        begin = _FORWARDS[name]
+        prefix = _FORWARD_PREFIX_CACHE[name]
     except KeyError:
-        begin = _FORWARD + _atom(name)
-        if len(_FORWARDS) >= _KEPT:
-            _FORWARDS.clear()
-        _FORWARDS[name] = begin
+        prefix = _FORWARD + _atom(name)
+        if len(_FORWARD_PREFIX_CACHE) >= _MAX_CACHE_SIZE:
+            _FORWARD_PREFIX_CACHE.clear()
+        _FORWARD_PREFIX_CACHE[name] = prefix
     if type(message) is bytes and len(message) <= 0xFFFF_FFFF:
-        return begin + _tag_u32(109, len(message)) + message
-    parts = [begin]
+        return prefix + _tag_u32(109, len(message)) + message
+    parts = [prefix]
     try:
         _write(message, parts.append, DEFAULT_LIMITS.depth - 1)
     except RecursionError:
-        raise EncodeError("the stack is too full for terms nested so deep") from None
+        raise EncodeError("terms are nested too deeply for the Python stack") from None
     return b"".join(parts)
 
 
 def _atom(atom: Atom) -> bytes:
-    form = _ATOMS.get(atom)
-    if form is None:
+    encoded = _ATOM_CACHE.get(atom)
+    if encoded is None:
         if len(atom) > 255:
             raise EncodeError(f"an atom has at most 255 characters, not {len(atom)}")
         try:
             text = atom.encode()
         except UnicodeEncodeError as error:
             raise EncodeError(f"the atom {atom!r} cannot be written as UTF-8: {error}") from None
-        form = (bytes([119, len(text)]) if len(text) < 256 else _tag_u16(118, len(text))) + text
-        if len(_ATOMS) >= _KEPT:
-            _ATOMS.clear()  # what is in use comes back at once
-        _ATOMS[atom] = form
-    return form
+        encoded = (bytes([119, len(text)]) if len(text) < 256 else _tag_u16(118, len(text))) + text
+        if len(_ATOM_CACHE) >= _MAX_CACHE_SIZE:
+            _ATOM_CACHE.clear()  # atoms that are in regular use are quickly cached again
+        _ATOM_CACHE[atom] = encoded
+    return encoded
 
 
-def _write(term: Any, add: Add, room: int) -> None:
-    # Exact types first: they are nearly all there is. What derives from them comes last.
+def _write(term: Any, add: Add, depth_left: int) -> None:
+    # Check exact types first, because subclasses are rare.
     kind = type(term)
     elements: Iterable[Any]
     if kind is dict or kind is TermMap:
-        _write_map(term, add, room)
+        _write_map(term, add, depth_left)
         return
     if kind is tuple:
         size = len(term)
-        add(_TUPLES[size] if size < 256 else _tag_u32(105, size))
+        add(_TUPLE_HEADERS[size] if size < 256 else _tag_u32(105, size))
         elements = term
     elif kind is list:
         size = len(term)
@@ -163,68 +163,68 @@ def _write(term: Any, add: Add, room: int) -> None:
             add(_tag_u16(107, size))
             add(bytes(term))
             return
-        add(_LISTS[size] if size < 256 else _tag_u32(108, size))
+        add(_LIST_HEADERS[size] if size < 256 else _tag_u32(108, size))
         elements = term
     elif kind is ImproperList:
         add(_tag_u32(108, len(term.elements)))
         elements = (*term.elements, term.tail)
     else:
-        _write_leaf(term, kind, add, room)
+        _write_leaf(term, kind, add, depth_left)
         return
 
-    if not room:
+    if not depth_left:
         raise _too_deep()
-    room -= 1
+    depth_left -= 1
     for each in elements:
         inner = type(each)
         if inner is Atom:
             try:
-                add(_ATOMS[each])
+                add(_ATOM_CACHE[each])
             except KeyError:
                 add(_atom(each))
         elif inner is int and 0 <= each < 256:
-            add(_BYTES[each])
+            add(_SMALL_INTEGERS[each])
         elif inner is bytes and len(each) < 256:
-            add(_BINARIES[len(each)])
+            add(_BINARY_HEADERS[len(each)])
             add(each)
         elif inner is bytes:
             _write_binary(each, add)
         elif inner is dict:
-            _write_map(each, add, room)
+            _write_map(each, add, depth_left)
         else:
-            _write(each, add, room)
+            _write(each, add, depth_left)
     if kind is list:
         add(b"j")
 
 
-def _write_map(term: Mapping[Any, Any], add: Add, room: int) -> None:
-    if not room:
+def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
+    if not depth_left:
         raise _too_deep()
-    room -= 1
+    depth_left -= 1
     size = len(term)
-    add(_MAPS[size] if size < 256 else _tag_u32(116, size))
+    add(_MAP_HEADERS[size] if size < 256 else _tag_u32(116, size))
     for key, value in term.items():
         if type(key) is Atom:
             try:
-                add(_ATOMS[key])
+                add(_ATOM_CACHE[key])
             except KeyError:
                 add(_atom(key))
         else:
-            _write(key, add, room)
+            _write(key, add, depth_left)
         inner = type(value)
         if inner is bool:
             add(_TRUE if value else _FALSE)
         elif inner is int and 0 <= value < 256:
-            add(_BYTES[value])
+            add(_SMALL_INTEGERS[value])
         elif inner is Atom:
-            add(_ATOMS.get(value) or _atom(value))
+            add(_ATOM_CACHE.get(value) or _atom(value))
         elif inner is dict:
-            _write_map(value, add, room)
+            _write_map(value, add, depth_left)
         else:
-            _write(value, add, room)
+            _write(value, add, depth_left)
 
 
-def _write_leaf(term: Any, kind: type, add: Add, room: int) -> None:
+def _write_leaf(term: Any, kind: type, add: Add, depth_left: int) -> None:
     if kind is Atom:
         add(_atom(term))
     elif kind is int:
@@ -234,7 +234,7 @@ def _write_leaf(term: Any, kind: type, add: Add, room: int) -> None:
     elif kind is str:
         _write_text(term, add)
     elif term is None:
-        add(_NONE)
+        add(_ENCODED_NONE)
     elif kind is bool:
         add(_TRUE if term else _FALSE)
     elif kind is float:
@@ -242,24 +242,24 @@ def _write_leaf(term: Any, kind: type, add: Add, room: int) -> None:
             raise EncodeError(f"Erlang has no float for {term}")
         add(_tag_double(70, term))
     elif isinstance(term, Mapping):
-        _write_map(term, add, room)
+        _write_map(term, add, depth_left)
     else:
-        _write_rare(term, add, room)
+        _write_uncommon(term, add, depth_left)
 
 
 def _too_deep() -> EncodeError:
     return EncodeError(
-        f"terms are nested deeper than {DEFAULT_LIMITS.depth} levels, those around the message"
-        " included; does one contain itself?"
+        f"terms are nested deeper than {DEFAULT_LIMITS.depth} levels, including the message"
+        " envelope; is there a circular reference?"
     )
 
 
 def _is_string(term: list[object]) -> bool:
-    """Tell whether Erlang would write the list as a string: bytes only, and no booleans."""
+    """Return whether Erlang would encode the list as a string: only ints from 0 to 255."""
     if set(map(type, term)) != {int}:
         return False
     try:
-        bytes(term)  # type: ignore[arg-type]  # integers all
+        bytes(term)  # type: ignore[arg-type]  # checked above
     except ValueError:
         return False
     return True
@@ -267,7 +267,7 @@ def _is_string(term: list[object]) -> bool:
 
 def _write_integer(number: int, add: Add) -> None:
     if 0 <= number < 256:
-        add(_BYTES[number])
+        add(_SMALL_INTEGERS[number])
     elif -0x8000_0000 <= number < 0x8000_0000:
         add(_tag_i32(98, number))
     else:
@@ -294,10 +294,10 @@ def _write_text(text: str, add: Add) -> None:
     add(data)
 
 
-def _write_rare(term: Any, add: Add, room: int) -> None:
+def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
     if isinstance(term, Pid | Reference | Port | Export | BitString | Fun):
         try:
-            add(_identifier(term))
+            add(_encode_special(term))
         except StructError:
             raise EncodeError(f"a number is too large for the format: {term!r}") from None
     elif isinstance(term, Atom):
@@ -307,21 +307,21 @@ def _write_rare(term: Any, add: Add, room: int) -> None:
     elif isinstance(term, bytes | bytearray | memoryview):
         _write_binary(bytes(term), add)
     elif isinstance(term, float):
-        _write(float(term), add, room)
+        _write(float(term), add, depth_left)
     elif isinstance(term, tuple):
-        _write(tuple(term), add, room)
+        _write(tuple(term), add, depth_left)
     elif isinstance(term, list):
-        _write(list(term), add, room)
+        _write(list(term), add, depth_left)
     elif isinstance(term, str):
         _write_text(term, add)
     else:
         raise EncodeError(
-            f"cannot write {type(term).__qualname__} as an Erlang term: {term!r:.200}. Use text,"
+            f"cannot write {type(term).__qualname__} as an Erlang term: {term!r:.200}. Use str,"
             " bytes, numbers, True, False, None, lists, tuples and dicts"
         )
 
 
-def _identifier(term: Pid | Reference | Port | Export | BitString | Fun) -> bytes:
+def _encode_special(term: Pid | Reference | Port | Export | BitString | Fun) -> bytes:
     if isinstance(term, Fun):
         return term.data
     if isinstance(term, BitString):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Errors of terms and frames; `heliograph.partisan.errors` has the whole tree."""
+"""Exceptions for terms and frames. `heliograph.partisan.errors` shows the full hierarchy."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ __all__ = [
 
 
 class ErlangError(Exception):
-    """Base class of all errors of the parts that talk to Erlang nodes."""
+    """Base class for errors in communication with Erlang nodes."""
 
 
 class LocalError(ErlangError):
-    """The caller asked for what cannot be done."""
+    """The caller made an invalid request."""
 
 
 class RemoteError(ErlangError):
-    """A peer sent something wrong, or cannot be reached."""
+    """A peer sent invalid data or is unreachable."""
 
 
 class EncodeError(LocalError, ValueError):
-    """A value cannot be written as an Erlang term, or exceeds a limit of the format."""
+    """A value can't be encoded as an Erlang term, or exceeds a limit of the format."""
 
 
 class TermSyntaxError(LocalError, ValueError):
-    """A text is not a literal Erlang term.
+    """A string is not a valid Erlang term literal.
 
     Attributes:
-        reason: What is wrong.
-        position: At which character, the first being 0.
+        reason: A description of the error.
+        position: The zero-based index of the character at which the error was detected.
     """
 
     def __init__(self, reason: str, position: int) -> None:
@@ -54,11 +54,11 @@ class TermSyntaxError(LocalError, ValueError):
 
 
 class DecodeError(RemoteError, ValueError):
-    """Bytes are not a term in the External Term Format, or the term exceeds a limit.
+    """The data is not valid External Term Format, or the term exceeds a limit.
 
     Attributes:
-        reason: What is wrong.
-        offset: At which byte of what was given the trouble was noticed.
+        reason: A description of the error.
+        offset: The byte offset in the input at which the error was detected.
     """
 
     def __init__(self, reason: str, offset: int) -> None:
@@ -71,16 +71,16 @@ class DecodeError(RemoteError, ValueError):
 
 
 class FrameError(RemoteError, ValueError):
-    """A frame announces more bytes than allowed.
+    """A frame's length prefix exceeds the limit.
 
     Attributes:
-        length: What it announces, in bytes.
-        limit: What is allowed.
+        length: The declared length, in bytes.
+        limit: The maximum length, in bytes.
     """
 
     def __init__(self, length: int, limit: int) -> None:
         super().__init__(
-            f"a frame announces {length} bytes, allowed are {limit}: the peer speaks another"
+            f"a frame announces {length} bytes, but the limit is {limit}: the peer uses a different"
             " protocol, or the limit is too low"
         )
         self.length = length
@@ -91,10 +91,10 @@ class FrameError(RemoteError, ValueError):
 
 
 def reason_of(error: OSError) -> str:
-    """Return why the system refused a connection or an address, without its number."""
+    """Describe a socket error without its errno."""
     if isinstance(error, gaierror):
-        return "this machine knows no such host"
-    if isinstance(error, SSLError):  # its number is none of the system's
+        return "unknown host"
+    if isinstance(error, SSLError):  # its errno is an OpenSSL code, which `strerror` doesn't know
         return why_no_tls(error)
     if not error.errno:
         return str(error)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Frames: a length of four bytes, the most significant first, and so many bytes."""
+"""Length-prefixed framing with a 4-byte big-endian length, like Erlang's `{packet, 4}`."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from heliograph.erlang.errors import EncodeError, FrameError
 __all__ = ["FRAME_LIMIT", "FrameReader", "frame"]
 
 FRAME_LIMIT: Final = 64 * 1024 * 1024
-"""Bytes in one frame that a reader takes by default (our choice: the original has no limit)."""
+"""The default maximum frame size, in bytes. The Erlang implementation has no limit."""
 
-_CRUMB: Final = 4096
+_MIN_PIECE_BYTES: Final = 4096
 
 _pack: Final = Struct(">I").pack
 _unpack: Final = Struct(">I").unpack_from
 
 
 def frame(payload: bytes) -> bytes:
-    """Return the payload with its length before it.
+    """Prefix a payload with its length.
 
     Raises:
-        EncodeError: It is longer than four bytes can say.
+        EncodeError: The length doesn't fit in four bytes.
     """
     size = len(payload)
     if size > 0xFFFF_FFFF:
@@ -33,32 +33,33 @@ def frame(payload: bytes) -> bytes:
 
 
 class FrameReader:
-    """Cuts what comes over a connection into frames.
+    """Splits a byte stream into frames.
 
-    Of a large frame each byte is copied once, when the frame is complete. The reader holds no more
-    than the bytes of one frame.
+    Each byte of a large frame is copied only once, when the frame is complete. The reader buffers
+    at most one frame.
 
     Args:
-        limit: How many bytes a frame may have.
+        limit: The maximum frame size, in bytes.
     """
 
-    __slots__ = ("_crumbs", "_head", "_missing", "_pieces", "limit")
+    __slots__ = ("_head", "_missing", "_pieces", "_small_pieces", "limit")
 
     def __init__(self, limit: int = FRAME_LIMIT) -> None:
         if limit < 1:
             raise ValueError(f"the limit of a frame must be at least 1 byte, not {limit}")
         self.limit: int = limit
-        self._head = b""  # of a length that is not complete
-        self._missing = 0  # bytes of the frame begun
+        self._head = b""  # an incomplete length prefix
+        self._missing = 0  # bytes still needed to complete the current frame
         self._pieces: list[bytes | memoryview] = []
-        self._crumbs = bytearray()  # pieces so small that a list of them would outgrow the frame
+        # Small pieces are coalesced, because their per-object overhead could exceed the frame size.
+        self._small_pieces = bytearray()
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
-        """Take what has come and give each payload that is complete now. Exhaust the iterator.
+        """Add received bytes and yield each completed payload. The iterator must be exhausted.
 
         Raises:
-            FrameError: A frame announces more than the limit. What follows cannot be understood:
-                close the connection.
+            FrameError: A frame exceeds the limit. The stream can't be resynchronized, so the caller
+                must close the connection.
         """
         view = memoryview(chunk)
         size = len(chunk)
@@ -87,21 +88,21 @@ class FrameReader:
                 continue
             after = min(pos + self._missing, size)
             self._missing -= after - pos
-            self._keep(view[pos:after])
+            self._buffer_piece(view[pos:after])
             pos = after
             if not self._missing:
-                yield b"".join([*self._pieces, self._crumbs])
+                yield b"".join([*self._pieces, self._small_pieces])
                 self._pieces.clear()
-                self._crumbs.clear()
+                self._small_pieces.clear()
 
-    def _keep(self, piece: memoryview) -> None:
-        if len(piece) < _CRUMB:
-            self._crumbs += piece
-            if len(self._crumbs) < _CRUMB:
+    def _buffer_piece(self, piece: memoryview) -> None:
+        if len(piece) < _MIN_PIECE_BYTES:
+            self._small_pieces += piece
+            if len(self._small_pieces) < _MIN_PIECE_BYTES:
                 return
-            piece = memoryview(bytes(self._crumbs))
-            self._crumbs.clear()
-        elif self._crumbs:
-            self._pieces.append(bytes(self._crumbs))
-            self._crumbs.clear()
+            piece = memoryview(bytes(self._small_pieces))
+            self._small_pieces.clear()
+        elif self._small_pieces:
+            self._pieces.append(bytes(self._small_pieces))
+            self._small_pieces.clear()
         self._pieces.append(piece)

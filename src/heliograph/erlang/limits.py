@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How much of what a peer sends is taken in."""
+"""Resource limits for decoding untrusted terms."""
 
 from __future__ import annotations
 
@@ -11,30 +11,30 @@ __all__ = ["DEFAULT_LIMITS", "Limits"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """What a term may take; beyond it there is a `DecodeError`.
+    """Limits on the size of a decoded term. Exceeding one raises `DecodeError`.
 
     Raises:
-        ValueError: A limit below 1, or a depth beyond 256: Python's stack is good for no more.
+        ValueError: A limit is below 1, or `depth` is above 256, which would risk a stack overflow.
     """
 
     depth: int = 128
-    """How deep tuples, lists, maps may nest. A list as the tail of a list does not count."""
+    """Maximum nesting depth of tuples, lists and maps. A list in tail position adds no level."""
     elements: int = 4 * 1024 * 1024
-    """Elements, keys, values and characters of all tuples, lists, maps and strings together. In
-    memory they take up to some 70 times their bytes in the frame, so that this is the bound that
-    counts: 300 MiB or so with the default."""
+    """Maximum total number of elements, keys, values and characters in all tuples, lists, maps and
+    strings. Decoded terms take up to about 70 times their encoded size, so this is the limit that
+    bounds memory use: about 300 MiB by default."""
     inflated: int = 64 * 1024 * 1024
-    """Bytes of a compressed term when inflated."""
+    """Maximum size of a compressed term after decompression, in bytes."""
     integer: int = 512 * 1024
-    """Bytes of one integer. Erlang's own limit is of that order."""
+    """Maximum size of an integer, in bytes. Erlang's own limit has the same order of magnitude."""
 
     def __post_init__(self) -> None:
         for each in fields(self):
             if getattr(self, each.name) < 1:
                 raise ValueError(f"the limit {each.name} must be at least 1")
         if self.depth > 256:
-            raise ValueError(f"terms may nest 256 deep at most, not {self.depth}")
+            raise ValueError(f"the depth limit must be at most 256, got {self.depth}")
 
 
 DEFAULT_LIMITS: Final = Limits()
-SAME_HASH: Final = 64  # keys of a map that may have one and the same hash
+MAX_HASH_COLLISIONS: Final = 64  # maximum number of keys with the same hash in one map

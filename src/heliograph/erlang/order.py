@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Erlang's order of terms, by which its ordered dictionaries and sets are sorted.
+"""Erlang term order, which `orddict` and `ordsets` use for sorting.
 
-number < atom < reference < fun < port < pid < tuple < map < list < bit string; within a type as the
-Erlang reference manual says under "Term Comparisons".
+number < atom < reference < fun < port < pid < tuple < map < list < bit string. Terms of the same
+type are ordered as the Erlang reference manual specifies under "Term Comparisons".
 """
 
 from __future__ import annotations
@@ -30,19 +30,19 @@ _NUMBER, _ATOM, _REFERENCE, _FUN, _PORT, _PID, _TUPLE, _MAP, _LIST, _BITS = rang
 
 
 def compare(a: Term, b: Term) -> int:
-    """Return -1, 0 or 1 as `a` comes before, with or after `b`.
+    """Return -1, 0 or 1 if `a` is less than, equal to or greater than `b`.
 
-    Integers and floats compare by value, so that 1 comes with 1.0, as Erlang's `==` has it; only as
-    keys of maps is every integer before every float.
+    Integers and floats compare by value, so 1 equals 1.0, as with Erlang's `==`. Map keys are the
+    exception: there, all integers sort before all floats.
 
     Raises:
-        TypeError: One of them is no term.
+        TypeError: An argument is not a term.
     """
     return _compare(a, b, False)
 
 
 order_key: Final = cmp_to_key(compare)
-"""For `sorted(terms, key=order_key)`, and wherever else a key is asked for."""
+"""A sort key for Erlang term order: `sorted(terms, key=order_key)`."""
 
 
 def _rank(term: Term) -> int:
@@ -73,22 +73,22 @@ def _sign(a: Any, b: Any) -> int:
     return bool(a > b) - bool(a < b)
 
 
-def _compare(a: Any, b: Any, keys: bool) -> int:
+def _compare(a: Any, b: Any, as_map_key: bool) -> int:
     rank = _rank(a)
     if rank != (other := _rank(b)):
         return _sign(rank, other)
     if rank == _NUMBER:
-        if keys and isinstance(a, float) is not isinstance(b, float):
+        if as_map_key and isinstance(a, float) is not isinstance(b, float):
             return 1 if isinstance(a, float) else -1
         return _sign(a, b)
     if rank == _ATOM:
-        return _sign(_text(a), _text(b))
+        return _sign(_atom_text(a), _atom_text(b))
     if rank == _BITS:
         return _sign(_bits(a), _bits(b))
     if rank == _MAP:
-        return _sign(len(a), len(b)) or _maps(a, b, keys)
+        return _sign(len(a), len(b)) or _compare_maps(a, b, as_map_key)
     tail: Term = []
-    end: Term = []
+    other_tail: Term = []
     if rank == _TUPLE:
         if len(a) != len(b):
             return _sign(len(a), len(b))
@@ -96,36 +96,36 @@ def _compare(a: Any, b: Any, keys: bool) -> int:
         if isinstance(a, ImproperList):
             a, tail = a.elements, a.tail
         if isinstance(b, ImproperList):
-            b, end = b.elements, b.tail
+            b, other_tail = b.elements, b.tail
     else:
         return _sign(_identity(a), _identity(b))
     for one, two in zip(a, b, strict=False):
-        if order := _compare(one, two, keys):
+        if order := _compare(one, two, as_map_key):
             return order
     if len(a) == len(b):
-        return 0 if tail == end == [] else _compare(tail, end, keys)
-    # What is left of the longer is a list with elements; the tail of the shorter is none.
+        return 0 if tail == other_tail == [] else _compare(tail, other_tail, as_map_key)
+    # Compare the shorter list's tail with the longer list's remainder, which is a non-empty list.
     if len(a) < len(b):
         return -1 if tail == [] else _sign(_rank(tail), _LIST)
-    return 1 if end == [] else _sign(_LIST, _rank(end))
+    return 1 if other_tail == [] else _sign(_LIST, _rank(other_tail))
 
 
-def _text(atom: bool | str | None) -> str:
-    # Erlang compares atoms by code points, as Python does strings.
+def _atom_text(atom: bool | str | None) -> str:
+    # Erlang compares atoms by code point, just as Python compares strings.
     if isinstance(atom, bool):
         return "true" if atom else "false"
     return "undefined" if atom is None else str(atom)
 
 
-def _maps(a: Mapping[Term, Term], b: Mapping[Term, Term], keys: bool) -> int:
-    """Compare the keys, the least first, then the values in the order of their keys."""
+def _compare_maps(a: Mapping[Term, Term], b: Mapping[Term, Term], as_map_key: bool) -> int:
+    """Compare the keys in ascending order, then the values in key order."""
     left = sorted(a.items(), key=_pair_key)
     right = sorted(b.items(), key=_pair_key)
     for one, two in zip(left, right, strict=True):
         if order := _compare(one[0], two[0], True):
             return order
     for one, two in zip(left, right, strict=True):
-        if order := _compare(one[1], two[1], keys):
+        if order := _compare(one[1], two[1], as_map_key):
             return order
     return 0
 
@@ -147,7 +147,7 @@ def _identity(term: Any) -> tuple[Any, ...]:
     if isinstance(term, Port):
         return term.node, term.creation, term.id
     if isinstance(term, Reference):
-        # By value, whatever the number of words.
+        # Compare by numeric value, regardless of the number of words.
         return term.node, term.creation, sum(w << 32 * at for at, w in enumerate(term.words))
     if isinstance(term, Export):
         return 1, term.module, term.function, term.arity

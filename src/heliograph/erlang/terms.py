@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Erlang's terms in Python.
+"""The Python representation of Erlang terms.
 
 | Erlang                              | Python                                         |
 | ----------------------------------- | ---------------------------------------------- |
@@ -10,12 +10,12 @@
 | tuple                               | `tuple`                                        |
 | proper list, `"string"`             | `list`; a string is a list of code points      |
 | improper list                       | `ImproperList`                                 |
-| map                                 | `dict`; `TermMap` where no `dict` can be       |
+| map                                 | `dict`, or `TermMap` if the keys require it    |
 | pid, reference, port                | `Pid`, `Reference`, `Port`                     |
-| `fun module:name/arity`; other funs | `Export`; `Fun`, which cannot be looked into   |
+| `fun module:name/arity`; other funs | `Export`; `Fun`, which is opaque               |
 
-A `str` that is no `Atom`, and None, are terms, too: Erlang gets a binary in UTF-8 and `undefined`,
-and another heliograph node gets the `str` and None.
+A plain `str` and None are also terms. Erlang receives them as a UTF-8 binary and as `undefined`,
+whereas another heliograph node receives the original `str` and None.
 """
 
 from __future__ import annotations
@@ -41,16 +41,16 @@ __all__ = [
 ]
 
 Term: TypeAlias = object
-"""Any of the types in the table above. What a peer sent can be anything: look before you use it."""
+"""Any of the types in the table above. A peer can send any of them, so check the type first."""
 _Kind = TypeVar("_Kind", bound=Any)
 
 
 class Atom(str):
-    """An Erlang atom: its text.
+    """An Erlang atom.
 
-    It equals a `str` of the same text, so that `message[0] == "ok"` reads well. The atoms `true`
-    and `false` are Python's `True` and `False`; for what has no value there is
-    `Atom("undefined")`.
+    An atom compares equal to a `str` with the same text, so that `message[0] == "ok"` works. The
+    atoms `true` and `false` are represented by `True` and `False`. Erlang's convention for a
+    missing value is `Atom("undefined")`.
     """
 
     __slots__ = ()
@@ -61,42 +61,42 @@ class Atom(str):
 
 @dataclass_transform(frozen_default=True)
 def value(kind: type[_Kind]) -> type[_Kind]:
-    """Make a class of terms that don't change."""
-    # Frozen for type checkers only: at runtime that would make a term nearly twice as expensive.
+    """Turn a class into a hashable dataclass for an immutable term."""
+    # Only frozen for type checkers, because `frozen=True` almost doubles the construction cost.
     return dataclass(slots=True, unsafe_hash=True)(kind)
 
 
 @value
 class ImproperList:
-    """A list whose last tail is no list: `[1, 2 | Tail]`.
+    """A list whose tail is not a list: `[1, 2 | Tail]`.
 
-    Partisan writes its remote references so: `['n1@127.0.0.1' | <<"#Pid<0.1.0>">>]`.
+    Partisan uses this form for remote references: `['n1@127.0.0.1' | <<"#Pid<0.1.0>">>]`.
     """
 
     elements: tuple[Term, ...]
-    """What comes before the bar, at least one."""
+    """The elements before the `|`. There is at least one."""
     tail: Term
-    """What comes after it; never a list."""
+    """The term after the `|`, which is never a list."""
 
     def __post_init__(self) -> None:
         if not self.elements or isinstance(self.tail, (list, ImproperList)):
             raise ValueError(
-                "an improper list takes at least one element and a tail that is no list"
+                "an improper list requires at least one element and a tail that is not a list"
             )
 
 
 @value
 class BitString:
-    """A bit string that does not end on a byte: `<<1, 2:4>>`."""
+    """A bit string whose length is not a multiple of 8: `<<1, 2:4>>`."""
 
     data: bytes
-    """The bits, the last byte's from its top; the rest of that byte is zero."""
+    """The bits, most significant first. The unused low bits of the last byte are zero."""
     bits: int
-    """How many bits of the last byte count, 1 to 7."""
+    """The number of bits used in the last byte, from 1 to 7."""
 
     def __post_init__(self) -> None:
         if not self.data or not 1 <= self.bits <= 7:
-            raise ValueError("a bit string takes at least one byte and 1 to 7 bits of the last")
+            raise ValueError("a bit string requires at least one byte and 1 to 7 bits in the last")
         rest = 8 - self.bits
         last = self.data[-1] >> rest << rest
         if last != self.data[-1]:
@@ -115,7 +115,7 @@ class Pid:
 
 @value
 class Reference:
-    """A reference as `make_ref()` gives it; its words least significant first."""
+    """A reference, as returned by `make_ref()`. `words` is ordered least significant first."""
 
     node: Atom
     creation: int
@@ -133,7 +133,7 @@ class Port:
 
 @value
 class Export:
-    """A function by its name: `fun lists:map/2`."""
+    """An external fun, which refers to a function by name: `fun lists:map/2`."""
 
     module: Atom
     function: Atom
@@ -142,20 +142,20 @@ class Export:
 
 @value
 class Fun:
-    """A closure of some Erlang module. It cannot be called here, only passed on as it came."""
+    """An Erlang closure. Python can't call it, but can pass it on unchanged."""
 
     module: Atom
     index: int
     unique: int
     data: bytes
-    """Its external form, from the tag on."""
+    """The encoded fun, starting at its tag."""
 
 
 class TermMap(Mapping[Term, Term]):
-    """A map that no `dict` can be: it tells keys apart as Erlang does, and keeps their order.
+    """An insertion-ordered map that compares keys as Erlang does.
 
-    Keys are lists or maps themselves, or equal in Python though not in Erlang, as 1, 1.0 and
-    `true`. A set of node specifications comes as such a map.
+    It replaces `dict` when keys are unhashable (lists and maps), or are equal in Python but not in
+    Erlang (1, 1.0 and `true`). For example, a set of node specifications decodes to a `TermMap`.
 
     Raises:
         ValueError: Two pairs have the same key.
@@ -191,18 +191,18 @@ class TermMap(Mapping[Term, Term]):
         return f"TermMap({list(self._pairs.values())!r})"
 
     def items(self) -> ItemsView[Term, Term]:
-        """Return the pairs, in their order."""
+        """Return the key-value pairs in insertion order."""
         return _Items(self)
 
     def exact(self) -> bytes:
-        """Return what the function `exact` returns for it, made once."""
+        """Return `exact(self)`, which is cached."""
         if self._exact is None:
-            self._exact = _spelled_map([(k, exact(v)) for k, (_, v) in self._pairs.items()])
+            self._exact = _canonical_map([(k, exact(v)) for k, (_, v) in self._pairs.items()])
         return self._exact
 
 
 class _Items(ItemsView[Term, Term]):
-    """Pairs as they are held, so that no key need be found again."""
+    """An items view that iterates over the stored pairs instead of looking up each key."""
 
     __slots__ = ()
 
@@ -216,39 +216,39 @@ class _Items(ItemsView[Term, Term]):
 
 
 def exact(term: Term) -> bytes:
-    """Return bytes that are equal for two terms only if Erlang's `=:=` holds between them.
+    """Return a canonical key that is equal for two terms only if they match with Erlang's `=:=`.
 
-    Text is spelled as the atom that it equals in Python.
+    Python treats 1, 1.0 and `True` as equal and can't hash lists or dicts, so use this key to store
+    and compare such terms. Unlike integer keys, it is not vulnerable to hash flooding. 0.0 and -0.0
+    are distinct, as in Erlang/OTP 27 and later.
 
-    Python takes 1, 1.0 and `True` for equal and refuses lists and dictionaries as keys: remember
-    and compare such terms by these bytes. Terms can't be chosen so that they collide, as integers
-    can. 0.0 and -0.0 differ, as since Erlang/OTP 27.
+    A `str` has the same key as the atom that it equals in Python.
     """
     parts: list[bytes] = []
-    _spell(term, parts.append)
+    _write_canonical(term, parts.append)
     return b"".join(parts)
 
 
 def term_map(pairs: Sequence[tuple[Term, Term]]) -> dict[Term, Term] | TermMap:
-    """Return the map of these pairs: a `dict` if it can be one.
+    """Build a map from key-value pairs: a `dict` if possible, otherwise a `TermMap`.
 
     Raises:
         ValueError: Two pairs have the same key.
     """
     try:
         plain = dict(pairs)
-    except TypeError:  # a key that cannot be hashed
+    except TypeError:  # unhashable key
         return TermMap(pairs)
     return plain if len(plain) == len(pairs) else TermMap(pairs)
 
 
 def same(a: Term, b: Term) -> bool:
-    """Tell whether Erlang's `=:=` holds between two terms."""
+    """Return whether two terms are exactly equal, like Erlang's `=:=`."""
     return exact(a) == exact(b)
 
 
-def _spell(term: Term, add: Callable[[bytes], None]) -> None:
-    # What has a length says it first, so that no two terms are spelled alike.
+def _write_canonical(term: Term, add: Callable[[bytes], None]) -> None:
+    # Variable-length values have a length prefix, which makes the encoding unambiguous.
     if isinstance(term, bool):
         add(b"a4:true" if term else b"a5:false")
     elif isinstance(term, str):
@@ -266,18 +266,18 @@ def _spell(term: Term, add: Callable[[bytes], None]) -> None:
     elif isinstance(term, tuple | list):
         add(b"%c%d:" % (b"(" if isinstance(term, tuple) else b"[", len(term)))
         for each in term:
-            _spell(each, add)
+            _write_canonical(each, add)
     elif isinstance(term, TermMap):
         add(term.exact())
     elif isinstance(term, Mapping):
-        add(_spelled_map([(exact(key), exact(value)) for key, value in term.items()]))
+        add(_canonical_map([(exact(key), exact(value)) for key, value in term.items()]))
     elif isinstance(term, ImproperList | BitString | Pid | Reference | Port | Export | Fun):
         add(b"%b{" % type(term).__name__.encode())
         for each in fields(term):
-            _spell(getattr(term, each.name), add)
+            _write_canonical(getattr(term, each.name), add)
     else:
         raise TypeError(f"{type(term).__name__} is not an Erlang term: {term!r}")
 
 
-def _spelled_map(pairs: list[tuple[bytes, bytes]]) -> bytes:
+def _canonical_map(pairs: list[tuple[bytes, bytes]]) -> bytes:
     return b"m%d:%b" % (len(pairs), b"".join([key + value for key, value in sorted(pairs)]))

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Terms as one writes them in Erlang, to be typed and to be read.
+"""Parse and format terms in Erlang's literal syntax.
 
-`parse_term` reads literals of the Erlang reference manual: numbers with bases and `_`, `$c`, atoms,
-strings, binaries with sizes and `/utf8`, tuples, lists, maps, `fun m:f/1`, and comments.
-`format_term` writes on one line what `io:format("~0tp")` writes, but for maps, whose order is their
-own, and binaries, whose text is shown where it is UTF-8.
+`parse_term` accepts the literals in the Erlang reference manual: numbers with bases and `_`, `$c`,
+atoms, strings, binaries with sizes and `/utf8`, tuples, lists, maps, `fun m:f/1`, and comments.
+`format_term` produces the same single line as `io:format("~0tp")`, except that maps keep their
+insertion order and binaries are shown as text if they are valid UTF-8.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ _OPAQUE: Final = re.compile(r"<(?P<pid>\d+\.\d+\.\d+)>|#(?P<kind>Ref|Port|Fun)<(
 _ESCAPED: Final = re.compile(
     r"x\{([0-9A-Fa-f]+)\}|x([0-9A-Fa-f]{2})|([0-7]{1,3})|\^([@-_a-z])|(.)", re.DOTALL
 )
-_SHOWN: Final = {
+_ESCAPE_SEQUENCES: Final = {
     "\b": "\\b",
     "\t": "\\t",
     "\n": "\\n",
@@ -87,78 +87,82 @@ _SHOWN: Final = {
     "\x1b": "\\e",
     "\\": "\\\\",
 }
-_ESCAPES: Final = {shown[1]: plain for plain, shown in _SHOWN.items()} | {"d": "\x7f", "s": " "}
-# Beyond these Python does not write a number with decimal digits: it would take quadratic time.
-_DECIMAL_BITS: Final = 4300 * 3
-_SEGMENT_BITS: Final = 1 << 16
+_UNESCAPED: Final = {shown[1]: plain for plain, shown in _ESCAPE_SEQUENCES.items()} | {
+    "d": "\x7f",
+    "s": " ",
+}
+# Python refuses to convert larger integers to decimal, because that takes quadratic time.
+_MAX_DECIMAL_BITS: Final = 4300 * 3
+_MAX_SEGMENT_BITS: Final = 1 << 16
 
 
 def parse_term(text: str) -> Term:
-    """Return the term that the text is. A full stop may end it.
+    """Parse a term literal, which may end with a period.
 
     Raises:
-        TermSyntaxError: It is no literal term, or one that stands for something on a node, as
-            `<0.1.0>` does.
+        TermSyntaxError: The text is not a valid literal, or denotes a runtime value such as the
+            pid `<0.1.0>`.
     """
     return Parser(text).whole()
 
 
 class Parser:
-    """Reads one term. A subclass may take forms that are no literals: see `opaque` and `cut`.
+    """Parses one term. Subclasses can accept non-literal forms by overriding `opaque` and `cut`.
 
-    What these return may be no term; where that is the key of a map, `mapping` has to take it too.
+    Those methods may return objects that aren't terms. If such an object can be a map key, the
+    subclass must also override `mapping`.
     """
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._pos = 0
-        self._room = DEFAULT_LIMITS.depth
+        self._depth_left = DEFAULT_LIMITS.depth
 
     def whole(self) -> Term:
-        """Return the term that the whole text is."""
+        """Parse the entire text as one term."""
         term = self._term()
-        self._skip()
+        self._skip_whitespace()
         if self._text[self._pos : self._pos + 1] == ".":
             self._pos += 1
-            self._skip()
+            self._skip_whitespace()
         if self._pos != len(self._text):
-            self._fail("the end of the term is due")
+            self._fail("expected the end of the term")
         return term
 
     def opaque(self, kind: str, rest: str) -> Term:
-        """Return what stands for `<rest>` or `#kind<rest>`; here that is an error."""
-        self._fail(f"a {kind} cannot be written, since it belongs to a node's run: {rest}")
+        """Return the value for `<rest>` or `#kind<rest>`. By default, this is a syntax error."""
+        self._fail(f"a {kind} has no literal form, because it only exists at runtime: {rest}")
 
     def cut(self) -> Term:
-        """Return what stands for `...`; here that is an error."""
-        self._fail("`...` is no term")
+        """Return the value for the ellipsis `...`. By default, this is a syntax error."""
+        self._fail("`...` is not a term")
 
     def mapping(self, pairs: list[tuple[Term, Term]]) -> Term:
-        """Return the map of the pairs.
+        """Build a map from key-value pairs.
 
         Raises:
-            ValueError: Two have the same key.
+            ValueError: Two pairs have the same key.
         """
         return term_map(pairs)
 
     def _fail(self, reason: str) -> NoReturn:
         raise TermSyntaxError(reason, self._pos)
 
-    def _skip(self) -> None:
+    def _skip_whitespace(self) -> None:
         found = _SPACE.match(self._text, self._pos)
-        assert found is not None  # nothing is space enough
+        assert found is not None  # the pattern also matches the empty string
         self._pos = found.end()
 
-    def _take(self, token: str) -> bool:
-        self._skip()
+    def _accept(self, token: str) -> bool:
+        self._skip_whitespace()
         if self._text.startswith(token, self._pos):
             self._pos += len(token)
             return True
         return False
 
-    def _need(self, token: str) -> None:
-        if not self._take(token):
-            self._fail(f"`{token}` is due")
+    def _expect(self, token: str) -> None:
+        if not self._accept(token):
+            self._fail(f"expected `{token}`")
 
     def _match(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
         found = pattern.match(self._text, self._pos)
@@ -167,7 +171,7 @@ class Parser:
         return found
 
     def _term(self) -> Term:
-        self._skip()
+        self._skip_whitespace()
         first = self._text[self._pos : self._pos + 1]
         if first in "+-" and first:
             self._pos += 1
@@ -177,11 +181,11 @@ class Parser:
             return self._number()
         if first == '"':
             return [*map(ord, self._strings())]
-        if self._take("<<"):
+        if self._accept("<<"):
             return self._binary()
         if found := self._match(_OPAQUE):
             return self.opaque(found["kind"] or "Pid", found["pid"] or found["rest"])
-        if self._take("..."):
+        if self._accept("..."):
             return self.cut()
         if first and first in "{[#":
             return self._compound()
@@ -191,42 +195,42 @@ class Parser:
         return name == "true" if name in {"true", "false"} else name
 
     def _compound(self) -> Term:
-        if not self._room:
+        if not self._depth_left:
             self._fail(f"terms are nested deeper than {DEFAULT_LIMITS.depth} levels")
-        self._room -= 1
+        self._depth_left -= 1
         try:
-            if self._take("{"):
+            if self._accept("{"):
                 return tuple(self._elements("}"))
-            if self._take("["):
+            if self._accept("["):
                 return self._list()
-            self._need("#{")
+            self._expect("#{")
             return self._map()
         finally:
-            self._room += 1
+            self._depth_left += 1
 
     def _elements(self, end: str) -> list[Term]:
         elements: list[Term] = []
-        if self._take(end):
+        if self._accept(end):
             return elements
         while True:
             elements.append(self._term())
-            if self._take(end):
+            if self._accept(end):
                 return elements
-            self._need(",")
+            self._expect(",")
 
     def _list(self) -> Term:
         elements: list[Term] = []
-        if self._take("]"):
+        if self._accept("]"):
             return elements
         while True:
             elements.append(self._term())
-            if self._take("]"):
+            if self._accept("]"):
                 return elements
-            if self._take("|"):
+            if self._accept("|"):
                 break
-            self._need(",")
+            self._expect(",")
         tail = self._term()
-        self._need("]")
+        self._expect("]")
         if isinstance(tail, list):
             return elements + tail
         if isinstance(tail, ImproperList):
@@ -235,11 +239,11 @@ class Parser:
 
     def _map(self) -> Term:
         pairs: list[tuple[Term, Term]] = []
-        while not self._take("}"):
+        while not self._accept("}"):
             if pairs:
-                self._need(",")
+                self._expect(",")
             key = self._term()
-            self._need("=>")
+            self._expect("=>")
             pairs.append((key, self._term()))
         try:
             return self.mapping(pairs)
@@ -248,8 +252,8 @@ class Parser:
 
     def _binary(self) -> Term:
         data = bytearray()
-        held = count = 0  # bits that do not make a byte yet
-        if self._take(">>"):
+        held = count = 0  # the value and number of the bits that don't fill a byte yet
+        if self._accept(">>"):
             return b""
         while True:
             for value, size in self._segment():
@@ -261,55 +265,55 @@ class Parser:
                 whole, count = divmod(count, 8)
                 data += (held >> count).to_bytes(whole)
                 held &= (1 << count) - 1
-            if self._take(">>"):
+            if self._accept(">>"):
                 break
-            self._need(",")
+            self._expect(",")
         if not count:
             return bytes(data)
         return BitString(bytes(data) + bytes([held << 8 - count]), count)
 
     def _segment(self) -> Iterable[tuple[int, int]]:
-        """Read what stands between two commas of a binary: values, and how many bits of each."""
-        self._skip()
+        """Parse one segment of a binary into pairs of a value and its size in bits."""
+        self._skip_whitespace()
         if self._text.startswith('"', self._pos):
             text = self._strings()
-            if self._take("/utf8"):
+            if self._accept("/utf8"):
                 try:
                     return [(byte, 8) for byte in text.encode()]
                 except UnicodeEncodeError as error:
-                    self._fail(f"no UTF-8: {error}")
+                    self._fail(f"cannot encode as UTF-8: {error}")
             return [(ord(character), 8) for character in text]
-        negative = self._take("-")
-        self._skip()
+        negative = self._accept("-")
+        self._skip_whitespace()
         value = self._number()
         if isinstance(value, float):
-            self._fail("a float in a binary is not read here")
+            self._fail("floats in binaries are not supported")
         size: int | float = 8
-        if self._take(":"):
-            self._skip()
+        if self._accept(":"):
+            self._skip_whitespace()
             size = self._number()
-        if isinstance(size, float) or size > _SEGMENT_BITS:
-            self._fail(f"a segment of a binary has at most {_SEGMENT_BITS} bits")
+        if isinstance(size, float) or size > _MAX_SEGMENT_BITS:
+            self._fail(f"a segment of a binary has at most {_MAX_SEGMENT_BITS} bits")
         return [(-value if negative else value, size)]
 
     def _fun(self) -> Term:
         module = self._name()
-        self._need(":")
+        self._expect(":")
         function = self._name()
-        self._need("/")
+        self._expect("/")
         arity = self._number()
         if type(arity) is not int or arity > 255:
             self._fail("the arity of a function is 0 to 255")
         return Export(module, function, arity)
 
     def _name(self) -> Atom:
-        self._skip()
+        self._skip_whitespace()
         if self._text.startswith("'", self._pos):
             name = self._quoted("'")
         else:
             found = self._match(_PLAIN_ATOM)
             if found is None:
-                self._fail("a term is due")
+                self._fail("expected a term")
             name = found[0]
             if name in _RESERVED and name != "fun":
                 self._fail(f"{name} is a reserved word; the atom is written '{name}'")
@@ -318,17 +322,17 @@ class Parser:
         return Atom(name)
 
     def _number(self) -> int | float:
-        if self._take("$"):
+        if self._accept("$"):
             if self._text.startswith("\\", self._pos):
                 self._pos += 1
                 return ord(self._escaped())
             if self._pos == len(self._text):
-                self._fail("a character is due")
+                self._fail("expected a character")
             self._pos += 1
             return ord(self._text[self._pos - 1])
         found = self._match(_NUMBER)
         if found is None:
-            self._fail("a number is due")
+            self._fail("expected a number")
         try:
             if found["float"]:
                 number = float(found["float"])
@@ -342,15 +346,15 @@ class Parser:
                 return int(found["digits"], base)
             return int(found["integer"])
         except ValueError as error:
-            self._fail(f"no number: {error}")
+            self._fail(f"invalid number: {error}")
 
     def _strings(self) -> str:
-        """Read a string, and those that follow it, as in C."""
+        """Parse adjacent string literals and concatenate them."""
         text = self._quoted('"')
-        self._skip()
+        self._skip_whitespace()
         while self._text.startswith('"', self._pos):
             text += self._quoted('"')
-            self._skip()
+            self._skip_whitespace()
         return text
 
     def _quoted(self, quote: str) -> str:
@@ -373,7 +377,7 @@ class Parser:
     def _escaped(self) -> str:
         found = self._match(_ESCAPED)
         if found is None:
-            self._fail("an escape sequence is due")
+            self._fail("expected an escape sequence")
         braced, pair, octal, control, plain = found.groups()
         if braced or pair:
             point = int(braced or pair, 16)
@@ -382,28 +386,27 @@ class Parser:
         elif control:
             point = ord(control) & 31
         else:
-            return _ESCAPES.get(plain, plain)
+            return _UNESCAPED.get(plain, plain)
         if point > 0x10FFFF:
-            self._fail(f"there is no character {point:#x}")
+            self._fail(f"invalid code point {point:#x}")
         return chr(point)
 
 
-class _Full(Exception):
-    """The text is as long as was allowed."""
+class _LimitReached(Exception):
+    """Stops the writer when the output exceeds the length limit."""
 
 
 def format_term(term: Term, *, limit: int | None = None) -> str:
-    """Return the term as one would write it in Erlang, on one line.
+    """Format a term in Erlang syntax, on a single line.
 
     Args:
-        term: Any term. What is none is shown as Python shows it.
-        limit: How many characters to return at most, three dots at the end standing for the rest;
-            None for all.
+        term: The term. Values that aren't terms are formatted with `repr`.
+        limit: If given, longer output is truncated to this many characters, followed by `...`.
     """
     writer = _Writer(limit)
     try:
         writer.write(term)
-    except _Full:
+    except _LimitReached:
         return "".join(writer.parts)[:limit] + "..."
     return "".join(writer.parts)
 
@@ -411,14 +414,14 @@ def format_term(term: Term, *, limit: int | None = None) -> str:
 class _Writer:
     def __init__(self, limit: int | None) -> None:
         self.parts: list[str] = []
-        self._left = limit
+        self._chars_left = limit
 
     def _add(self, text: str) -> None:
         self.parts.append(text)
-        if self._left is not None:
-            self._left -= len(text)
-            if self._left < 0:
-                raise _Full
+        if self._chars_left is not None:
+            self._chars_left -= len(text)
+            if self._chars_left < 0:
+                raise _LimitReached
 
     def write(self, term: Term) -> None:
         if isinstance(term, bool):
@@ -426,51 +429,51 @@ class _Writer:
         elif term is None:
             self._add("undefined")
         elif isinstance(term, Atom):
-            self._add(_shown_atom(term))
+            self._add(_format_atom(term))
         elif isinstance(term, str):
             self._binary(term.encode("utf-8", "surrogatepass"))
         elif isinstance(term, int):
-            self._add(str(term) if term.bit_length() < _DECIMAL_BITS else _hexadecimal(term))
+            self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _hexadecimal(term))
         elif isinstance(term, float):
-            self._add(_shown_float(term))
+            self._add(_format_float(term))
         elif isinstance(term, bytes):
             self._binary(term)
         elif isinstance(term, tuple):
-            self._between("{", term, "}")
+            self._write_sequence("{", term, "}")
         elif isinstance(term, list):
             if term and all(map(_is_character, term)):
                 self._add('"')
                 for point in term:
-                    self._add(_shown_character(chr(point), '"'))
+                    self._add(_format_character(chr(point), '"'))
                 self._add('"')
             else:
-                self._between("[", term, "]")
+                self._write_sequence("[", term, "]")
         elif isinstance(term, Mapping):
             self._map(term)
         elif isinstance(term, ImproperList):
-            self._between("[", term.elements, "|")
+            self._write_sequence("[", term.elements, "|")
             self.write(term.tail)
             self._add("]")
         else:
-            self._add(_shown_other(term))
+            self._add(_format_other(term))
 
-    def _between(self, begin: str, elements: Iterable[Term], end: str) -> None:
+    def _write_sequence(self, begin: str, elements: Iterable[Term], end: str) -> None:
         self._add(begin)
-        comma = ""
+        separator = ""
         for each in elements:
-            self._add(comma)
+            self._add(separator)
             self.write(each)
-            comma = ","
+            separator = ","
         self._add(end)
 
     def _map(self, term: Mapping[Term, Term]) -> None:
-        comma = "#{"
+        separator = "#{"
         for key, value in term.items():
-            self._add(comma)
+            self._add(separator)
             self.write(key)
             self._add(" => ")
             self.write(value)
-            comma = ","
+            separator = ","
         self._add("}" if term else "#{}")
 
     def _binary(self, data: bytes) -> None:
@@ -481,36 +484,36 @@ class _Writer:
             text = data.decode()
         except UnicodeDecodeError:
             text = "\0"
-        if all(each.isprintable() or each in _SHOWN for each in text):
+        if all(each.isprintable() or each in _ESCAPE_SEQUENCES for each in text):
             end = '">>' if text.isascii() else '"/utf8>>'
             self._add('<<"')
             for each in text:
-                self._add(_shown_character(each, '"'))
+                self._add(_format_character(each, '"'))
             self._add(end)
         else:
-            self._between("<<", data, ">>")
+            self._write_sequence("<<", data, ">>")
 
 
 def _is_character(point: Term) -> bool:
-    """Tell whether Erlang shows a list of such as a string: what Latin-1 has that can be seen."""
+    """Return whether a value is a printable Latin-1 character, which Erlang prints as a string."""
     return type(point) is int and (
         32 <= point <= 126 or 160 <= point <= 255 or 8 <= point <= 13 or point == 27
     )
 
 
-def _shown_character(character: str, quote: str) -> str:
+def _format_character(character: str, quote: str) -> str:
     if character == quote:
         return "\\" + quote
-    return _SHOWN.get(character, character)
+    return _ESCAPE_SEQUENCES.get(character, character)
 
 
-def _shown_atom(text: str) -> str:
+def _format_atom(text: str) -> str:
     if _PLAIN_ATOM.fullmatch(text) and text not in _RESERVED:
         return text
     shown = "".join(
         [
-            _shown_character(each, "'")
-            if each.isprintable() or each in _SHOWN
+            _format_character(each, "'")
+            if each.isprintable() or each in _ESCAPE_SEQUENCES
             else f"\\x{{{ord(each):x}}}"
             for each in text
         ]
@@ -522,14 +525,14 @@ def _hexadecimal(number: int) -> str:
     return f"{'-' if number < 0 else ''}16#{abs(number):X}"
 
 
-def _shown_float(number: float) -> str:
+def _format_float(number: float) -> str:
     digits, e, exponent = repr(number).partition("e")
     if "." not in digits and isfinite(number):
         digits += ".0"
     return f"{digits}e{int(exponent)}" if e else digits
 
 
-def _shown_other(term: Term) -> str:
+def _format_other(term: Term) -> str:
     match term:
         case BitString(data, bits):
             *whole, last = data
@@ -541,9 +544,9 @@ def _shown_other(term: Term) -> str:
         case Port():
             return f"#Port<0.{term.id}>"
         case Export():
-            names = f"{_shown_atom(term.module)}:{_shown_atom(term.function)}"
+            names = f"{_format_atom(term.module)}:{_format_atom(term.function)}"
             return f"fun {names}/{term.arity}"
         case Fun():
-            return f"#Fun<{_shown_atom(term.module)}.{term.index}.{term.unique}>"
+            return f"#Fun<{_format_atom(term.module)}.{term.index}.{term.unique}>"
         case _:
             return repr(term)

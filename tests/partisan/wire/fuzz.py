@@ -20,7 +20,7 @@ from pathlib import Path
 from struct import pack
 from time import perf_counter, process_time
 
-from heliograph.erlang.decode import _ATOMS
+from heliograph.erlang.decode import _ATOM_CACHE
 from heliograph.erlang.text import format_term
 from heliograph.partisan.errors import DecodeError, FrameError
 from heliograph.partisan.wire import (
@@ -205,7 +205,7 @@ def run(cases: int, seed: int) -> Counter[str]:
             raise
         took = process_time() - began
         assert took < 5, f"case {number} of seed {seed} took {took} s: {raw.hex()}"
-    assert len(_ATOMS) <= 4096
+    assert len(_ATOM_CACHE) <= 4096
     return counts
 
 

@@ -11,7 +11,7 @@ from time import process_time
 
 import pytest
 
-from heliograph.erlang.decode import _ATOMS, decode_next
+from heliograph.erlang.decode import _ATOM_CACHE, decode_next
 from heliograph.partisan.errors import DecodeError, RemoteError
 from heliograph.partisan.wire import (
     Atom,
@@ -127,15 +127,15 @@ def test_forms_that_a_modern_node_does_not_write_are_read(raw: bytes, term: Term
         (b"\x83" + fun(FUN_BODY + FUN_PID), 58, "end inside"),
         (b"\x83" + fun(FUN_BODY + FUN_PID + b"a\x01\x00"), 1, "malformed fun"),
         (b"\x83" + fun(FUN_BODY[:-2] + b"j" + FUN_PID + b"a\x01"), 1, "malformed fun"),
-        (b"\x83P\x00\x00\x00\x02" + zlib.compress(b"a"), 2, "does not inflate to the 2 bytes"),
-        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"a\x01"), 2, "does not inflate to the 1 bytes"),
+        (b"\x83P\x00\x00\x00\x02" + zlib.compress(b"a"), 2, "does not inflate to the declared 2 bytes"),
+        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"a\x01"), 2, "does not inflate to the declared 1 bytes"),
         (b"\x83P\x00\x00\x00\x02" + zlib.compress(b"a\x01")[:-1], 2, "does not inflate"),
         (b"\x83P\x00\x00\x00\x02" + zlib.compress(b"a\x01") + b"\x00\x00", 16, "2 bytes follow"),
         (b"\x83P\x00\x00\x00\x02nonsense", 6, "cannot be inflated"),
-        (b"\x83P\x04\x00\x00\x01", 2, "announces 67108865 bytes"),
-        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"h"), 1, "in what was inflated"),
-        (b"\x83P\x00\x00\x00\x03" + zlib.compress(b"a\x01j"), 2, "in what was inflated"),
-        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"\x83"), 0, "in what was inflated"),
+        (b"\x83P\x04\x00\x00\x01", 2, "declares 67108865 bytes"),
+        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"h"), 1, "in the inflated data"),
+        (b"\x83P\x00\x00\x00\x03" + zlib.compress(b"a\x01j"), 2, "in the inflated data"),
+        (b"\x83P\x00\x00\x00\x01" + zlib.compress(b"\x83"), 0, "in the inflated data"),
         (b"\x83P\x00", 3, "end inside"),
     ],
 )  # fmt: skip
@@ -210,7 +210,7 @@ def test_a_full_stack_is_no_crash() -> None:
 def test_elements_are_counted(raw: bytes, limits: Limits) -> None:
     decode(raw)
 
-    with pytest.raises(DecodeError, match="more elements than"):
+    with pytest.raises(DecodeError, match="exceeds the limit of"):
         decode(raw, limits=limits)
 
 
@@ -220,9 +220,9 @@ def test_large_frames_are_counted_with_the_default_limits_too() -> None:
     forward = b"\x83h\x03w\x0fforward_messagew\x04sink"
 
     for case in (b"\x83" + body, b"\x83P" + pack(">I", len(body)) + zlib.compress(body, 1)):
-        with pytest.raises(DecodeError, match="more elements than"):
+        with pytest.raises(DecodeError, match="exceeds the limit of"):
             decode(case)
-    with pytest.raises(DecodeError, match="more elements than"):
+    with pytest.raises(DecodeError, match="exceeds the limit of"):
         decode_forward(forward + body)
     large = b"x" * amount
     assert decode_forward(forward + encode((large,))[1:]) == ("sink", (large,))
@@ -302,7 +302,7 @@ def test_atoms_are_remembered_to_a_bound() -> None:
     for number in range(10_000):
         assert decode(encode(Atom(f"atom {number}"))) == f"atom {number}"
 
-    assert len(_ATOMS) <= 4096
+    assert len(_ATOM_CACHE) <= 4096
 
 
 def test_the_fast_path_reads_forwarded_messages_only() -> None:

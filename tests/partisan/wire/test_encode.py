@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from heliograph.erlang.encode import _ATOMS, _FORWARDS
+from heliograph.erlang.encode import _ATOM_CACHE, _FORWARD_PREFIX_CACHE
 from heliograph.partisan.errors import EncodeError, LocalError
 from heliograph.partisan.wire import (
     Atom,
@@ -122,7 +122,7 @@ def test_terms_are_written_as_a_current_node_writes_them(term: Term, raw: bytes)
 @pytest.mark.parametrize(
     ("term", "reason"),
     [
-        ({1, 2}, "cannot write set as an Erlang term: {1, 2}. Use text, bytes, numbers"),
+        ({1, 2}, "cannot write set as an Erlang term: {1, 2}. Use str, bytes, numbers"),
         (float("nan"), "no float for nan"),
         (float("-inf"), "no float for -inf"),
         (Atom("x" * 256), "at most 255 characters, not 256"),
@@ -201,8 +201,8 @@ def test_forms_are_remembered_to_a_bound() -> None:
     for number in range(10_000):
         encode_forward(Atom(f"process {number}"), 1)
 
-    assert len(_ATOMS) <= 4096
-    assert len(_FORWARDS) <= 4096
+    assert len(_ATOM_CACHE) <= 4096
+    assert len(_FORWARD_PREFIX_CACHE) <= 4096
 
 
 def test_what_four_bytes_cannot_count_is_an_error() -> None:

@@ -94,12 +94,12 @@ def test_a_frame_beyond_the_limit_is_an_error_after_those_before_it() -> None:
     frames = reader.feed(frame(b"x" * 10) + b"\x00\x00\x00\x0b")
 
     assert next(frames) == b"x" * 10
-    with pytest.raises(FrameError, match="announces 11 bytes, allowed are 10") as caught:
+    with pytest.raises(FrameError, match="announces 11 bytes, but the limit is 10") as caught:
         next(frames)
     assert (caught.value.length, caught.value.limit) == (11, 10)
     assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
     # HTTP, as often as not.
-    with pytest.raises(FrameError, match="another protocol"):
+    with pytest.raises(FrameError, match="a different protocol"):
         list(FrameReader().feed(b"GET / HTTP/1.1\r\n"))
 
 

@@ -17,5 +17,5 @@ def test_every_limit_allows_something(name: str) -> None:
 
 def test_the_depth_is_what_the_stack_is_good_for() -> None:
     assert Limits(depth=256) != DEFAULT_LIMITS
-    with pytest.raises(ValueError, match="256 deep at most, not 257"):
+    with pytest.raises(ValueError, match="at most 256, got 257"):
         Limits(depth=257)

@@ -34,7 +34,7 @@ def test_an_atom_is_its_text() -> None:
 
 def test_an_improper_list_is_not_empty_and_ends_on_no_list() -> None:
     for elements, tail in (((), 1), ((1,), []), ((1,), ImproperList((1,), 2))):
-        with pytest.raises(ValueError, match="at least one element and a tail that is no list"):
+        with pytest.raises(ValueError, match="at least one element and a tail that is not a list"):
             ImproperList(elements, tail)
 
 
