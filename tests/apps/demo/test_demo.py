@@ -105,7 +105,9 @@ def test_it_does_not_wait_for_a_gateway_that_has_ended() -> None:
     # Whoever plays it without the command may name anything.
     demo = Demo(5.0, endpoint="nonsense")
 
-    with pytest.raises(RuntimeError, match=r"^gateway g\d@127\.0\.0\.1 ended with 3: heliograph: "):
+    with pytest.raises(
+        RuntimeError, match=r"^gateway g\d@127\.0\.0\.1 exited with code 3: heliograph: "
+    ):
         asyncio.run(demo.run())
 
     assert demo.scene.shared is False

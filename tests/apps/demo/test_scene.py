@@ -209,7 +209,7 @@ def test_the_pages_address_is_always_visible(size: tuple[int, int]) -> None:
     text = console.export_text()
     assert demo.page in text
     assert demo.stage in text
-    assert "Ctrl-C ends it" in text
+    assert "Ctrl-C to stop" in text
 
 
 def test_a_sparkline_goes_from_the_least_to_the_greatest() -> None:
@@ -248,7 +248,7 @@ def test_what_is_seen_fits_into_the_terminal(width: int, height: int, panels: se
     lines = console.export_text().splitlines()
     named = {"Cluster", "Devices", "Traces", "Log events", "Metrics"}
     assert {name for name in named if any(f"─ {name} ─" in line for line in lines)} == panels
-    assert "Ctrl-C ends it" in lines[height - 1]
+    assert "Ctrl-C to stop" in lines[height - 1]
 
 
 def test_events_are_counted_in_a_file(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph demo`: simulated devices, three gateways that read them, and ten checks.
+"""`heliograph demo`: simulated devices, a cluster of three gateways that poll them, and ten checks.
 
-Every part is a process of its own on this machine.
+The gateways and the device simulator run as separate processes on the local machine.
 """
 
 from __future__ import annotations

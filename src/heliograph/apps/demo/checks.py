@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The ten checks at the end of the demo."""
+"""The ten checks that the demo runs on its observations."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.intake import Refusal
     from heliograph.apps.demo.observations import Failover, Seen
 
-_FAILOVER: Final = max(3 * PERIOD, 5.0)
-_SHOWN: Final = 3
+_MAX_FAILOVER_S: Final = max(3 * PERIOD, 5.0)
+_MAX_LISTED_REJECTIONS: Final = 3
 _SIGNALS: Final = {"spans": "traces", "metrics": "metrics", "logs": "logs"}
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One check with its result.
+    """A check and its result.
 
     Attributes:
-        topic: Its name, for programs.
-        text: A sentence about the result, with the measured values.
-        kept: Whether it passed; None if another collector receives the telemetry, so that the demo
-            cannot look.
+        topic: A machine-readable name.
+        text: A sentence that describes the result, including the measured values.
+        kept: Whether the check passed, or None if it was skipped because the telemetry goes to an
+            external collector.
     """
 
     topic: str
@@ -35,21 +35,21 @@ class Check:
 
 
 def checks(scene: Seen) -> list[Check]:
-    """Return all checks, as they stand now."""
+    """Evaluate all checks against the current state."""
     return list(_checks(scene))
 
 
 def verdict(found: list[Check], *, interrupted: bool = False) -> str:
-    """Sum the checks up in one line."""
+    """Summarize the checks in one line."""
     passed = sum(check.kept is True for check in found)
-    unseen = sum(check.kept is None for check in found)
-    total = len(found) - unseen
-    elsewhere = f"; {unseen} need the built-in collector" if unseen else ""
+    skipped = sum(check.kept is None for check in found)
+    total = len(found) - skipped
+    skipped_note = f"; {skipped} need the built-in collector" if skipped else ""
     if interrupted:
-        return f"Interrupted: {passed} of {total} checks had passed{elsewhere}"
+        return f"Interrupted: {passed} of {total} checks had passed{skipped_note}"
     if passed < total:
-        return f"{total - passed} of {total} checks failed{elsewhere}"
-    return f"All {total} checks passed{elsewhere}"
+        return f"{total - passed} of {total} checks failed{skipped_note}"
+    return f"All {total} checks passed{skipped_note}"
 
 
 def _checks(scene: Seen) -> Iterator[Check]:
@@ -66,21 +66,21 @@ def _checks(scene: Seen) -> Iterator[Check]:
         scene.was_shared,
     )
 
-    def looked(topic: str, text: str, passed: bool) -> Check:
+    def telemetry_check(topic: str, text: str, passed: bool) -> Check:
         return Check(topic, text, passed if scene.looking else None)
 
-    whole = {(device, mapping) for device in scene.devices for mapping in VALUES}
-    valued = {
+    expected = {(device, mapping) for device in scene.devices for mapping in VALUES}
+    received = {
         key
         for key, series in scene.series.items()
         if series.values and series.unit == (VALUES.get(key[1]) or "")
     }
-    yield looked(
+    yield telemetry_check(
         "values",
-        f"{len(valued & whole)} of {len(whole)} measured values arrived, with their units",
-        valued >= whole,
+        f"{len(received & expected)} of {len(expected)} measured values arrived, with their units",
+        received >= expected,
     )
-    yield looked(
+    yield telemetry_check(
         "retry",
         "A device was busy once; one trace shows the failed request and the retry"
         if scene.retry is not None
@@ -88,30 +88,30 @@ def _checks(scene: Seen) -> Iterator[Check]:
         scene.retry is not None,
     )
 
-    told = set.intersection(*scene.alarms.values())
+    raised_everywhere = set.intersection(*scene.alarms.values())
     yield Check(
         "alarm",
         f"A device got too hot; all {gateways} gateways raised the alarm"
-        if told
+        if raised_everywhere
         else f"No alarm was raised on all {gateways} gateways",
-        bool(told),
+        bool(raised_everywhere),
     )
-    yield _taken_over(scene.failover)
-    yield _returned(scene.failover)
+    yield _check_failover(scene.failover)
+    yield _check_failback(scene.failover)
 
     missing = [
         f"{_SIGNALS[kind]} of {name.partition('@')[0]}"
         for kind, senders in scene.senders.items()
         for name in sorted(scene.gateways.keys() - senders)
     ]
-    yield looked(
+    yield telemetry_check(
         "signals",
         f"Missing: {', '.join(missing)}"
         if missing
         else f"Traces, metrics and logs of all {gateways} gateways arrived",
         not missing,
     )
-    yield _delivered(scene)
+    yield _check_delivery(scene)
 
     codes = {name: each.code for name, each in scene.gateways.items() if each.code != 0}
     ended = ", ".join(
@@ -121,7 +121,7 @@ def _checks(scene: Seen) -> Iterator[Check]:
     yield Check("end", ended or f"All {gateways} gateways stopped cleanly", not codes)
 
 
-def _taken_over(failover: Failover | None) -> Check:
+def _check_failover(failover: Failover | None) -> Check:
     if failover is None:
         return Check("failover", "No gateway was killed yet", False)
     victim, count = failover.victim.partition("@")[0], len(failover.devices)
@@ -129,40 +129,46 @@ def _taken_over(failover: Failover | None) -> Check:
         "failover",
         f"Gateway {victim} was killed; the others took over {len(failover.taken)} of its {count} "
         f"devices within {failover.took:.2f} s",
-        failover.over and failover.took <= _FAILOVER,
+        failover.over and failover.took <= _MAX_FAILOVER_S,
     )
 
 
-def _returned(failover: Failover | None) -> Check:
+def _check_failback(failover: Failover | None) -> Check:
     if failover is None or not failover.ended:
         return Check("return", "The killed gateway did not get its devices back", False)
     overlap = failover.overlap
-    how = f"both polled them for {overlap:.2f} s" if overlap > 0 else f"{-overlap:.2f} s gap"
-    return Check("return", f"It came back and got its devices again ({how})", overlap <= PERIOD)
+    handover = f"both polled them for {overlap:.2f} s" if overlap > 0 else f"{-overlap:.2f} s gap"
+    return Check(
+        "return", f"It came back and got its devices again ({handover})", overlap <= PERIOD
+    )
 
 
-def _delivered(scene: Seen) -> Check:
+def _check_delivery(scene: Seen) -> Check:
     summaries = [each.summary for each in scene.gateways.values() if each.summary is not None]
     dropped = sum(sum(signal["dropped"].values()) for each in summaries for signal in each.values())
-    away = any(signal.get("away") for each in summaries for signal in each.values())
+    unreachable = any(signal.get("away") for each in summaries for signal in each.values())
     refused = [each for each in scene.refusals if each.lost]
     if len(summaries) < len(scene.gateways):
         text = "Not every gateway has reported yet what it delivered"
     elif dropped:
         text = f"The gateways dropped {dropped} spans, metric points or log events"
-    elif away:
+    elif unreachable:
         text = "The collector could not be reached; the gateways keep their data"
     elif refused:
-        text = f"The collector refused {_said(refused)}"
+        text = f"The collector refused {_format_rejections(refused)}"
     elif scene.refusals:
-        # The sender of such a request was killed, or will send the data again.
-        text = f"Nothing was dropped; cut short or delayed: {_said(scene.refusals)}"
+        # The sender of such a request was either killed or will retry it.
+        text = f"Nothing was dropped; cut short or delayed: {_format_rejections(scene.refusals)}"
     else:
         text = "Nothing was lost on the way to the collector"
-    passed = len(summaries) == len(scene.gateways) and not (dropped or away or refused)
+    passed = len(summaries) == len(scene.gateways) and not (dropped or unreachable or refused)
     return Check("dropped", text, passed)
 
 
-def _said(refusals: list[Refusal]) -> str:
-    more = f" and {len(refusals) - _SHOWN} more" if len(refusals) > _SHOWN else ""
-    return "; ".join(map(str, refusals[:_SHOWN])) + more
+def _format_rejections(refusals: list[Refusal]) -> str:
+    more = (
+        f" and {len(refusals) - _MAX_LISTED_REJECTIONS} more"
+        if len(refusals) > _MAX_LISTED_REJECTIONS
+        else ""
+    )
+    return "; ".join(map(str, refusals[:_MAX_LISTED_REJECTIONS])) + more

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A handler that counts events in a gateway's process.
 
-The counts are kept in a file, so that they survive a gateway that is killed.
+The counts are written to a file periodically, so that they survive if the gateway is killed.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_BETWEEN: Final = 0.25
+_WRITE_INTERVAL_S: Final = 0.25
 _counts: Final[Counter[str]] = Counter()
-_starting: Final = threading.Lock()
+_start_lock: Final = threading.Lock()
 _files: Final[list[Path]] = []
 
 
 def count(
     event: str, _measurements: Mapping[str, Any], _metadata: Mapping[str, Any], config: Any
 ) -> None:
-    """Count an event in the file that `config` names as `file`."""
+    """Count an event. The counts are written to `config["file"]`."""
     if not _files:
         _start(Path(config["file"]))
     _counts[event] += 1
 
 
 def read(file: Path) -> Counter[str]:
-    """Return the counts in a file; none if there is no file yet."""
+    """Read the counts from a file, which may not exist yet."""
     try:
         return Counter(json.loads(file.read_text(encoding="utf-8")))
     except FileNotFoundError:
@@ -40,26 +40,26 @@ def read(file: Path) -> Counter[str]:
 
 
 def _start(file: Path) -> None:
-    with _starting:
+    with _start_lock:
         if _files:
             return
         _files.append(file)
-        ended = threading.Event()
-        thread = threading.Thread(target=_keep, args=(file, ended), daemon=True)
+        stopping = threading.Event()
+        thread = threading.Thread(target=_write_periodically, args=(file, stopping), daemon=True)
         thread.start()
 
-    def end() -> None:
-        ended.set()
+    def stop() -> None:
+        stopping.set()
         thread.join()
 
-    atexit.register(end)
+    atexit.register(stop)
 
 
-def _keep(file: Path, ended: threading.Event) -> None:
+def _write_periodically(file: Path, stopping: threading.Event) -> None:
     while True:
-        last = ended.wait(_BETWEEN)
+        last = stopping.wait(_WRITE_INTERVAL_S)
         new = file.with_suffix(".new")
         new.write_text(json.dumps(_counts.copy()), encoding="utf-8")
-        new.replace(file)  # so that readers never find half a file
+        new.replace(file)  # atomic, so that readers never see a partial file
         if last:
             return

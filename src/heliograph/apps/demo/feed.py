@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The demo as a feed of changes for any number of pages, for programs of release 0.1.0.
+"""The demo's state as a change feed, kept for compatibility with clients of release 0.1.0.
 
-An item has a topic and a key. A new item with the same topic and key replaces the old one. Each
-topic has a capacity, beyond which its oldest item is dropped. Every change has a number. A page
-sends the last number that it has seen, and gets all items that changed since, each once, in their
-present state. So the server keeps nothing for slow pages.
+An item is identified by its topic and key, and replaces any earlier item with the same identity.
+When a topic exceeds its capacity, its oldest item is evicted. Every change has a sequence number.
+A client sends the last number that it has seen and receives the current version of each item that
+has changed since, so the server needs no per-client buffer.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One item, with its content as JSON on one line."""
+    """A feed item. `data` is its content as single-line JSON."""
 
     number: int
     topic: str
@@ -50,12 +50,12 @@ class Feed:
     """Items by topic and key, in the order of their last change.
 
     Args:
-        capacities: How many items each topic keeps.
+        capacities: The maximum number of items in each topic.
 
     Attributes:
-        run: An id that tells this feed from an earlier one at the same address.
-        capacities: As given.
-        number: The number of the last change; 0 before the first.
+        run: A random ID that distinguishes this feed from an earlier one at the same address.
+        capacities: The maximum number of items in each topic.
+        number: The sequence number of the latest change, or 0 if there has been none.
     """
 
     run: str
@@ -72,7 +72,7 @@ class Feed:
         }
 
     def put(self, topic: str, key: str, data: Plain) -> None:
-        """Put an item in the place of the old one. The same content again is no change.
+        """Add or replace an item. Putting identical content doesn't count as a change.
 
         Raises:
             KeyError: There is no such topic.
@@ -92,11 +92,11 @@ class Feed:
             del self._items[topic, oldest]
 
     def since(self, number: int, most: int) -> list[Item]:
-        """Return the items that changed since a change, oldest first.
+        """Return the items that changed after a sequence number, oldest first.
 
         Args:
-            number: The number of the change; 0 for all items.
-            most: Characters of data after which no further item follows. There is at least one.
+            number: The sequence number, or 0 for all items.
+            most: A soft limit on the characters of data. The item that reaches it is the last one.
         """
         changed: list[Item] = []
         for item in reversed(self._items.values()):
@@ -104,10 +104,10 @@ class Feed:
                 break
             changed.append(item)
         changed.reverse()
-        room = most
+        remaining = most
         for count, item in enumerate(changed):
-            room -= len(item.data)
-            if room <= 0:
+            remaining -= len(item.data)
+            if remaining <= 0:
                 return changed[: count + 1]
         return changed
 
@@ -125,41 +125,41 @@ CAPACITIES: Final[Mapping[str, int]] = {
     "failed": 40,
     "series": 1000,
 }
-"""How many items of each kind a page shows at most. All are our choice."""
+"""The maximum number of items in each topic."""
 
-_HISTORY: Final = 32
-_SPANS: Final = 4000
-_VALUES: Final = 32
+_MAX_HISTORY_POINTS: Final = 32
+_MAX_PENDING_SPANS: Final = 4000
+_MAX_VALUES_PER_DEVICE: Final = 32
 _UP: Final = "partisan.membership.peer.up"
 _DOWN: Final = "partisan.membership.peer.down"
 _ALIVE: Final = frozenset({"starting", "running", "returning"})
 
 
 class PageViewer:
-    """Makes the items of a feed.
+    """Converts the demo's state and telemetry into feed items.
 
     Args:
-        moments: How long to wait for the rest of a trace.
+        moments: The timeouts for assembling a trace from its spans.
 
     Attributes:
-        feed: The feed.
+        feed: The feed that receives the items.
     """
 
     feed: Feed
 
     def __init__(self, moments: Moments | None = None) -> None:
         self.feed = Feed(CAPACITIES)
-        self._traces = Traces(moments or Moments(quiet=0.5), _SPANS)
+        self._traces = Traces(moments or Moments(quiet=0.5), _MAX_PENDING_SPANS)
         self._histories: OrderedDict[str, deque[Plain]] = OrderedDict()
         self._links: OrderedDict[tuple[str, str], bool] = OrderedDict()
         self._limits: dict[tuple[str, str], float] = {}
         self._logs = 0
-        self._sentences = 0
+        self._steps = 0
 
-    # -- What is exported -------------------------------------------------------------------------
+    # -- Telemetry --------------------------------------------------------------------------------
 
     def take(self, batch: Batch, now: float) -> None:
-        """Handle a batch of telemetry; `now` is in seconds of any clock."""
+        """Handle a batch of telemetry. `now` is in seconds, on the same clock as for `due`."""
         for span in batch.spans:
             self._traces.add(span, now)
         for metric in batch.metrics:
@@ -171,26 +171,26 @@ class PageViewer:
             self._peer(log)
 
     def due(self, now: float) -> None:
-        """Show the traces that seem to be complete."""
+        """Publish the traces that appear to be complete."""
         for trace in self._traces.due(now):
-            made = panel_data.trace(trace)
-            # Successful traces soon replace each other. Traces with errors or retries are kept
-            # longer.
-            topic = "failed" if made["errors"] or made["retries"] else "trace"
-            self.feed.put(topic, trace.trace_id, made)
+            data = panel_data.trace(trace)
+            # Traces with errors or retries have their own topic, so that the many successful
+            # traces don't evict them.
+            topic = "failed" if data["errors"] or data["retries"] else "trace"
+            self.feed.put(topic, trace.trace_id, data)
 
     def _point(self, metric: Metric, point: Point) -> None:
-        made = panel_data.metric(metric, point)
-        key = series_key(made)
-        history = self._histories.setdefault(key, deque(maxlen=_HISTORY))
+        data = panel_data.metric(metric, point)
+        key = series_key(data)
+        history = self._histories.setdefault(key, deque(maxlen=_MAX_HISTORY_POINTS))
         self._histories.move_to_end(key)
-        history.append(made["value"] if isinstance(point, NumberPoint) else made.get("p95"))
+        history.append(data["value"] if isinstance(point, NumberPoint) else data.get("p95"))
         while len(self._histories) > CAPACITIES["series"]:
             self._histories.popitem(last=False)
-        self.feed.put("series", key, {**made, "history": list(history)})
+        self.feed.put("series", key, {**data, "history": list(history)})
 
     def _peer(self, log: Log) -> None:
-        """Note which members report connections with each other."""
+        """Track the connections that members report between each other."""
         if log.event_name in {_UP, _DOWN}:
             ends = [log.attributes.get(f"partisan.{end}.name") for end in ("node", "peer")]
             node, peer = (str(each)[:80] for each in ends)
@@ -199,19 +199,19 @@ class PageViewer:
             while len(self._links) > CAPACITIES["link"]:
                 self._links.popitem(last=False)
 
-    # -- What the demo knows ----------------------------------------------------------------------
+    # -- Demo state -------------------------------------------------------------------------------
 
     def say(self, text: str, at: float) -> None:
-        """Show the sentence of a step, and the seconds since the beginning."""
-        self._sentences += 1
-        self.feed.put("story", str(self._sentences), {"at": round(at, 1), "text": text[:400]})
+        """Publish the description of a step that began `at` seconds after the start."""
+        self._steps += 1
+        self.feed.put("story", str(self._steps), {"at": round(at, 1), "text": text[:400]})
 
     def show(self, demo: Demo, *, kept: bool | None = None) -> None:
-        """Show the present state of the demo.
+        """Publish the current state of the demo.
 
         Args:
             demo: The demo.
-            kept: At its end, whether all checks passed.
+            kept: Whether all checks passed, or None while the demo is running.
         """
         scene = demo.scene
         self._head(demo, kept)
@@ -236,56 +236,58 @@ class PageViewer:
         self.feed.put("head", "", data)
 
     def _members(self, scene: Scene) -> None:
-        for place, gateway in enumerate(scene.gateways.values()):
+        for position, gateway in enumerate(scene.gateways.values()):
             alive = gateway.state in _ALIVE and gateway.code is None
             data: dict[str, Plain] = {
                 "name": gateway.name,
-                "place": place,
+                "place": position,
                 "state": gateway.state if alive or gateway.state not in _ALIVE else "failed",
                 "alive": alive,
                 "sees": gateway.living,
                 "devices": [*sorted(gateway.devices)],
             }
             self.feed.put("member", gateway.name, data)
-        gone = {name for name, each in scene.gateways.items() if each.state not in _ALIVE}
+        down = {name for name, each in scene.gateways.items() if each.state not in _ALIVE}
         for (node, peer), up in self._links.items():
-            if node in gone and up:
-                # A killed member can't report this itself, nor can one that comes back.
+            if node in down and up:
+                # A killed member never reports that its links went down, even after a restart.
                 self._links[node, peer] = False
-            alive = gone.isdisjoint((node, peer))
+            alive = down.isdisjoint((node, peer))
             self.feed.put(
                 "link", f"{node} {peer}", {"node": node, "peer": peer, "up": up and alive}
             )
 
     def _devices(self, scene: Scene) -> None:
-        standing = {which: limit for told in scene.raised.values() for which, limit in told.items()}
-        # Limits are reported when they are crossed. The page draws them from then on.
-        self._limits.update(standing)
+        active_alarms = {
+            which: limit for alarms in scene.raised.values() for which, limit in alarms.items()
+        }
+        # A limit is only reported when it is crossed, so remember it for the charts.
+        self._limits.update(active_alarms)
         values: dict[str, list[Plain]] = {name: [] for name in scene.devices}
         for (device, mapping), series in scene.series.items():
             found = values.get(device)
-            if found is not None and len(found) < _VALUES:
+            if found is not None and len(found) < _MAX_VALUES_PER_DEVICE:
                 found.append(
                     {
                         "name": mapping[:80],
                         "unit": series.unit[:40],
                         "values": [finite(round(each, 4)) for each in series.values],
                         "limit": finite(self._limits.get((device, mapping))),
-                        "alarm": (device, mapping) in standing,
+                        "alarm": (device, mapping) in active_alarms,
                     }
                 )
-        for place, name in enumerate(scene.devices):
+        for position, name in enumerate(scene.devices):
             data: dict[str, Plain] = {
                 "name": name,
-                "place": place,
+                "place": position,
                 "by": [*scene.holders(name)],
                 "values": values[name],
-                "alarms": [*sorted(mapping for device, mapping in standing if device == name)],
+                "alarms": [*sorted(mapping for device, mapping in active_alarms if device == name)],
             }
             self.feed.put("device", name, data)
 
     def count(self, counts: Mapping[str, int]) -> None:
-        """Show how often each event was executed."""
+        """Publish how often each event was emitted."""
         self.feed.put("counts", "", dict(sorted(counts.items())))
 
 

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serve a feed as server-sent events, for programs of release 0.1.0.
+"""Serve a feed as server-sent events (SSE), for compatibility with clients of release 0.1.0.
 
-A slow browser gets the latest items and misses those that were replaced. The server closes the
-connection of a browser that does not read for long; it reconnects by itself.
+A slow client receives the latest version of each item and misses intermediate ones. The server
+disconnects a client that stops reading, and browsers then reconnect automatically.
 
-Source of the stream's format: the HTML standard, "Server-sent events".
+The stream format is specified in the HTML standard under "Server-sent events".
 """
 
 from __future__ import annotations
@@ -27,28 +27,28 @@ if TYPE_CHECKING:
     from heliograph.apps.demo.feed import Feed
     from heliograph.web.routes import Route, Routes, WebRequest
 
-STREAMS: Final = 16
-"""Connections that carry the feed at a time. These limits are our choice."""
-BEAT: Final = 2.0
-"""Seconds without data after which the server sends a sign of life."""
+MAX_STREAMS: Final = 16
+"""The maximum number of concurrent feed connections."""
+HEARTBEAT_INTERVAL_S: Final = 2.0
+"""How long a stream may be idle before the server sends a heartbeat."""
 
-_PART: Final = 65536
-_INDEX: Final = "The feed at present. `feed` sends its changes; `catalogs.json` has the catalogs."
+_MESSAGE_SIZE_CHARS: Final = 65536
+_INDEX: Final = "The current feed. `feed` streams its changes; `catalogs.json` has the catalogs."
 
 
 class WebServer:
-    """Serves `feed` and `catalogs.json` in the event loop, from entering it until it is left.
+    """An async context manager that serves `feed` and `catalogs.json` on the running event loop.
 
-    Its own address shows the items of the feed as text.
+    The root URL shows the feed's items as plain text.
 
     Args:
-        feed: What pages show.
-        catalogs: What the browser of catalogs shows, as `declared` makes it.
-        listen: Where to listen; port 0 means any free one.
-        more: Other routes, which may replace these.
+        feed: The feed to serve.
+        catalogs: The content of `catalogs.json`, as returned by `declared`.
+        listen: The listen address. Port 0 selects a free port.
+        more: Additional routes, which may override the built-in ones.
 
     Attributes:
-        followed: Whether a client has asked for `feed`.
+        followed: Whether any client has requested `feed`.
     """
 
     def __init__(
@@ -68,21 +68,21 @@ class WebServer:
             "feed": self._follow,
             **(more or {}),
         }
-        guarded = {name: _by_own_name(route, listen.host) for name, route in routes.items()}
+        guarded = {name: _with_host_check(route, listen.host) for name, route in routes.items()}
         self._server = HttpServer(application(guarded), listen.host, listen.port)
         self._streams = 0
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
         self._closing = False
 
     @property
     def url(self) -> str:
-        """The page's address."""
+        """The server's root URL."""
         port = self._server.port
-        assert port is not None, "it is entered first"
+        assert port is not None, "the server must be started first"
         return f"http://{type(self._listen)(self._listen.host, port)}/"
 
     async def __aenter__(self) -> Self:
-        """Listen, or raise an OSError that names the address."""
+        """Start listening, or raise an OSError that includes the address."""
         try:
             await self._server.listen()
         except OSError as error:
@@ -98,73 +98,74 @@ class WebServer:
 
     def wake(self) -> None:
         """Wake the streams, because the feed has changed."""
-        self._news.set()
-        self._news = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
     async def _index(self) -> AsyncIterator[bytes]:
-        # A stream, because the feed changes in the event loop, and routes run in threads.
+        # Routes run in threads, but a stream runs on the event loop, where the feed is modified.
         items = sorted(self._feed.since(0, sys.maxsize), key=lambda item: item.topic)
         lines = [f"{item.topic} {item.key}: {item.data}\n" for item in items]
         yield f"{_INDEX}\n\n{''.join(lines)}".encode(errors="replace")
 
     def _follow(self, request: WebRequest) -> Response:
         self.followed = True
-        if self._streams >= STREAMS:
-            return _refusal(503, f"{STREAMS} pages are open already")
-        seen = request.headers.get("last-event-id") or request.query.get("since", "")
+        if self._streams >= MAX_STREAMS:
+            return _error_response(503, f"{MAX_STREAMS} pages are open already")
+        last_event_id = request.headers.get("last-event-id") or request.query.get("since", "")
         headers = {**HEADERS, "Cache-Control": "no-store"}
         return Response(
-            content_type="text/event-stream", headers=headers, stream=lambda: self._stream(seen)
+            content_type="text/event-stream",
+            headers=headers,
+            stream=lambda: self._stream(last_event_id),
         )
 
-    async def _stream(self, seen: str) -> AsyncIterator[bytes]:
-        """Yield what has changed since a page's last message, and then each change."""
+    async def _stream(self, last_event_id: str) -> AsyncIterator[bytes]:
+        """Yield the changes since the client's last event ID, then each further change."""
         self._streams += 1
         try:
             feed = self._feed
-            number = self._number(seen)
+            number = self._resume_from(last_event_id)
             hello = {"run": feed.run, "anew": number == 0, "capacities": dict(feed.capacities)}
             yield f"event: hello\ndata: {json.dumps(hello)}\n\n".encode()
             while True:
-                news, closing = self._news, self._closing
-                while items := feed.since(number, _PART):
+                changed, closing = self._changed, self._closing
+                while items := feed.since(number, _MESSAGE_SIZE_CHARS):
                     number = items[-1].number
                     data = ",".join(item.text() for item in items)
                     yield f"id: {feed.run}-{number}\ndata: [{data}]\n\n".encode()
                 if closing:
                     return
                 try:
-                    async with asyncio.timeout(BEAT):
-                        await news.wait()
+                    async with asyncio.timeout(HEARTBEAT_INTERVAL_S):
+                        await changed.wait()
                 except TimeoutError:
                     yield b"event: beat\ndata:\n\n"
         finally:
             self._streams -= 1
 
-    def _number(self, seen: str) -> int:
-        """Return the last change that a page has seen; 0 if it has seen none of this run."""
-        run, _, digits = seen.partition("-")
+    def _resume_from(self, last_event_id: str) -> int:
+        """Return the sequence number in an event ID, or 0 if it is invalid or from another run."""
+        run, _, digits = last_event_id.partition("-")
         if run != self._feed.run or not (digits.isascii() and digits.isdigit()) or len(digits) > 18:
             return 0
         return min(int(digits), self._feed.number)
 
 
-def _by_own_name(route: Route, host: str) -> Route:
-    """Refuse a browser that asks for another name.
-
-    A foreign site whose name resolves to this address could read the page otherwise.
-    """
+def _with_host_check(route: Route, host: str) -> Route:
+    """Wrap a route to reject unexpected Host headers, which protects against DNS rebinding."""
 
     def serve(request: WebRequest) -> Response:
-        if _is_own_name(request.headers.get("host", ""), host):
+        if _is_allowed_host(request.headers.get("host", ""), host):
             return route(request)
-        return _refusal(421, f"ask {host} or an IP address")
+        return _error_response(421, f"use {host} or an IP address")
 
     return serve
 
 
-def _is_own_name(asked: str, host: str) -> bool:
-    name = asked if asked.endswith("]") else asked.rpartition(":")[0] or asked
+def _is_allowed_host(host_header: str, host: str) -> bool:
+    name = (
+        host_header if host_header.endswith("]") else host_header.rpartition(":")[0] or host_header
+    )
     name = name.strip("[]").lower()
     if name in {"localhost", host.lower()}:
         return True
@@ -175,5 +176,5 @@ def _is_own_name(asked: str, host: str) -> bool:
     return True
 
 
-def _refusal(status: int, reason: str) -> Response:
+def _error_response(status: int, reason: str) -> Response:
     return Response(f"{reason}\n".encode(), status=status, headers=HEADERS)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the demo has seen of its gateways, and what they export."""
+"""Data classes for what the demo observes about its gateways and their telemetry."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.traces import Trace
 
 PERIOD: Final = 0.5
-"""Seconds between two readings of a device."""
+"""The polling interval for each device, in seconds."""
 
 VALUES: Final[dict[str, str | None]] = {
     "temperature": "Cel",
@@ -25,21 +25,21 @@ VALUES: Final[dict[str, str | None]] = {
     "power": "kW",
     "running": None,
 }
-"""What each device of the plant measures, and the units."""
+"""The values that each simulated device measures, with their units."""
 
-_KEPT: Final = 48
-_LINES: Final = 40
+_MAX_SERIES_VALUES: Final = 48
+_MAX_LOG_LINES: Final = 40
 
 
 @dataclass(slots=True)
 class GatewayView:
-    """One gateway."""
+    """The observed state of one gateway."""
 
     name: str
     state: str = "starting"
     devices: set[str] = field(default_factory=set)
     living: int = 0
-    """How many gateways it is connected with, itself included."""
+    """The number of live gateways that this one sees, including itself."""
     summary: Mapping[str, Any] | None = None
     code: int | None = None
 
@@ -49,12 +49,12 @@ class DeviceSeries:
     """The latest values of one measurement of a device."""
 
     unit: str
-    values: deque[float] = field(default_factory=lambda: deque(maxlen=_KEPT))
+    values: deque[float] = field(default_factory=lambda: deque(maxlen=_MAX_SERIES_VALUES))
 
 
 @dataclass(slots=True)
 class Broadcast:
-    """How an alarm went from the gateway that polls the device to all others.
+    """The propagation of an alarm from the gateway that polls the device to all others.
 
     Times are in seconds since the epoch.
     """
@@ -66,15 +66,15 @@ class Broadcast:
 
     @property
     def hops(self) -> list[tuple[str, float]]:
-        """The other gateways in the order of the alarm, with the seconds since the first."""
-        began = self.at.get(self.root, min(self.at.values(), default=0.0))
-        heard = sorted((at, name) for name, at in self.at.items() if name != self.root)
-        return [(name, max(0.0, at - began)) for at, name in heard]
+        """The other gateways in the order they received the alarm, with the latency in seconds."""
+        raised_at = self.at.get(self.root, min(self.at.values(), default=0.0))
+        received = sorted((at, name) for name, at in self.at.items() if name != self.root)
+        return [(name, max(0.0, at - raised_at)) for at, name in received]
 
 
 @dataclass(slots=True)
 class Failover:
-    """How other gateways took over the devices of the killed one.
+    """The timeline of the failover and failback of the killed gateway's devices.
 
     Times are in seconds since the epoch.
     """
@@ -83,31 +83,31 @@ class Failover:
     devices: frozenset[str]
     at: float
     taken: dict[str, float] = field(default_factory=dict)
-    """When each device was polled by another."""
+    """When another gateway took over each device."""
     given_up: dict[str, float] = field(default_factory=dict)
-    """When each was given back after its return."""
+    """When that gateway released each device after the killed gateway restarted."""
     returned: dict[str, float] = field(default_factory=dict)
-    """When each was taken back."""
+    """When the restarted gateway resumed polling each device."""
     back: bool = False
 
     @property
     def over(self) -> bool:
-        """Whether other gateways poll all of its devices."""
+        """Whether other gateways have taken over all of the devices."""
         return self.taken.keys() == self.devices
 
     @property
     def ended(self) -> bool:
-        """Whether it has all of its devices again."""
+        """Whether the restarted gateway has all of its devices again."""
         return self.returned.keys() == self.devices
 
     @property
     def took(self) -> float:
-        """Seconds until another gateway polled the last device."""
+        """Seconds from the kill until the last device was taken over."""
         return max(self.taken.values(), default=self.at) - self.at
 
     @property
     def overlap(self) -> float:
-        """Seconds for which the last device was polled twice; below 0 if there was a gap."""
+        """The longest time that two gateways polled one device, in seconds; negative for a gap."""
         return max(
             (self.given_up.get(name, float("inf")) - at for name, at in self.returned.items()),
             default=float("inf"),
@@ -115,10 +115,10 @@ class Failover:
 
 
 class Seen:
-    """Everything that was seen so far.
+    """All observations so far.
 
     Args:
-        looking: Whether the telemetry comes here, not to another collector.
+        looking: Whether the built-in collector receives the telemetry, rather than an external one.
     """
 
     gateways: dict[str, GatewayView]
@@ -132,7 +132,7 @@ class Seen:
         self.retry: Trace | None = None
         self.latest: deque[Trace] = deque(maxlen=4)
         self.metrics: dict[str, tuple[Metric, Point]] = {}
-        self.lines: deque[Line] = deque(maxlen=_LINES)
+        self.lines: deque[Line] = deque(maxlen=_MAX_LOG_LINES)
         self.counts: Counter[str] = Counter()
         self.names: dict[str, set[str]] = {"spans": set(), "metrics": set(), "logs": set()}
         self.senders: dict[str, set[str]] = {"spans": set(), "metrics": set(), "logs": set()}
@@ -150,7 +150,7 @@ class Seen:
 
     @property
     def shared(self) -> bool:
-        """Whether all gateways have met, and each device is polled by one of them."""
+        """Whether the cluster has formed and exactly one gateway polls each device."""
         return len(self.met) == len(self.gateways) and all(
             len(self.holders(each)) == 1 for each in self.devices
         )

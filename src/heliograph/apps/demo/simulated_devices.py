@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The plant: a process with virtual Modbus devices whose values change.
+"""The demo's device simulator, a process that serves virtual Modbus devices with changing values.
 
-`python -m heliograph.apps.demo.simulated_devices FOLDER` writes the device file into the folder and
-prints the address of each device. It reads commands from standard input, a JSON object a line:
-`{"fault": DEVICE}` makes the device answer once that it is busy. It ends when the input ends.
+`python -m heliograph.apps.demo.simulated_devices DIRECTORY` writes the device schema to the
+directory and prints the address of each device. It then reads JSON Lines commands from standard
+input until EOF. `{"fault": DEVICE}` makes that device respond to one read with a busy exception.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer, sin
 
 # Each of the three gateways gets two of them.
 DEVICES: Final = ("boiler", "chiller", "pump-north", "pump-south", "meter", "tank")
-"""The devices, of which the first one gets too hot every now and then."""
+"""The device names. The first device overheats periodically."""
 
 FILE: Final = "plant.yaml"
-_BUSY: Final = 6  # the exception code of a server that is busy
+_SERVER_DEVICE_BUSY: Final = 6  # a Modbus exception code
 
 _SCHEMA: Final = """\
 schema: Plant
@@ -46,9 +46,9 @@ def _device(number: int, schema: type[Schema]) -> VirtualDevice:
     return VirtualDevice(schema, values)
 
 
-def serve(folder: Path) -> None:
-    """Serve until standard input ends."""
-    file = folder / FILE
+def serve(directory: Path) -> None:
+    """Serve the devices until standard input is closed."""
+    file = directory / FILE
     file.write_text(_SCHEMA, encoding="utf-8")
     schema = Schema.from_file(file)
     devices = {name: _device(number, schema) for number, name in enumerate(DEVICES)}
@@ -59,8 +59,8 @@ def serve(folder: Path) -> None:
         sys.stdout.write(json.dumps(urls) + "\n")
         sys.stdout.flush()
         for line in sys.stdin:
-            order = json.loads(line)
-            devices[order["fault"]].inject(Refuse(_BUSY), only="read", times=1)
+            command = json.loads(line)
+            devices[command["fault"]].inject(Refuse(_SERVER_DEVICE_BUSY), only="read", times=1)
 
 
 if __name__ == "__main__":

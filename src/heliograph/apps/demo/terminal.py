@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from heliograph.apps.demo.demo import Demo
     from heliograph.apps.demo.scene import Scene
 
-_SPARK: Final = 6
-# Columns that two panels side by side need, and rows that log events below traces need.
-_WIDE: Final = 110
-_TALL: Final = 30
+_SPARKLINE_WIDTH: Final = 6
+# The terminal size needed for side-by-side panels, and for a log panel below the traces.
+_MIN_WIDE_COLUMNS: Final = 110
+_MIN_TALL_ROWS: Final = 30
 _BLOCKS: Final = "▁▂▃▄▅▆▇█"
-_STATES: Final = {"running": "green", "killed": "bold red", "returning": "yellow"}
+_STATE_STYLES: Final = {"running": "green", "killed": "bold red", "returning": "yellow"}
 _METRICS: Final = (
     "gateway.device.count",
     "gateway.device.takeovers",
@@ -41,33 +41,33 @@ _METRICS: Final = (
     "partisan.connection.latency",
     "heliograph.process.memory.usage",
 )
-_SIGNS: Final = {"ok": "green", "FAILED": "bold red"}
+_RESULT_STYLES: Final = {"ok": "green", "FAILED": "bold red"}
 
 
 def sparkline(values: Iterable[float], width: int) -> str:
-    """Return the last values as a row of blocks, scaled from the least to the greatest."""
+    """Render the latest values as block characters, scaled between their minimum and maximum."""
     shown = list(values)[-width:]
     if not shown:
         return ""
-    least, most = min(shown), max(shown)
-    step = (most - least) / (len(_BLOCKS) - 1)
+    minimum, maximum = min(shown), max(shown)
+    step = (maximum - minimum) / (len(_BLOCKS) - 1)
     if not step:
         return _BLOCKS[0] * len(shown)
-    return "".join(_BLOCKS[round((value - least) / step)] for value in shown)
+    return "".join(_BLOCKS[round((value - minimum) / step)] for value in shown)
 
 
-class _Picture:
+class _LiveView:
     def __init__(self, demo: Demo) -> None:
         self._demo = demo
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        wide = options.max_width >= _WIDE
+        wide = options.max_width >= _MIN_WIDE_COLUMNS
         yield _layout(self._demo, wide=wide, height=options.height or console.height)
 
 
 def picture(demo: Demo) -> RenderableType:
-    """Return the current picture. A small terminal shows only the cluster and the traces."""
-    return _Picture(demo)
+    """Return the live view. A small terminal omits the metrics and, if it is short, the logs."""
+    return _LiveView(demo)
 
 
 def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
@@ -83,14 +83,14 @@ def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
     counts = scene.counts
     foot = Text(
         f"Received {counts['spans']} spans, {counts['metrics']} metric points, "
-        f"{counts['logs']} log events    Ctrl-C ends it",
+        f"{counts['logs']} log events    Ctrl-C to stop",
         style="dim",
     )
     layout = Layout()
     log_events = Panel(_lines(scene.lines, 30, last=True), title="Log events")
     if not wide:
         lower = [Layout(Panel(_traces(scene), title="Traces"))]
-        if height >= _TALL:
+        if height >= _MIN_TALL_ROWS:
             lower.append(Layout(log_events))
         layout.split_column(
             Layout(head, size=2),
@@ -124,15 +124,15 @@ def _members(scene: Scene) -> RenderableType:
     for gateway in scene.gateways.values():
         table.add_row(
             Text(gateway.name, "bold"),
-            Text(gateway.state, _STATES.get(gateway.state, "dim")),
+            Text(gateway.state, _STATE_STYLES.get(gateway.state, "dim")),
             Text(f"sees {gateway.living}" if gateway.living else ""),
             Text(", ".join(sorted(gateway.devices)), "cyan", no_wrap=True, overflow="ellipsis"),
         )
-    return Group(table, _way(scene))
+    return Group(table, _alarm_path(scene))
 
 
-def _way(scene: Scene) -> RenderableType:
-    """Return the tree that the last alarm took."""
+def _alarm_path(scene: Scene) -> RenderableType:
+    """Render the propagation of the latest alarm."""
     broadcast = scene.broadcast
     if broadcast is None:
         return Text("no alarm yet", "dim")
@@ -154,7 +154,7 @@ def _devices(scene: Scene) -> RenderableType:
     table = Table(box=None, padding=(0, 1, 0, 0), pad_edge=False, header_style="dim")
     for column in ("device", "by", *VALUES):
         table.add_column(column, no_wrap=True)
-    alarms = {device for told in scene.alarms.values() for device, _ in told}
+    alarms = {device for raised in scene.alarms.values() for device, _ in raised}
     for device in scene.devices:
         held = ", ".join(_short(name) for name in scene.holders(device))
         row = [
@@ -168,7 +168,9 @@ def _devices(scene: Scene) -> RenderableType:
             elif series.unit:
                 value = f"{series.values[-1]:.3g} {series.unit}"
                 row.append(
-                    Text.assemble(f"{value:8} ", (sparkline(series.values, _SPARK), "green"))
+                    Text.assemble(
+                        f"{value:8} ", (sparkline(series.values, _SPARKLINE_WIDTH), "green")
+                    )
                 )
             else:
                 row.append(Text("on" if series.values[-1] else "off"))
@@ -197,14 +199,14 @@ def _metrics(scene: Scene) -> RenderableType:
     return table
 
 
-def _lines(lines: Iterable[Line], most: int, *, last: bool = False) -> RenderableType:
+def _lines(lines: Iterable[Line], maximum: int, *, last: bool = False) -> RenderableType:
     shown = list(lines)
-    shown = shown[: -most - 1 : -1] if last else shown[:most]
+    shown = shown[: -maximum - 1 : -1] if last else shown[:maximum]
     return Group(*(Text.assemble(*line, no_wrap=True, overflow="ellipsis") for line in shown))
 
 
 def mark(check: Check) -> str:
-    """Return a word for the result of a check."""
+    """Return the label for a check's result."""
     return {True: "ok", False: "FAILED", None: "not checked"}[check.kept]
 
 
@@ -212,13 +214,13 @@ def summary(found: Iterable[Check]) -> RenderableType:
     """List the checks."""
     table = Table(box=None, pad_edge=False, show_header=False)
     for check in found:
-        said = mark(check)
-        table.add_row(Text(f"  {said}", _SIGNS.get(said, "dim")), Text(check.text))
+        label = mark(check)
+        table.add_row(Text(f"  {label}", _RESULT_STYLES.get(label, "dim")), Text(check.text))
     return table
 
 
 def seen_events(demo: Demo) -> RenderableType:
-    """List how often the gateways emitted each catalog's events, and those that never were."""
+    """Tabulate the event counts per catalog, and the events that were never emitted."""
     events = Table(box=SIMPLE_HEAD, pad_edge=False)
     for column in ("catalog", "events", "kinds seen", "not seen"):
         events.add_column(column, justify="right" if column == "events" else "left")
