@@ -3,53 +3,53 @@
 # A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
 catalog: oban
 version: 1.0.0
-brief: Jobs and queues of Oban.
+brief: Oban jobs and queues.
 schema_url: https://heliograph.example/schemas/oban/1.0.0
 stability: development
-# An exception's text often quotes the job's arguments.
+# Exception messages often quote the job's arguments.
 exceptions: class
 
 fields:
   instance: {key: conf__name, type: string, brief: The Oban instance, attribute: oban.name, examples: [Oban]}
   queue: {key: job__queue, type: string, brief: The job's queue, attribute: oban.queue, examples: [mail]}
-  worker: {key: job__worker, type: string, brief: Module of the worker, attribute: oban.worker, examples: [Shop.SendInvoice]}
-  id: {key: job__id, type: int, brief: The job's id, attribute: oban.job.id, cardinality: high, examples: [4711]}
-  attempt: {key: job__attempt, type: int, brief: "Which attempt it is, from 1", attribute: oban.job.attempt, examples: [1]}
-  max_attempts: {key: job__max_attempts, type: int, brief: Attempts that the job may take, attribute: oban.job.max_attempts, examples: [20]}
+  worker: {key: job__worker, type: string, brief: Worker module, attribute: oban.worker, examples: [Shop.SendInvoice]}
+  id: {key: job__id, type: int, brief: Job ID, attribute: oban.job.id, cardinality: high, examples: [4711]}
+  attempt: {key: job__attempt, type: int, brief: "Attempt number, starting at 1", attribute: oban.job.attempt, examples: [1]}
+  max_attempts: {key: job__max_attempts, type: int, brief: Maximum number of attempts, attribute: oban.job.max_attempts, examples: [20]}
   args: {key: job__args, type: map, brief: The job's arguments, attribute: oban.job.args, cardinality: high, sensitivity: sensitive}
-  state: {type: string, brief: How the attempt ended, attribute: oban.job.state, examples: [success, cancelled, snoozed, failure, discard]}
-  queue_time: {type: int, unit: ns, brief: Time the job was due before it began, attribute: oban.job.queue_time, examples: [3000000]}
-  memory: {type: int, unit: By, brief: Memory of the job's process at its end, attribute: oban.job.memory, examples: [142000]}
-  reductions: {type: int, unit: "{reduction}", brief: Work of the job's process as the node counts it, attribute: oban.job.reductions, examples: [9000]}
+  state: {type: string, brief: Outcome of the attempt, attribute: oban.job.state, examples: [success, cancelled, snoozed, failure, discard]}
+  queue_time: {type: int, unit: ns, brief: Time between the job becoming due and starting, attribute: oban.job.queue_time, examples: [3000000]}
+  memory: {type: int, unit: By, brief: Memory used by the job's process when the job finished, attribute: oban.job.memory, examples: [142000]}
+  reductions: {type: int, unit: "{reduction}", brief: Reductions (units of BEAM work) used by the job's process, attribute: oban.job.reductions, examples: [9000]}
 
-  plugin: {type: string, brief: Module of the plugin, attribute: oban.plugin, examples: [Oban.Plugins.Pruner]}
+  plugin: {type: string, brief: Plugin module, attribute: oban.plugin, examples: [Oban.Plugins.Pruner]}
   plugin_failure: {key: error, type: result, brief: Why the plugin's run failed}
-  leader: {type: bool, brief: Whether the node leads, attribute: oban.peer.leader}
-  channel: {type: string, brief: Channel of the notification, attribute: oban.notifier.channel, examples: [insert, signal]}
-  connectivity: {key: status, type: string, brief: Which other nodes are heard, attribute: oban.notifier.status, values: [isolated, solitary, clustered]}
-  mode: {type: string, brief: "How jobs are found: by polling, or by notifications", attribute: oban.stager.mode, values: [local, global]}
+  leader: {type: bool, brief: Whether the node is the leader, attribute: oban.peer.leader}
+  channel: {type: string, brief: Notification channel, attribute: oban.notifier.channel, examples: [insert, signal]}
+  connectivity: {key: status, type: string, brief: The notifier's connectivity to other nodes, attribute: oban.notifier.status, values: [isolated, solitary, clustered]}
+  mode: {type: string, brief: "Staging mode: polling (local) or notifications (global)", attribute: oban.stager.mode, values: [local, global]}
   closed_queue: {key: queue, type: string, brief: The queue, attribute: oban.queue, examples: [mail]}
-  orphaned: {type: "int[]", brief: Ids of jobs that had not ended by then, attribute: oban.orphaned_jobs, cardinality: high, examples: [[4711]]}
-  elapsed: {type: int, unit: ms, brief: Time the queue took to end, attribute: none, examples: [5000]}
+  orphaned: {type: "int[]", brief: IDs of the jobs that were still running, attribute: oban.orphaned_jobs, cardinality: high, examples: [[4711]]}
+  elapsed: {type: int, unit: ms, brief: Time the queue took to shut down, attribute: none, examples: [5000]}
 
 spans:
   oban.job:
-    brief: One attempt at a job
+    brief: A job attempt
     kind: consumer
     metadata: [instance, queue, worker, id, attempt, max_attempts, "args?"]
     stop: {measurements: [queue_time, memory, reductions], metadata: [state]}
     exception: {measurements: [queue_time, memory, reductions], metadata: [state]}
   oban.plugin:
-    brief: A plugin does its work
+    brief: A plugin run
     metadata: [instance, plugin]
     stop: {metadata: ["plugin_failure?"]}
   oban.peer.election:
-    brief: The nodes elect a leader
+    brief: A leader election
     metadata: [instance, "leader?"]
   oban.notifier.notify:
     brief: A notification is sent
     metadata: [instance, channel]
-  # What the engine does in the database is seen as Ecto's queries, too; these two say why.
+  # The engine's database calls also appear as Ecto queries. These two spans show their purpose.
   oban.engine.fetch_jobs:
     brief: Jobs are fetched for a queue
     metadata: [instance]
@@ -64,23 +64,23 @@ events:
     measurements: ["system_time?"]
     metadata: [instance]
   oban.notifier.switch:
-    brief: The node hears other nodes than before
+    brief: The notifier's connectivity status changed
     measurements: ["system_time?"]
     metadata: [instance, connectivity]
     severity: warn
   oban.stager.switch:
-    brief: Jobs are found in another way than before
+    brief: The staging mode changed
     measurements: ["system_time?"]
     metadata: [instance, mode]
     severity: warn
   oban.queue.shutdown:
-    brief: A queue has ended
+    brief: A queue has shut down
     measurements: ["system_time?", elapsed]
     metadata: [instance, closed_queue, orphaned]
 
 metrics:
   oban.job.duration:
-    brief: Time attempts at jobs took
+    brief: Duration of job attempts
     instrument: histogram
     event: [oban.job.stop, oban.job.exception]
     measurement: duration
@@ -89,7 +89,7 @@ metrics:
     buckets: [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800]
     alert: {above: 300, quantile: 0.99, over: 15m, for: 15m, severity: warning, summary: Jobs have become slow}
   oban.job.queue_time:
-    brief: Time jobs were due before they began
+    brief: Time between jobs becoming due and starting
     instrument: histogram
     event: [oban.job.stop, oban.job.exception]
     measurement: queue_time
@@ -98,7 +98,7 @@ metrics:
     buckets: [0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 3600]
     alert: {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: "Jobs wait too long: give the queue a higher limit, or more nodes"}
   oban.job.failures:
-    brief: Attempts that failed
+    brief: Failed job attempts
     instrument: counter
     event: oban.job.exception
     unit: "{attempt}"

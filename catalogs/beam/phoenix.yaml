@@ -9,52 +9,52 @@ version: 1.0.0
 brief: Requests, sockets, channels and live views of a Phoenix application.
 schema_url: https://heliograph.example/schemas/phoenix/1.0.0
 stability: development
-# An exception's text often quotes the parameters that caused it.
+# Exception messages often quote the parameters that caused them.
 exceptions: class
 
 fields:
   # --- requests ---
-  method: {key: conn__method, type: string, brief: The request's method, attribute: http.request.method, examples: [GET, POST]}
+  method: {key: conn__method, type: string, brief: HTTP request method, attribute: http.request.method, examples: [GET, POST]}
   scheme: {key: conn__scheme, type: string, brief: http or https, attribute: url.scheme, values: [http, https]}
-  # Clients choose the host that they name.
-  host: {key: conn__host, type: string, brief: The host that was asked for, attribute: server.address, cardinality: high, examples: [shop.example]}
-  port: {key: conn__port, type: int, brief: The port that was asked for, attribute: server.port, examples: [443]}
-  # Paths hold names and tokens of customers; the route says what was asked for.
-  path: {key: conn__request_path, type: string, brief: The request's path, attribute: url.path, cardinality: high, sensitivity: sensitive}
-  status: {key: conn__status, type: int, brief: The response's status, attribute: http.response.status_code, examples: [200, 404]}
-  error_status: {key: status, type: int, brief: The status that the error became, attribute: http.response.status_code, examples: [404, 500]}
+  # The host comes from a client-controlled header.
+  host: {key: conn__host, type: string, brief: Requested host, attribute: server.address, cardinality: high, examples: [shop.example]}
+  port: {key: conn__port, type: int, brief: Requested port, attribute: server.port, examples: [443]}
+  # Paths can contain customer names and tokens. The route identifies the endpoint without them.
+  path: {key: conn__request_path, type: string, brief: Request path, attribute: url.path, cardinality: high, sensitivity: sensitive}
+  status: {key: conn__status, type: int, brief: HTTP response status code, attribute: http.response.status_code, examples: [200, 404]}
+  error_status: {key: status, type: int, brief: HTTP status code of the error response, attribute: http.response.status_code, examples: [404, 500]}
   route: {type: string, brief: The matched route, attribute: http.route, examples: ["/orders/:id"]}
   plug: {type: string, brief: Module that handles the route, attribute: phoenix.plug, examples: [ShopWeb.OrderController]}
-  action: {key: plug_opts, type: string, brief: Action of the controller, attribute: phoenix.action, examples: [show]}
-  template: {type: string, brief: The template, attribute: phoenix.template, examples: [show]}
-  format: {type: string, brief: Its format, attribute: phoenix.format, examples: [html, json]}
+  action: {key: plug_opts, type: string, brief: Controller action, attribute: phoenix.action, examples: [show]}
+  template: {type: string, brief: Template name, attribute: phoenix.template, examples: [show]}
+  format: {type: string, brief: Template format, attribute: phoenix.format, examples: [html, json]}
   error_kind: {key: kind, type: string, brief: How the error was raised, attribute: phoenix.error.kind, values: [error, exit, throw]}
 
   # --- sockets and channels ---
-  endpoint: {type: string, brief: Module of the endpoint, attribute: phoenix.endpoint.module, examples: [ShopWeb.Endpoint]}
-  started: {key: module, type: string, brief: Module of the endpoint, attribute: phoenix.endpoint.module, examples: [ShopWeb.Endpoint]}
-  transport: {type: string, brief: What carries the socket, attribute: phoenix.transport, examples: [websocket, longpoll]}
-  user_socket: {type: string, brief: Module of the socket, attribute: phoenix.socket.module, examples: [ShopWeb.UserSocket]}
-  draining: {key: socket, type: string, brief: Module of the socket, attribute: phoenix.socket.module, examples: [ShopWeb.UserSocket]}
-  channel: {key: socket__channel, type: string, brief: Module of the channel, attribute: phoenix.channel.module, examples: [ShopWeb.OrderChannel]}
-  # A topic names the room of a customer.
-  topic: {key: socket__topic, type: string, brief: The topic, attribute: phoenix.channel.topic, cardinality: high, sensitivity: sensitive}
-  # Clients choose the names of what they send.
-  event: {type: string, brief: Name of the message, attribute: phoenix.event, cardinality: high, examples: [new_order]}
-  params: {type: map, brief: What the client sent, attribute: phoenix.params, cardinality: high, sensitivity: sensitive}
+  endpoint: {type: string, brief: Endpoint module, attribute: phoenix.endpoint.module, examples: [ShopWeb.Endpoint]}
+  started: {key: module, type: string, brief: Endpoint module, attribute: phoenix.endpoint.module, examples: [ShopWeb.Endpoint]}
+  transport: {type: string, brief: Socket transport, attribute: phoenix.transport, examples: [websocket, longpoll]}
+  user_socket: {type: string, brief: Socket module, attribute: phoenix.socket.module, examples: [ShopWeb.UserSocket]}
+  draining: {key: socket, type: string, brief: Socket module, attribute: phoenix.socket.module, examples: [ShopWeb.UserSocket]}
+  channel: {key: socket__channel, type: string, brief: Channel module, attribute: phoenix.channel.module, examples: [ShopWeb.OrderChannel]}
+  # A topic can identify a customer.
+  topic: {key: socket__topic, type: string, brief: Channel topic, attribute: phoenix.channel.topic, cardinality: high, sensitivity: sensitive}
+  # Event names are client-controlled.
+  event: {type: string, brief: Event name of the message, attribute: phoenix.event, cardinality: high, examples: [new_order]}
+  params: {type: map, brief: Parameters sent by the client, attribute: phoenix.params, cardinality: high, sensitivity: sensitive}
   result: {type: result, brief: "`ok` or `error`"}
-  drained: {key: count, type: int, unit: "{socket}", brief: Sockets of this round, attribute: none, examples: [100]}
-  sockets: {key: total, type: int, unit: "{socket}", brief: Sockets to be closed in all rounds, attribute: none, examples: [1000]}
-  took: {key: duration, type: int, unit: ns, brief: Time it took, attribute: none, examples: [250000]}
+  drained: {key: count, type: int, unit: "{socket}", brief: Sockets drained in this round, attribute: none, examples: [100]}
+  sockets: {key: total, type: int, unit: "{socket}", brief: Total number of sockets to drain, attribute: none, examples: [1000]}
+  took: {key: duration, type: int, unit: ns, brief: Duration, attribute: none, examples: [250000]}
 
   # --- live views ---
-  view: {key: socket__view, type: string, brief: Module of the live view, attribute: phoenix.live_view.module, examples: [ShopWeb.CartLive]}
-  component: {type: string, brief: Module of the live component, attribute: phoenix.live_component.module, examples: [ShopWeb.PriceComponent]}
+  view: {key: socket__view, type: string, brief: LiveView module, attribute: phoenix.live_view.module, examples: [ShopWeb.CartLive]}
+  component: {type: string, brief: LiveComponent module, attribute: phoenix.live_component.module, examples: [ShopWeb.PriceComponent]}
 
 spans:
-  # Each span has a process's requests as its parent: the route is the endpoint's child.
+  # Spans nest within a process, so the route span is a child of the endpoint span.
   phoenix.endpoint:
-    brief: One HTTP request, from the endpoint to the response
+    brief: An HTTP request, from the endpoint to the response
     kind: server
     metadata: [method, scheme, host, port, "path?"]
     stop: {metadata: [status]}
@@ -68,19 +68,19 @@ spans:
     brief: A live view is mounted
     metadata: [view, "params?"]
   phoenix.live_view.handle_params:
-    brief: A live view takes the parameters of its address
+    brief: A live view handles its URL parameters
     metadata: [view, "params?"]
   phoenix.live_view.handle_event:
-    brief: A live view handles what a user did
+    brief: A live view handles a user event
     metadata: [view, event, "params?"]
   phoenix.live_view.render:
-    brief: A live view, or a component of it, is rendered
+    brief: A live view or one of its components is rendered
     metadata: [view, "component?"]
   phoenix.live_component.update:
-    brief: A live component gets new values
+    brief: A live component is updated with new assigns
     metadata: [component]
   phoenix.live_component.handle_event:
-    brief: A live component handles what a user did
+    brief: A live component handles a user event
     metadata: [component, event, "params?"]
 
 events:
@@ -89,38 +89,38 @@ events:
     measurements: ["system_time?"]
     metadata: [started]
   phoenix.error_rendered:
-    brief: An error became a response
+    brief: An error response was rendered
     measurements: ["system_time?", took]
     metadata: [method, error_status, error_kind]
     severity: error
   phoenix.socket_connected:
-    brief: "A client connected to a socket, or was refused"
+    brief: "A client connected to a socket, or was rejected"
     measurements: ["system_time?", took]
     metadata: [endpoint, transport, user_socket, result, "params?"]
     log: false
   phoenix.socket_drain:
-    brief: "The endpoint shuts down, and closes its sockets in rounds"
+    brief: "The endpoint drained a batch of sockets during shutdown"
     measurements: ["system_time?", drained, sockets]
     metadata: [endpoint, draining]
   phoenix.channel_joined:
-    brief: "A client joined a channel, or was refused"
+    brief: "A client joined a channel, or was rejected"
     measurements: ["system_time?", took]
     metadata: [channel, "topic?", result, "params?"]
     log: false
   phoenix.channel_handled_in:
-    brief: A channel handled a message of a client
+    brief: A channel handled a message from a client
     measurements: ["system_time?", took]
     metadata: [channel, "topic?", event, "params?"]
     log: false
   phoenix.live_component.destroyed:
-    brief: "A live component has left the page; its process goes on"
+    brief: "A live component was removed from the page while its live view keeps running"
     measurements: ["system_time?"]
     metadata: [component]
     log: false
 
 metrics:
   http.server.request.duration:
-    brief: Time until the response was sent
+    brief: Request duration, until the response was sent
     instrument: histogram
     event: phoenix.endpoint.stop
     measurement: duration
@@ -129,7 +129,7 @@ metrics:
     buckets: [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
     alert: {above: 1, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: One request in a hundred takes longer than a second}
   phoenix.route.duration:
-    brief: Time a route took to be handled
+    brief: Time spent handling a route
     instrument: histogram
     event: phoenix.router_dispatch.stop
     measurement: duration
@@ -138,22 +138,22 @@ metrics:
     buckets: [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10]
     alert: {above: 2.5, quantile: 0.99, over: 5m, for: 10m, severity: warning, summary: A route has become slow}
   phoenix.errors:
-    brief: Errors that became responses
+    brief: Rendered error responses
     instrument: counter
     event: phoenix.error_rendered
     unit: "{error}"
     tags: [method, error_status]
   phoenix.route.exceptions:
-    brief: Routes that raised
+    brief: Exceptions raised while handling a route
     instrument: counter
     event: phoenix.router_dispatch.exception
     unit: "{exception}"
     tags: [error.type]
     alert: {above: 0, over: 5m, severity: warning, summary: Requests fail with exceptions}
   phoenix.socket.connects:
-    {brief: Connections to sockets, instrument: counter, event: phoenix.socket_connected, unit: "{connection}", tags: [transport, error.type]}
+    {brief: Socket connections, instrument: counter, event: phoenix.socket_connected, unit: "{connection}", tags: [transport, error.type]}
   phoenix.channel.joins:
-    {brief: Joins of channels, instrument: counter, event: phoenix.channel_joined, unit: "{join}", tags: [channel, error.type]}
+    {brief: Channel joins, instrument: counter, event: phoenix.channel_joined, unit: "{join}", tags: [channel, error.type]}
   phoenix.channel.duration:
     brief: Time a channel took to handle a message
     instrument: histogram
@@ -163,7 +163,7 @@ metrics:
     tags: [channel]
     buckets: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5]
   phoenix.live_view.duration:
-    brief: Time a live view took to handle what a user did
+    brief: Time a live view took to handle a user event
     instrument: histogram
     event: phoenix.live_view.handle_event.stop
     measurement: duration

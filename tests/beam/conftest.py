@@ -33,8 +33,8 @@ def anyio_backend() -> str:
 def patience() -> Iterator[None]:
     """On a busy machine a node may take longer to answer than users wait for it."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(distribution_connection, "_CALL", 120.0)
-        patch.setattr(cluster_connection, "_PATIENCE", 120.0)
+        patch.setattr(distribution_connection, "_CALL_TIMEOUT_S", 120.0)
+        patch.setattr(cluster_connection, "_CALL_TIMEOUT_S", 120.0)
         patch.setitem(connect.__wrapped__.__kwdefaults__, "timeout", 120.0)
         yield
 

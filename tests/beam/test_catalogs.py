@@ -111,7 +111,9 @@ async def test_a_misspelt_catalog_gets_the_right_name(shop) -> None:
     async with shop.connect() as node:
         with pytest.raises(UnknownCatalogError, match=r"no catalog 'phoenx'.*'phoenix'"):
             await node.catalog("phoenx")
-        with pytest.raises(UnknownCatalogError, match=r"there are ecto, .*, modboss, oban"):
+        with pytest.raises(
+            UnknownCatalogError, match=r"available catalogs: ecto, .*, modboss, oban"
+        ):
             await node.catalog(["none"])
 
 

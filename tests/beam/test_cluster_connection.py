@@ -86,7 +86,7 @@ async def test_a_relay_and_a_member_that_end_are_reported() -> None:
     async with Node("observer@127.0.0.1") as member, Node("shop@127.0.0.1") as shop:
         played = Played(shop)
         await member.sync_join("shop@127.0.0.1", shop.listen_addrs[0])
-        with pytest.raises(ObserveError, match="was ended"):  # noqa: PT012
+        with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
             async with through(member, "shop@127.0.0.1") as node, node.events(SHOP):
                 played.inbox.close()
                 await anyio.sleep_forever()

@@ -185,7 +185,7 @@ def test_export_survives_restarts_of_the_node(start, shop, nodes, collector) -> 
         timer:sleep(500)
     """)
     store.kill()
-    exporting.until("has closed the connection; trying again")
+    exporting.until("has closed the connection; retrying")
     gone = time.time_ns()
     again = nodes("store")
     exporting.until("is observed: phoenix", 2)
@@ -260,18 +260,18 @@ def test_a_file_is_read_again_and_health_is_answered(start, shop, nodes, tmp_pat
     common = f"cookie_file: {shop.cookie_file}\nhealth: 127.0.0.1:0\nendpoint: http://127.0.0.1:1\n"
     file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [ecto]}}}}")
     exporting = start("beam", "export", "--file", str(file))
-    address = exporting.until("answers at ").partition("answers at ")[2].split()[0]
+    address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
     exporting.until("shop@127.0.0.1 is observed: ecto")
 
     file.write_text("nodes: 7")
     exporting.process.send_signal(signal.SIGHUP)
-    exporting.until("Cannot apply the changed file")
+    exporting.until("Cannot reload the configuration")
     file.write_text(
         f"{common}nodes: {{late@127.0.0.1: {{catalogs: [finch]}}, gone@127.0.0.1: {{}}}}"
     )
     exporting.process.send_signal(signal.SIGHUP)
     exporting.until("late@127.0.0.1 is observed: finch")
-    exporting.until("knows no node 'gone'")
+    exporting.until("has no node 'gone'")
 
     with urllib.request.urlopen(f"{address}/health", timeout=120) as answer:
         state = json.load(answer)
@@ -295,14 +295,14 @@ def test_two_exporters_of_a_node_say_so_and_a_replica_can_wait(start, nodes, tmp
     replica = export("--standby")
     replica.until("is observed: finch")
     waiting = export("--standby")
-    waiting.until("waits until the other one is gone")
+    waiting.until("standing by until that exporter disconnects")
     other = export()
-    other.until("is observed by another exporter, too")
-    replica.until("is observed by another exporter, too")
+    other.until("is also observed by another exporter")
+    replica.until("is also observed by another exporter")
 
     assert replica.end() == other.end() == 0
     waiting.until("is observed: finch")
-    assert "another exporter, too" not in waiting.errors.read_text()
+    assert "also observed by another exporter" not in waiting.errors.read_text()
     assert waiting.end() == 0
 
 
@@ -361,7 +361,7 @@ def test_what_a_killed_export_had_only_in_memory_is_reported(
     step = "[telemetry:execute([soak, step], #{{}}, #{{number => N}}) || N <- {}]"
 
     exporting = start("beam", "export", "--file", str(file))
-    address = exporting.until("answers at ").partition("answers at ")[2].split()[0]
+    address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
     exporting.until("is observed: soak")
     shop.do(step.format("[1, 2, 3]"))
     while _executed(address, shop.name) < 3:
@@ -554,7 +554,7 @@ def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -
     assert config.nodes["jobs@127.0.0.1"].cookie_file == tmp_path / "cookie"
     for text, said in (
         ("nodes: {shop: {}}", "nodes.yaml:1:9"),
-        ("endpoint: x", "there is no node"),
+        ("endpoint: x", "no nodes are configured"),
         ("nodes: {a@b: {tls: {key: x}}}", "authority"),
     ):
         path.write_text(text)

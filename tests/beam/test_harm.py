@@ -204,7 +204,7 @@ async def test_what_was_taken_before_the_end_arrives(shop) -> None:
 
 
 async def test_a_relay_that_was_killed_ends_the_observation_and_its_handler(shop) -> None:
-    with pytest.raises(ObserveError, match="was ended"):  # noqa: PT012
+    with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
         async with shop.connect() as node, node.events([SHOP]):
             shop.do("""
                 [#{id := {heliograph, Relay}} | _] = telemetry:list_handlers([]), exit(Relay, kill)
@@ -231,14 +231,14 @@ async def test_a_node_that_ends_is_reported(nodes) -> None:
 async def test_a_quiet_connection_stays(nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node cuts a peer that has not answered four of its ticks."""
     quiet, ticks = nodes("", "-kernel", "net_ticktime", "2"), []
-    arrived = distribution_connection.Link._arrived
+    arrived = distribution_connection.Link._handle_frame
 
     async def noted(link: distribution_connection.Link, payload: bytes) -> None:
         await arrived(link, payload)
         if not payload:
             ticks.append(payload)
 
-    monkeypatch.setattr(distribution_connection.Link, "_arrived", noted)
+    monkeypatch.setattr(distribution_connection.Link, "_handle_frame", noted)
     async with quiet.connect() as node, node.events([SHOP]):
         with anyio.fail_after(120):
             while len(ticks) < 6:  # noqa: ASYNC110 - a tick is no event
@@ -250,14 +250,14 @@ async def test_a_node_may_be_silent_for_as_long_as_it_says(
     shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     links = []
-    learn = distribution_connection.Link.learn_silence
+    learn = distribution_connection.Link.adjust_idle_timeout
 
     async def noted(link: distribution_connection.Link) -> None:
         await learn(link)
-        links.append((link._silence, link._reading.deadline - anyio.current_time()))
+        links.append((link._idle_timeout_s, link._read_scope.deadline - anyio.current_time()))
 
-    monkeypatch.setattr(distribution_connection.Link, "learn_silence", noted)
-    monkeypatch.setattr(distribution_connection, "_SILENCE", 30.0)
+    monkeypatch.setattr(distribution_connection.Link, "adjust_idle_timeout", noted)
+    monkeypatch.setattr(distribution_connection, "_MIN_IDLE_TIMEOUT_S", 30.0)
     async with shop.connect():
         pass
     # It says 60 seconds, and gets one and a half times that.

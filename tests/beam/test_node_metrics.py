@@ -116,8 +116,8 @@ async def test_a_lost_connection_counts_nothing_twice(shop) -> None:
 
 async def test_the_last_counts_come_when_telemetry_ends(nodes, monkeypatch) -> None:
     """A node that is stopped ends its applications first; it may be gone before the next fetch."""
-    monkeypatch.setattr(node_metrics, "_EVERY", 1000.0)
-    monkeypatch.setattr(node_metrics, "_LONGEST", 1000.0)
+    monkeypatch.setattr(node_metrics, "_MIN_POLL_INTERVAL_S", 1000.0)
+    monkeypatch.setattr(node_metrics, "_MAX_POLL_INTERVAL_S", 1000.0)
     beam = nodes()
     async with beam.connect() as node:
         aggregate = counting(node.telemetry)
@@ -186,8 +186,8 @@ async def test_differences_are_exported_once(shop) -> None:
 
 async def test_the_counts_come_on_after_a_node_stood_still(nodes, monkeypatch) -> None:
     # As if the node had stood still for hours, and not for a tenth of a second.
-    monkeypatch.setattr(node_metrics, "_SHARE", 1e5)
-    monkeypatch.setattr(node_metrics, "_LONGEST", 0.01)
+    monkeypatch.setattr(node_metrics, "_INTERVAL_PER_FETCH_TIME", 1e5)
+    monkeypatch.setattr(node_metrics, "_MAX_POLL_INTERVAL_S", 0.01)
     beam = nodes()
     async with beam.connect() as node:
         aggregate = counting(node.telemetry)

@@ -20,7 +20,7 @@ from heliograph.beam.distribution.distribution_protocol import (
     parse,
 )
 from heliograph.beam.event_plan import Plan
-from heliograph.beam.received_events import Intake
+from heliograph.beam.received_events import EventReceiver
 from heliograph.catalog import load
 from heliograph.erlang import Atom, decode_next, encode
 from heliograph.erlang.errors import DecodeError
@@ -82,7 +82,7 @@ def test_every_control_message_gets_an_answer_or_none(term: object) -> None:
 def test_an_event_of_nonsense_is_executed_or_counted(a, b, c, d, nearly: bool) -> None:
     catalog = load(SHOP)
     plan = Plan(catalog, catalog.select("**"), {"shop.whole": "shop.payment"})
-    intake = Intake(plan, Telemetry())
+    intake = EventReceiver(plan, Telemetry())
     count = len(plan.routes)
 
     for number in range(count):

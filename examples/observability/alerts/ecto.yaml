@@ -10,7 +10,7 @@ groups:
       catalog: ecto
     annotations:
       summary: Queries have become slow
-      description: 'Time queries took, the wait for a connection included (p99): {{ $value | humanizeDuration }}, above 1 s'
+      description: 'Query duration, including the wait for a connection (p99): {{ $value | humanizeDuration }}, above 1 s'
       metric: db.client.operation.duration
   - alert: EctoQueueTimeHigh
     expr: (histogram_quantile(0.95, sum by (le, vmrange, cluster, namespace, job, service_name, ecto_repo) (increase(ecto_queue_time_seconds_bucket[5m]))) or histogram_quantile(0.95, sum by (cluster, namespace, job, service_name, ecto_repo) (increase(ecto_queue_time_seconds[5m])))) > 0.1
@@ -20,5 +20,5 @@ groups:
       catalog: ecto
     annotations:
       summary: 'Queries wait for connections: enlarge the pool, or look for long transactions'
-      description: 'Time queries waited for a connection (p95): {{ $value | humanizeDuration }}, above 0.1 s'
+      description: 'Time queries spent waiting for a connection (p95): {{ $value | humanizeDuration }}, above 0.1 s'
       metric: ecto.queue_time

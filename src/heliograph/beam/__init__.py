@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The events of running Erlang and Elixir nodes, executed again in Python.
+"""Observe the `:telemetry` events of running Erlang and Elixir (BEAM) nodes from Python.
 
     from heliograph import beam
 
@@ -8,7 +8,8 @@
         async with node.events(["phoenix", "ecto"]):
             await anyio.sleep_forever()
 
-Nothing is installed on the node. The cookie gives full control of it: protect it like a key.
+Nothing has to be installed on the node. The cookie grants full control of the node, so protect it
+like a private key.
 """
 
 from __future__ import annotations

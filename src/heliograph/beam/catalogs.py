@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Catalogs of what Erlang's and Elixir's own libraries execute; they come with heliograph.
+"""Bundled catalogs for Erlang and Elixir libraries such as Phoenix, Ecto, Oban and Finch.
 
-They are for observed nodes alone, so `heliograph.catalog.load` without names leaves them out.
+They only apply to observed nodes, so `heliograph.catalog.load` doesn't load them by default.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 __all__ = ["APPLICATIONS", "Catalogs", "load", "read", "running", "select"]
 
 Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
-"""A catalog; a name or a path, or several; None for those of the libraries on the node."""
+"""A catalog, one or more names or paths, or None to detect the libraries running on the node."""
 
 APPLICATIONS: Final = {
     "phoenix": "phoenix",
@@ -35,10 +35,10 @@ APPLICATIONS: Final = {
     "modboss": "modboss",
     "partisan": "partisan",
 }
-"""Applications of a node, and the catalogs of their events."""
+"""Maps an OTP application to the catalog that declares its events."""
 
-_OWN: Final = "observer"
-"""What `heliograph.beam` executes itself."""
+_OBSERVER_CATALOG: Final = "observer"
+"""The catalog of the events that `heliograph.beam` itself emits."""
 
 
 async def load(
@@ -47,42 +47,46 @@ async def load(
     *,
     sensitive: bool = False,
 ) -> Catalog:
-    """The catalog by which a node is observed, with this package's own events.
+    """Load the catalogs for observing a node, plus the catalog of this package's own events.
 
     Args:
-        connection: To the node, whose applications decide if nothing is given.
-        given: A catalog, or names and paths.
-        sensitive: Whether what they call sensitive may leave the node, and this process.
+        connection: The connection to the node, used to detect its applications if `given` is None.
+        given: A catalog, or catalog names and paths.
+        sensitive: Whether to fetch and export fields that the catalogs mark as sensitive.
 
     Raises:
-        CatalogError: One of them is faulty, or unknown.
+        CatalogError: A catalog is invalid or unknown.
     """
     catalog = read(await running(connection) if given is None else given)
-    return Catalog([_opened(each) for each in catalog.documents]) if sensitive else catalog
+    return (
+        Catalog([_without_sensitivity(each) for each in catalog.documents])
+        if sensitive
+        else catalog
+    )
 
 
 def read(given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]]) -> Catalog:
-    """The catalogs of these names and paths, with this package's own events.
+    """Load catalogs by name or path, plus the catalog of this package's own events.
 
     Raises:
-        CatalogError: One of them is faulty, or unknown.
+        CatalogError: A catalog is invalid or unknown.
     """
     if isinstance(given, Catalog):
         return given
     wanted = [given] if isinstance(given, str | os.PathLike) else [*given]
-    return load_any(*[_place(each) for each in dict.fromkeys([*wanted, _OWN])])
+    return load_any(*[_resolve(each) for each in dict.fromkeys([*wanted, _OBSERVER_CATALOG])])
 
 
 def select(catalog: Catalog, patterns: Iterable[str], names: Mapping[str, str]) -> list[str]:
-    """The events that a node executes, of those that the patterns select.
+    """Return the events that match the patterns, excluding this package's own events.
 
     Args:
-        catalog: What is declared.
-        patterns: Which events; all if there is none.
-        names: Events with another name on the node: that name, and the catalog's.
+        catalog: The event declarations.
+        patterns: Event name patterns. Selects all events if empty.
+        names: Maps an event's name on the node to its name in the catalog, where they differ.
 
     Raises:
-        PatternError: A pattern matches no event, or the catalog lacks one of the names.
+        PatternError: A pattern matches no event, or `names` refers to an undeclared event.
     """
     for name in names.values():
         if name not in catalog.spans:
@@ -92,38 +96,38 @@ def select(catalog: Catalog, patterns: Iterable[str], names: Mapping[str, str]) 
 
 
 async def running(connection: BeamConnection) -> list[str]:
-    """The catalogs of the applications that run on a node."""
+    """Return the names of the catalogs whose applications are running on the node."""
     found = await connection.call("application", "which_applications")
     assert isinstance(found, list)
     names = {str(each[0]) for each in found}
     return [catalog for name, catalog in APPLICATIONS.items() if name in names]
 
 
-def _opened(document: Document) -> Document:
-    """The document with nothing in it that is sensitive."""
+def _without_sensitivity(document: Document) -> Document:
+    """Return a copy of the document in which no field is marked as sensitive."""
 
-    def open_event(event: EventSpec) -> EventSpec:
+    def unmark(event: EventSpec) -> EventSpec:
         measurements, metadata = (
             tuple([replace(use, field=replace(use.field, sensitive=False)) for use in uses])
             for uses in (event.measurements, event.metadata)
         )
         return replace(event, measurements=measurements, metadata=metadata, class_only=False)
 
-    events = {name: open_event(event) for name, event in document.events.items()}
+    events = {name: unmark(event) for name, event in document.events.items()}
     spans = {
         name: replace(
             span,
-            start=open_event(span.start),
-            stop=open_event(span.stop),
-            exception=open_event(span.exception),
+            start=unmark(span.start),
+            stop=unmark(span.stop),
+            exception=unmark(span.exception),
         )
         for name, span in document.spans.items()
     }
     return replace(document, events=events, spans=spans)
 
 
-def _place(name: str | os.PathLike[str]) -> str | os.PathLike[str]:
-    """The path of one of ours; any other name as it is."""
+def _resolve(name: str | os.PathLike[str]) -> str | os.PathLike[str]:
+    """Resolve the name of a bundled BEAM catalog to its path; return other names unchanged."""
     if not isinstance(name, str) or is_path(name):
         return name
     path = builtin_folder() / "beam" / f"{name}.yaml"
@@ -132,7 +136,7 @@ def _place(name: str | os.PathLike[str]) -> str | os.PathLike[str]:
     if name not in installed():
         known = sorted({*APPLICATIONS.values(), *installed()})
         fix = did_you_mean(
-            name, known, f"there are {', '.join(known)}; a file's name ends in .yaml"
+            name, known, f"available catalogs: {', '.join(known)}; a file name must end in .yaml"
         )
         raise UnknownCatalogError([FileProblem(f"no catalog {name!r} is installed", None, fix)])
     return name

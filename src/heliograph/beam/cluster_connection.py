@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`through`: to a node of a Partisan cluster, which may run without Erlang's distribution."""
+"""Connect to a node through a Partisan cluster, which works without Erlang distribution."""
 
 from __future__ import annotations
 
@@ -15,37 +15,38 @@ from heliograph.erlang import Atom
 
 if TYPE_CHECKING:
     from heliograph import Telemetry
-    from heliograph.beam.connection_interface import Take
+    from heliograph.beam.connection_interface import RelayCallback
     from heliograph.beam.errors import BeamError
     from heliograph.beam.node import Node
     from heliograph.erlang import Term
 
 __all__ = ["through"]
 
-_INBOX: Final = "heliograph"
-_PATIENCE: Final = 15.0
+_NAME_PREFIX: Final = "heliograph"
+_CALL_TIMEOUT_S: Final = 15.0
 
 
 @asynccontextmanager
 async def through(
     member: Any, name: str, *, telemetry: Telemetry | None = None
 ) -> AsyncGenerator[Node]:
-    """Reach an Erlang member of a Partisan cluster, by the cluster's own connections.
+    """Connect to an Erlang member of a Partisan cluster over the cluster's own connections.
 
         async with heliograph.partisan.Node("observer@127.0.0.1") as member:
             await member.sync_join("shop@127.0.0.1", "127.0.0.1:10200")
             async with beam.through(member, "shop@127.0.0.1") as node, node.events(["partisan"]):
                 ...
 
-    What is returned is used as that of `connect`. A member observes each other one once.
+    The result is the same kind of `Node` that `connect` yields. A member can only have one
+    observation of each peer at a time.
 
     Args:
-        member: The `heliograph.partisan.Node` of this program.
-        name: The other member's name.
-        telemetry: Where to execute the node's events; a new dispatcher if None.
+        member: This application's `heliograph.partisan.Node`.
+        name: The name of the member to observe.
+        telemetry: The dispatcher on which to emit the node's events. Defaults to a new one.
 
     Raises:
-        UnreachableError: The member is not there, or is gone.
+        UnreachableError: The member is unreachable or has disconnected.
     """
     connection = _ClusterConnection(member, name)
     try:
@@ -56,21 +57,21 @@ async def through(
 
 
 class _ClusterConnection:
-    """A connection to a member through the cluster."""
+    """A `BeamConnection` that uses Partisan messages and RPCs."""
 
     def __init__(self, member: Any, peer: str) -> None:
         self.peer: str = peer
-        self.taps: dict[int, Take] = {}
+        self.taps: dict[int, RelayCallback] = {}
         self._member = member
         self._tasks: Any = None
-        name = f"{_INBOX}_{peer}"
+        name = f"{_NAME_PREFIX}_{peer}"
         self.inbox: Any = member.register(name)
         self.address: Term = (Atom(member.name), Atom(name))
-        # Always the same ones, so that no atoms pile up on the node.
-        self.relay_name: Atom = Atom(f"{_INBOX}_{member.name}")
+        # The name is stable across connections because the node never garbage-collects atoms.
+        self.relay_name: Atom = Atom(f"{_NAME_PREFIX}_{member.name}")
 
     async def run(self) -> BeamError:
-        """Hand on messages until the member is down, and return why."""
+        """Dispatch incoming messages until the peer goes down, and return the reason."""
         async with anyio.create_task_group() as self._tasks:
             self._tasks.start_soon(self._read)
             with self._member.monitor_node(self.peer) as monitor:
@@ -85,28 +86,28 @@ class _ClusterConnection:
                     await self.taps[number](drops, events)
 
     async def call(self, module: str, function: str, *arguments: Term) -> Term:
-        """Call a function of the node, and return its result."""
+        """Call a function on the node and return its result."""
         try:
             return await self._member.call(
-                self.peer, module, function, arguments, deadline=_PATIENCE
+                self.peer, module, function, arguments, deadline=_CALL_TIMEOUT_S
             )
         except (ConnectionError, LookupError, TimeoutError) as error:
             raise UnreachableError(f"cannot reach {self.peer}: {error}") from None
         except RuntimeError as error:
             raise RemoteCallError(str(error), getattr(error, "reason", None)) from None
 
-    async def send(self, process: Term, message: Term) -> None:  # noqa: ARG002 - it has a name
-        """Send a message to the relay."""
+    async def send(self, process: Term, message: Term) -> None:  # noqa: ARG002
+        """Send a message to the relay, which is addressed by its registered name."""
         try:
             await self._member.send(self.peer, self.relay_name, message)
         except (ConnectionError, LookupError) as error:
             raise UnreachableError(f"cannot reach {self.peer}: {error}") from None
 
-    async def monitor(self, process: Term, ended: Callable[[Term], None]) -> None:  # noqa: ARG002
-        """Call a function with the reason when the relay ends."""
+    async def monitor(self, process: Term, on_exit: Callable[[Term], None]) -> None:  # noqa: ARG002
+        """Call `on_exit` with the exit reason when the relay exits."""
         monitor = self._member.monitor(self.peer, self.relay_name)
 
         async def wait() -> None:
-            ended(await monitor.down())
+            on_exit(await monitor.down())
 
         self._tasks.start_soon(wait)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`connect`: to a node by Erlang's distribution."""
+"""Connect to a node over Erlang distribution."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 __all__ = ["connect"]
 
-_PATIENCE: Final = 10.0
+_CONNECT_TIMEOUT_S: Final = 10.0
 
 
 @asynccontextmanager
@@ -34,43 +34,44 @@ async def connect(
     port: int | None = None,
     epmd_port: int | None = None,
     tls: ssl.SSLContext | None = None,
-    timeout: float = _PATIENCE,
+    timeout: float = _CONNECT_TIMEOUT_S,
     telemetry: Telemetry | None = None,
 ) -> AsyncGenerator[Node]:
-    """Connect to a node as long as the block runs.
+    """Connect to a node for the duration of an `async with` block.
 
-    The node sees a hidden node. When the connection ends, the block is cancelled and
+    The client joins as a hidden node. If the connection is lost, the block is canceled and
     `UnreachableError` is raised.
 
     Args:
-        node: Its name, as `shop@127.0.0.1`.
-        cookie_file: The file with its cookie, which other users must not be able to read. If None,
-            the variable HELIOGRAPH_BEAM_COOKIE or else Erlang's own file has it.
-        cookie: The cookie itself, in place of a file.
-        port: The node's port, if EPMD is not to be asked for it.
-        epmd_port: EPMD's port; the variable ERL_EPMD_PORT or 4369 if None.
-        tls: For nodes with `-proto_dist inet_tls`: the authority to trust, and a certificate.
-        timeout: Seconds until the connection must be there.
-        telemetry: Where to execute the node's events; a new dispatcher if None.
+        node: The node name, such as `shop@127.0.0.1`.
+        cookie_file: Path to the cookie file, which must not be readable by other users. Defaults
+            to the environment variable HELIOGRAPH_BEAM_COOKIE, then to `~/.erlang.cookie`.
+        cookie: The cookie itself, instead of a file.
+        port: The node's distribution port. By default, it is looked up in EPMD.
+        epmd_port: EPMD's port. Defaults to the environment variable ERL_EPMD_PORT, then to 4369.
+        tls: An SSL context with the trusted CA and the client certificate, for nodes started with
+            `-proto_dist inet_tls`.
+        timeout: Connect timeout in seconds.
+        telemetry: The dispatcher on which to emit the node's events. Defaults to a new one.
 
     Raises:
-        CookieError: There is no cookie, or its file can be read by others.
-        UnreachableError: The node is not there, or is gone.
-        RefusedError: The node has another cookie, or trusts another certificate.
-        ValueError: The name is none of a node.
+        CookieError: No cookie was found, or other users can read the cookie file.
+        UnreachableError: The node is unreachable or has disconnected.
+        RefusedError: The node rejected the cookie or the certificate.
+        ValueError: The node name is invalid.
     """
     name, _, host = node.partition("@")
     if not name or not host or "@" in host:
-        raise ValueError(f"{node!r} is no node's name; it has the form name@host")
+        raise ValueError(f"invalid node name {node!r}: expected name@host")
     secret = find_cookie(cookie_file) if cookie is None else Cookie(cookie)
     try:
         with anyio.fail_after(timeout):
             link = await open_link(node, secret, port=port, epmd_port=epmd_port, tls=tls)
     except TimeoutError:
-        raise UnreachableError(f"{node} did not answer within {timeout:g} s") from None
+        raise UnreachableError(f"{node} did not respond within {timeout:g} s") from None
     try:
-        async with open_node(link, link.run, telemetry) as found:
-            await link.learn_silence()
-            yield found
+        async with open_node(link, link.run, telemetry) as connected:
+            await link.adjust_idle_timeout()
+            yield connected
     finally:
         await link.close()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What reaches a node: Erlang's distribution, or a Partisan cluster."""
+"""The transport interface to a node, implemented over Erlang distribution and over Partisan."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from heliograph.erlang import Term
 if TYPE_CHECKING:
     from heliograph.erlang import Atom
 
-__all__ = ["BeamConnection", "Take"]
+__all__ = ["BeamConnection", "RelayCallback"]
 
-Take: TypeAlias = Callable[[int, Term], Awaitable[None]]
-"""Takes the total of drops, and a list of events or the word `stopped`."""
+RelayCallback: TypeAlias = Callable[[int, Term], Awaitable[None]]
+"""Receives the total number of dropped events and a payload, such as a batch of events."""
 
 
 class BeamConnection(Protocol):
-    """How to call a node's functions, and to talk with its relays.
+    """Remote calls to a node, and messaging with the relay processes that forward its events.
 
     Attributes:
-        taps: What takes the messages of each relay, by the relay's number.
+        taps: The callback for each relay's messages, by relay ID.
     """
 
-    taps: dict[int, Take]
+    taps: dict[int, RelayCallback]
 
     @property
     def peer(self) -> str:
@@ -32,22 +32,22 @@ class BeamConnection(Protocol):
 
     @property
     def address(self) -> Term:
-        """What the node's relays send to."""
+        """The address to which the node's relays send their messages."""
 
     @property
     def relay_name(self) -> Atom:
-        """The name that a relay registers; empty if it needs none."""
+        """The name under which a relay registers, or the empty atom if it needs none."""
 
     async def call(self, module: str, function: str, *arguments: Term) -> Term:
-        """Call a function of the node, and return its result.
+        """Call a function on the node and return its result.
 
         Raises:
-            RemoteCallError: The function failed, or there is none of the name.
-            UnreachableError: The node is gone.
+            RemoteCallError: The function failed or is undefined.
+            UnreachableError: The connection was lost.
         """
 
     async def send(self, process: Term, message: Term) -> None:
         """Send a message to a relay."""
 
-    async def monitor(self, process: Term, ended: Callable[[Term], None]) -> None:
-        """Call a function with the reason when a relay ends."""
+    async def monitor(self, process: Term, on_exit: Callable[[Term], None]) -> None:
+        """Call `on_exit` with the exit reason when a relay exits."""

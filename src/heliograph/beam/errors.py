@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What goes wrong with an observed node.
+"""Exceptions raised while connecting to or observing a node.
 
-| error              | when                                                       |
-| ------------------ | ---------------------------------------------------------- |
-| `CookieError`      | the cookie cannot be used                                  |
-| `UnreachableError` | the node is not there, or is gone                          |
-| `RefusedError`     | the node is there, and refuses this cookie or certificate  |
-| `RemoteCallError`  | a function of the node failed                              |
-| `ObserveError`     | the node cannot be observed: it has no telemetry           |
-| `ObservedError`    | another exporter observes it, and this one is to stand by  |
+| exception          | cause                                                       |
+| ------------------ | ----------------------------------------------------------- |
+| `CookieError`      | the cookie is missing, invalid or readable by other users   |
+| `UnreachableError` | the node is unreachable or has disconnected                 |
+| `RefusedError`     | the node rejected the cookie or the certificate             |
+| `RemoteCallError`  | a function call on the node failed                          |
+| `ObserveError`     | the node can't be observed, for example without `telemetry` |
+| `ObservedError`    | this exporter is a standby, and another one is active       |
 
-All of them are a `BeamError`.
+All of them derive from `BeamError`.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ __all__ = [
 
 
 class BeamError(Exception):
-    """Anything that `heliograph.beam` raises on purpose."""
+    """Base class for the exceptions of `heliograph.beam`."""
 
 
 class CookieError(BeamError, ValueError):
-    """There is no cookie, it cannot be one, or other users can read its file."""
+    """The cookie is missing or invalid, or other users can read the cookie file."""
 
 
 class UnreachableError(BeamError, ConnectionError):
-    """The node cannot be reached, or its connection has ended."""
+    """The node is unreachable, or the connection was lost."""
 
 
 class RefusedError(BeamError, ConnectionError):
-    """The node refused the connection: another cookie, or a protocol that it does not know."""
+    """The node rejected the connection because of the cookie, the certificate or the protocol."""
 
 
 class RemoteCallError(BeamError, RuntimeError):
-    """A function that was called on the node failed.
+    """A function call on the node failed.
 
     Attributes:
-        reason: Why, as an Erlang term.
+        reason: The failure reason, as an Erlang term.
     """
 
     def __init__(self, text: str, reason: object) -> None:
@@ -63,4 +63,4 @@ class ObserveError(BeamError, RuntimeError):
 
 
 class ObservedError(ObserveError):
-    """Another exporter observes the node, and this one is to stand by."""
+    """This exporter is a standby, and another exporter is already observing the node."""

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What to observe: the events that catalogs declare, in the form that a node's tap takes.
+"""Compile catalog events into an extraction plan for the tap and routes for the events it sends.
 
-A field's key `conn__status` takes `status` out of the map or struct `conn`, so that the rest of it
-stays on the node.
+A field key such as `conn__status` extracts `status` from the map or struct `conn`, so that the
+rest of `conn` never leaves the node.
 """
 
 from __future__ import annotations
@@ -33,36 +33,37 @@ if TYPE_CHECKING:
 __all__ = ["HEADERS", "Plan", "Route"]
 
 HEADERS: Final = ("traceparent", "tracestate")
-"""Headers of a request in which its caller names the trace that it belongs to."""
+"""The W3C Trace Context headers that the tap extracts from a request."""
 
-_STEPS: Final = {"start": 1, "stop": -1, "exception": -1}
+_DEPTH_CHANGES: Final = {"start": 1, "stop": -1, "exception": -1}
 
-# Partisan's two heartbeats are measured in milliseconds, where all other times are in native units;
-# and they call the peer otherwise than its other events do.
-_IN_MILLISECONDS: Final = frozenset(
+# Partisan's two heartbeat events differ from its other events: they measure milliseconds instead
+# of native time units, and they use a different key for the peer.
+_HEARTBEAT_EVENTS: Final = frozenset(
     {"partisan.connection.client.hearbeat", "partisan.connection.server.hearbeat"}
 )
-_THEIR_PEER: Final = "peer_node"
+_HEARTBEAT_PEER_KEY: Final = "peer_node"
 
 
 Field: TypeAlias = "tuple[str, Convert, frozenset[str]]"
-Taken: TypeAlias = "tuple[Atom, Atom, list[Any]]"
-"""How the tap takes a value out of an event: the kind, the key, and the path within its value."""
-Told: TypeAlias = "tuple[list[Atom], tuple[int, int, list[Taken], list[Taken]]]"
+Extractor: TypeAlias = "tuple[Atom, Atom, list[Any]]"
+"""Tells the tap how to extract a value: the extraction kind, the key, and a path below the key."""
+TapInstruction: TypeAlias = "tuple[list[Atom], tuple[int, int, list[Extractor], list[Extractor]]]"
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """How an event of the node becomes one here.
+    """Describes how to convert an event from the node into Python events.
 
     Attributes:
-        names: The events to execute: one, or the start and the stop of an operation that the node
-            reports when it is over.
-        kind: `point`, `start`, `stop`, `exception`; `whole` for such an operation; `undeclared`.
-        span: The operation, if it belongs to one.
-        measurements: Keys, what converts the values, and which atoms stand for no value.
-        metadata: The same. Behind them, a start has the `HEADERS` if it is that of a request.
-        at_start: Which metadata the start of a `whole` operation carries.
+        names: The events to emit. Usually one, but a start and a stop event for a span that the
+            node only reports on completion.
+        kind: `point`, `start`, `stop`, `exception`, `undeclared`, or `whole` for a span that is
+            only reported on completion.
+        span: The name of the span that the event belongs to, if any.
+        measurements: For each measurement, its key, its converter and the atoms that mean "absent".
+        metadata: The same for metadata. In a start event, the values of `HEADERS` come last.
+        at_start: The metadata keys that the start event of a `whole` span includes.
     """
 
     names: tuple[str, ...]
@@ -74,20 +75,20 @@ class Route:
 
 
 class Plan:
-    """What a node's tap is told, and what to make of what it sends.
+    """The instructions for a node's tap, and the routes for converting the events that it sends.
 
     Args:
-        catalog: What is declared.
-        selected: The names of its events to observe.
-        names: Events that have another name on the node: that name, and the catalog's. The name of
-            a span stands for an operation of which the node reports the end alone.
-        frequency: How many native units of time the node's second has.
-        values: Whether the node also sends the values of results.
-        undeclared: Events of the node that the catalog lacks: their numbers, and the names alone of
-            their metadata.
-        dated: Whether ends of operations have the node's time, too.
-        sampled: Whether the latter come with samples of their metadata in place of the names:
-            types, numbers and words, and no texts.
+        catalog: The event declarations.
+        selected: The names of the events to observe.
+        names: Maps an event's name on the node to its name in the catalog, where they differ. If
+            the catalog name is a span, the node only reports that span on completion.
+        frequency: The node's native time units per second.
+        values: Whether the node also sends result values and exception messages.
+        undeclared: Events to observe although the catalog doesn't declare them. The node sends
+            their numeric measurements, but only the keys of their metadata.
+        dated: Whether stop and exception events also carry the node's system time.
+        sampled: Whether undeclared events carry metadata samples instead of only the keys. Samples
+            contain types, numbers and atoms, but no strings.
     """
 
     def __init__(
@@ -103,18 +104,18 @@ class Plan:
         sampled: bool = False,
     ) -> None:
         self.routes: list[Route] = []
-        self.terms: list[Told] = []
-        """For each event of the node: its name; then its number, whether an operation begins (1) or
-        ends (-1), and what to take out of it."""
+        self.terms: list[TapInstruction] = []
+        """For each event, its name on the node and a tuple of its route index, its effect on span
+        depth (1 for a start, -1 for an end), and the measurements and metadata to extract."""
         self.native: Convert = nanoseconds(frequency)
-        """Converts the node's times."""
+        """Converts the node's native time units to nanoseconds."""
         self._values = values
         self._dated = dated
         self.failures: dict[str, frozenset[str]] = {
             name: frozenset([use.key for use in span.exception.metadata])
             for name, span in catalog.spans.items()
         }
-        """By span, the metadata of its exception."""
+        """The metadata keys of each span's exception event."""
         chosen = set(selected)
         renamed = set(names.values())
         for old, new in catalog.aliases.items():
@@ -125,20 +126,22 @@ class Plan:
                 self._add(name, catalog.events[name])
         for name in undeclared:
             self._add_undeclared(name, "samples" if sampled else "keys")
-        for theirs, ours in names.items():
-            if ours in chosen:
-                self._add(theirs, catalog.events[ours])
-            elif ours in catalog.spans and f"{ours}.stop" in chosen:
-                self._add(theirs, catalog.spans[ours].stop, catalog.spans[ours])
+        for remote_name, catalog_name in names.items():
+            if catalog_name in chosen:
+                self._add(remote_name, catalog.events[catalog_name])
+            elif catalog_name in catalog.spans and f"{catalog_name}.stop" in chosen:
+                self._add(
+                    remote_name, catalog.spans[catalog_name].stop, catalog.spans[catalog_name]
+                )
 
-    def _add(self, theirs: str, event: EventSpec, whole: SpanSpec | None = None) -> None:
-        native = nanoseconds(1000) if theirs in _IN_MILLISECONDS else self.native
+    def _add(self, remote_name: str, event: EventSpec, whole: SpanSpec | None = None) -> None:
+        native = nanoseconds(1000) if remote_name in _HEARTBEAT_EVENTS else self.native
         numbers = [
             (
                 use.key,
-                use.key if use.key in _CLOCKS else "text",
+                use.key if use.key in _CLOCK_KEYS else "text",
                 native if use.field.unit == "ns" else converter(use.field.type),
-                _absent(use),
+                _absent_atoms(use),
             )
             for use in event.measurements
         ]
@@ -151,10 +154,10 @@ class Plan:
                 use.key,
                 kind,
                 _converter(use, kind),
-                _absent(use),
+                _absent_atoms(use),
             )
             for use in event.metadata
-            if (kind := self._kind(use, event)) is not None
+            if (kind := self._extraction_kind(use, event)) is not None
         ]
         route = Route(
             names=(event.name,) if whole is None else (whole.start.name, whole.stop.name),
@@ -164,25 +167,28 @@ class Plan:
             metadata=tuple([(key, convert, absent) for key, _, convert, absent in fields]),
             at_start=frozenset([] if whole is None else [use.key for use in whole.start.metadata]),
         )
-        renames = {"peer": _THEIR_PEER} if theirs in _IN_MILLISECONDS else {}
+        renames = {"peer": _HEARTBEAT_PEER_KEY} if remote_name in _HEARTBEAT_EVENTS else {}
         if whole is not None:
             renames["duration"] = "total_time"
-        taken = [_field(kind, renames.get(key, key)) for key, kind, *_ in fields]
+        extractors = [_extractor(kind, renames.get(key, key)) for key, kind, *_ in fields]
         if route.kind == "start":
-            taken.append((Atom("headers"), ABSENT, [name.encode() for name in HEADERS]))
+            extractors.append((Atom("headers"), ABSENT, [name.encode() for name in HEADERS]))
         self._add_route(
-            theirs, route, [_field(kind, renames.get(key, key)) for key, kind, *_ in numbers], taken
+            remote_name,
+            route,
+            [_extractor(kind, renames.get(key, key)) for key, kind, *_ in numbers],
+            extractors,
         )
 
     def _add_route(
-        self, theirs: str, route: Route, numbers: list[Taken], fields: list[Taken]
+        self, remote_name: str, route: Route, numbers: list[Extractor], fields: list[Extractor]
     ) -> None:
-        step = _STEPS.get(route.kind, 0)
-        self.terms.append((atoms_of(theirs), (len(self.routes), step, numbers, fields)))
+        step = _DEPTH_CHANGES.get(route.kind, 0)
+        self.terms.append((atoms_of(remote_name), (len(self.routes), step, numbers, fields)))
         self.routes.append(route)
 
     def _add_undeclared(self, name: str, what: str) -> None:
-        numbers = [_field("numbers"), _field("system_time", "system_time")]
+        numbers = [_extractor("numbers"), _extractor("system_time", "system_time")]
         keys = (
             (
                 ("numbers", packed(converter("map")), _ABSENT),
@@ -190,14 +196,16 @@ class Plan:
             ),
             ((what, packed(samples if what == "samples" else converter("any")), _ABSENT),),
         )
-        self._add_route(name, Route((name,), "undeclared", None, *keys), numbers, [_field(what)])
+        self._add_route(
+            name, Route((name,), "undeclared", None, *keys), numbers, [_extractor(what)]
+        )
 
-    def _kind(self, use: Use, event: EventSpec) -> str | None:
-        """How the tap looks at a value; None if it is to stay on the node."""
+    def _extraction_kind(self, use: Use, event: EventSpec) -> str | None:
+        """Return how the tap extracts a field, or None if the field must not leave the node."""
         field = use.field
         if use.key == SPAN_CONTEXT:
             return "raw"
-        if field.type == "exception":  # its text may quote what a user has typed
+        if field.type == "exception":  # the message may contain user input
             withheld = field.sensitive or event.class_only
             return "reason" if self._values and not withheld else "class"
         if field.type == "result":
@@ -206,22 +214,22 @@ class Plan:
             return None
         if field.type == "stacktrace":
             return "frames"
-        return "text" if field.type in _SCALARS else "raw"
+        return "text" if field.type in _SCALAR_TYPES else "raw"
 
 
 _ABSENT: Final = frozenset({ABSENT})
 _NO_VALUE: Final = _ABSENT | NOTHING
 
 
-def _absent(use: Use) -> frozenset[str]:
-    """The atoms that stand for no value: Elixir writes `nil` for what may be left out."""
+def _absent_atoms(use: Use) -> frozenset[str]:
+    """Return the atoms that mean "absent". Elixir uses `nil` for optional values."""
     return _ABSENT if use.required else _NO_VALUE
 
 
-_CLOCKS: Final = frozenset({"system_time", "monotonic_time"})
-"""Measurements that the tap takes from the node's clock where the emitter leaves them out."""
+_CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
+"""Measurements that the tap reads from the node's clock if the emitter omits them."""
 
-_SCALARS: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
+_SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
 
 
 def _converter(use: Use, kind: str) -> Convert:
@@ -229,6 +237,6 @@ def _converter(use: Use, kind: str) -> Convert:
     return packed(convert) if kind == "raw" else convert
 
 
-def _field(kind: str, key: str = "") -> Taken:
+def _extractor(kind: str, key: str = "") -> Extractor:
     first, *path = [Atom(part) for part in key.split("__")]
     return Atom(kind), first, path

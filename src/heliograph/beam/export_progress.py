@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How far the events of a node are exported."""
+"""Track how many of a node's events have been exported."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ __all__ = ["Progress"]
 
 
 class Progress:
-    """Lets a node count what an exporter would lose if it were killed.
+    """Lets the node count the events that would be lost if the exporter were killed.
 
         progress = beam.Progress()
         bridge = otel.configure(telemetry=node.telemetry)
@@ -20,15 +20,16 @@ class Progress:
         async with node.events(progress=progress):
             ...
 
-    An exporter handles events before the collector has them. The node keeps the difference, and the
-    next observer reports it as `beam.events.missed`. Use one object as long as the process lives,
-    for all connections to the node.
+    An exporter handles events some time before the collector receives them. The node stores the
+    size of that backlog, and the next observer reports it as `beam.events.missed`. Use the same
+    instance for all connections to a node during the lifetime of the process.
 
     Attributes:
-        handled: Events that were executed here, or reported as dropped or missed.
-        exported: Returns how many of them the collector has, or a file. Without an exporter, all.
-        differences: Whether metrics are exported as differences. Those that an earlier exporter has
-            exported are then not exported again.
+        handled: Number of events that were emitted in Python, or reported as dropped or missed.
+        exported: Returns how many of the handled events have reached the collector or a file. By
+            default, all handled events count as exported.
+        differences: Whether metrics use delta temporality. If so, counts that an earlier exporter
+            has already exported are skipped.
     """
 
     def __init__(self) -> None:

@@ -1,28 +1,28 @@
 %% SPDX-License-Identifier: Apache-2.0
 %%
-%% The tap: what heliograph loads into the memory of a node that it observes.
+%% The tap: the module that heliograph loads into an observed node to capture its telemetry events.
 %%
-%% A handler runs in the process that executes an event. It takes what was asked for out of the event
-%% and hands it to a relay process of this node, which sends it to the observer. No process of the
-%% application ever waits: the handler has credit for so many events and bytes, and the relay sends only
-%% what the connection takes at once. What does not fit is dropped and counted. The handler looks at no
-%% more of a value than may leave the node, so that the cost of an event does not grow with its values.
+%% A handler runs in the process that emits an event. It extracts the requested fields and passes them to
+%% a relay process on the same node, which forwards them to the observer. Application processes never
+%% block: the handler uses credit-based flow control for events and bytes, and the relay only sends what
+%% the connection accepts immediately. Everything else is dropped and counted. The handler only inspects
+%% as much of a value as may be sent, so the cost of an event doesn't grow with the size of its values.
 %%
-%% When the observer is gone the relay detaches the handler, and leaves two numbers for the next observer with
-%% the same catalogs: how many events the last one had not handled, and how many it had handled but not exported.
-%% When the relay is gone the handler fails after its credit is used up, and telemetry detaches it.
+%% When the observer disconnects, the relay detaches the handler and stores two numbers for the next observer
+%% with the same catalogs: how many events were never handled, and how many were handled but not exported.
+%% If the relay dies, the handler crashes once it runs out of credit, which makes telemetry detach it.
 %%
-%% Metrics are counted by a handler of their own, in a table that a keeper process owns. It goes on for some
-%% minutes when the observer is gone, so that the next one finds all counts.
+%% A separate handler aggregates metrics in an ETS table that is owned by a keeper process. The keeper outlives
+%% the observer by several minutes, so that the next observer can continue the same totals.
 %%
-%% The node loads `heliograph_tap.beam`, so that it needs no compiler. After a change here write it again:
+%% Nodes load the precompiled `heliograph_tap.beam`. After any change to this file, rebuild it with:
 %%   python -m tests.beam.compile_tap
-%% Match no binaries here: Erlang/OTP 29 refuses what older compilers make of that.
+%% Don't use binary pattern matching: Erlang/OTP 29 rejects the code that older compilers generate for it.
 -module(heliograph_tap).
 -export([event/4, start/6, count/4, counting/1, exporters/0, sweep/0, dead/1, prefixes/0, seen/1]).
 
-%% Most bytes of an event's values, of one of them, of a text, of one message, on their way to the observer, of
-%% the events that wait for the relay, and of the table with the counts; and words of a relay's heap.
+%% Size limits in bytes for: all values of an event, one value, one string, one message, data in flight to the
+%% observer, events queued for the relay, and the metrics table. The limit for the relay's heap is in words.
 most(event) -> 16384;
 most(value) -> 8192;
 most(text) -> 2048;
@@ -32,27 +32,26 @@ most(waiting) -> 2097152;
 most(counts) -> 8388608;
 most(heap) -> 2097152.
 
-%% A relay's credit: how many events may come, how many the observer would lose if it were killed, how many
-%% bytes may come, and how many events found no room for theirs.
+%% Indexes into a relay's atomics: the event credit, the number of events that the observer would lose if it
+%% were killed, the byte credit, and the number of events dropped for lack of byte credit.
 -define(EVENTS, 1).
 -define(UNEXPORTED, 2).
 -define(BYTES, 3).
 -define(REFUSED, 4).
 
-%% Milliseconds for which a message waits for more events. Each message costs the node and the observer
-%% more than an event does, and takes the processor's cache from the application. A node that is killed
-%% loses what waits.
+%% The batching delay in milliseconds. A message costs both sides more than an event does, and evicts the
+%% application's data from the CPU cache. If the node is killed, the pending batch is lost.
 -define(GATHERING, 3).
-%% Milliseconds between two looks whether a handler is still attached.
+%% The interval, in milliseconds, for checking that a handler is still attached.
 -define(LOOKING, 1000).
-%% Seconds for which events are counted after an observer has asked for the counts.
+%% How long, in seconds, metrics are still aggregated after an observer last fetched them.
 -define(KEEPING, 600).
-%% All handlers are attached to this event, too, which no application executes: there they are found.
+%% A marker event that is never emitted. All handlers also attach to it, so that they can be listed.
 -define(OURS, [heliograph, observer]).
-%% Processes whose end is noticed while an operation of theirs is under way.
+%% The maximum number of processes with open spans that the relay monitors.
 -define(WATCHED, 10000).
 
-%% -- In the processes of the application: events ---------------------------------------------------------------
+%% -- Event handler (runs in application processes) -------------------------------------------------------------
 
 event(Event, Measurements, Metadata, {Plan, Credit, Relay, Life}) ->
     case atomics:sub_get(Credit, ?EVENTS, 1) of
@@ -62,24 +61,24 @@ event(Event, Measurements, Metadata, {Plan, Credit, Relay, Life}) ->
                     #{Event := {Number, Step, Numbers, Fields}} = persistent_term:get(Plan),
                     {Room, Some} = take(Numbers, Measurements, most(event), []),
                     {Rest, Values} = take(Fields, Metadata, Room, Some),
-                    Size = 256 + most(event) - Rest, % an event takes some memory by itself
+                    Size = 256 + most(event) - Rest, % 256 bytes of overhead per event
                     atomics:sub(Credit, ?BYTES, Size),
                     Relay ! {event, Number, Step, [self() | callers(get('$callers'), 4)], Size, Values};
                 false -> atomics:add(Credit, ?REFUSED, 1)
             end;
-        Dropped -> % below 0 the counter counts what is dropped, until `grant` resets it
-            % The relay's table ends with it. To ask whether the relay itself is alive would be to wait for it.
+        Dropped -> % a negative credit counts the drops until `grant` resets it
+            % The relay's table is deleted when it exits. Calling is_process_alive on the relay could block.
             true = Dropped band 63 =/= 0 orelse ets:member(Life, title)
     end.
 
-%% The processes for which a task of Elixir works, the nearest first.
+%% The callers of an Elixir task, nearest first.
 callers([Pid | Rest], Most) when is_pid(Pid), Most > 0 -> [Pid | callers(Rest, Most - 1)];
 callers(_, _) -> [].
 
-%% Each field is a {Kind, Key, Path}. The atom '' stands for what an event does not have, and for what has no
-%% room. Returns the room that is left, and the values in front of those that were taken before.
-%% Most values need the first clauses alone. Between two events the processor does other things, and fetching
-%% code takes it longer than running it.
+%% Extracts fields, each described by {Kind, Key, Path}. The atom '' marks a value that is missing or exceeds the
+%% byte budget `Room`. Returns the remaining budget, and the values prepended to `Taken`.
+%% The first clauses handle the most common values inline, because the instruction cache is usually cold when
+%% an event arrives, and fetching code then takes longer than running it.
 take([{Kind, Key, Path} | Rest], Map, Room, Taken) ->
     case Map of
         #{Key := Value} when Path =:= [], is_integer(Value), Value >= 0, Value < 1 bsl 64, Kind =:= text orelse Kind =:= system_time ->
@@ -118,12 +117,12 @@ header(Name, [{Name, Value} | _], _) -> Value;
 header(Name, [_ | Rest], Most) when Most > 0 -> header(Name, Rest, Most - 1);
 header(_, _, _) -> ''.
 
-%% What may leave the node of a value, which is small. What is too large is left out; of a result, how it ended stays.
+%% Reduces a value to the small form that is sent. An oversized value is omitted, but a result keeps its outcome.
 view(Kind, Value, _) when is_integer(Value), Value >= 0, Value < 1 bsl 58, Kind =:= text orelse Kind =:= raw -> Value;
 view(raw, Value, _) when is_reference(Value); is_atom(Value); is_float(Value) -> Value;
 view(raw, Value, Room) when not is_function(Value) ->
     case room(Value, min(Room, most(value))) of
-        Left when Left >= 0 -> term_to_binary(Value); % nothing else of the binaries that it has parts of
+        Left when Left >= 0 -> term_to_binary(Value); % a copy, so sub-binaries don't retain their parents
         _ -> view(result, Value, Room)
     end;
 view(text, Value, _) when is_binary(Value) -> own(Value);
@@ -136,7 +135,7 @@ view(text, #{'__struct__' := Name}, _) when is_atom(Name) -> Name;
 view(text, [_ | _] = Text, _) ->
     try first(Text, most(text) div 4) of
         Start -> text(unicode, characters_to_binary, Start)
-    catch error:function_clause -> '' end; % it is none
+    catch error:function_clause -> '' end; % not chardata
 view(text, [], _) -> [];
 view(Kind, Value, Room) when Kind =:= system_time; Kind =:= monotonic_time -> view(text, Value, Room);
 view(headers, Values, Room) -> [view(text, Value, Room) || Value <- Values];
@@ -158,7 +157,7 @@ view(samples, Map, Room) when map_size(Map) =< 64 -> view(raw, maps:map(fun(_, V
 view(frames, Frames, _) when is_list(Frames) -> frames(Frames, 20);
 view(_, _, _) -> ''.
 
-%% What a draft of a catalog needs of a value: its type, and whether it comes again. Texts stay here.
+%% Reduces a value to what a catalog draft needs: its type, and whether it repeats. Strings are hashed.
 sample(Text) when is_binary(Text) -> list_to_binary([$#, integer_to_list(erlang:phash2(own(Text)), 36)]);
 sample({How, _}) when How =:= ok; How =:= error -> {How, ''};
 sample(#{'__struct__' := Name}) when is_atom(Name) -> Name;
@@ -167,7 +166,7 @@ sample([First | _]) -> [sample(First)];
 sample(Value) when is_function(Value) -> '';
 sample(Value) -> Value.
 
-%% What is left of so many bytes when a term has taken its own; less than 0 if it has no room. The walk ends there.
+%% Subtracts a term's estimated size from a byte budget. Stops early, with a negative result, if it doesn't fit.
 room(_, Room) when Room < 0 -> Room;
 room([Head | Tail], Room) when is_integer(Head), Head >= 0, Head < 1 bsl 58 -> room(Tail, Room - 16);
 room([Head | Tail], Room) -> room(Tail, room(Head, Room - 16));
@@ -179,7 +178,7 @@ room(Term, Room) when is_integer(Term), Term < 1 bsl 1024, Term > -(1 bsl 1024) 
 room(Term, _) when is_tuple(Term); is_map(Term); is_integer(Term) -> -1;
 room(_, Room) -> Room.
 
-%% The first bytes of a text. A part of a larger binary would keep all of that in memory.
+%% Truncates a binary, and copies a sub-binary that would otherwise keep a much larger binary in memory.
 own(Text) when byte_size(Text) > 2048 -> binary:copy(binary:part(Text, 0, most(text)));
 own(Text) ->
     case binary:referenced_byte_size(Text) > 2 * byte_size(Text) + 64 of
@@ -187,12 +186,12 @@ own(Text) ->
         false -> Text
     end.
 
-%% The beginning of a text that is a list of characters, binaries and such lists. Each takes room. Most are of
-%% characters alone.
+%% Returns a prefix of chardata. Every element, including a nested list, uses up some of the budget. The first
+%% clause is a fast path for flat charlists.
 first([Character | Tail], Room) when is_integer(Character), Room > 0 -> [Character | first(Tail, Room - 1)];
 first(Text, Room) -> first(Text, [], Room, []).
 
-%% Later is what comes behind the lists that the present one is in.
+%% `Later` is a stack of the tails of the enclosing lists.
 first([Character | Tail], Later, Room, Taken) when is_integer(Character), Room > 0 -> first(Tail, Later, Room - 1, [Character | Taken]);
 first([Text | Tail], Later, Room, Taken) when is_binary(Text), Room > 0 ->
     first(Tail, Later, Room - 1 - byte_size(Text), [binary:part(Text, 0, min(byte_size(Text), Room)) | Taken]);
@@ -201,18 +200,18 @@ first(Text, Later, Room, Taken) when is_binary(Text), Room > 0 -> first([Text], 
 first([], [Tail | Later], Room, Taken) -> first(Tail, Later, Room, Taken);
 first(Rest, _, Room, Taken) when Rest =:= []; Room =< 0 -> lists:reverse(Taken).
 
-%% The text that a function of the application makes of a value that is not large.
+%% Converts a value to a string with one of the application's functions, unless the value is large.
 made(Module, Function, Value) ->
     case room(Value, 2 * most(text)) of
         Left when Left >= 0 -> text(Module, Function, Value);
         _ -> ''
     end.
 
-%% '' if there is no text. A handler that fails would be detached.
+%% Returns '' if the conversion fails, because telemetry would detach a handler that crashes.
 text(Module, Function, Value) ->
     try Module:Function(Value) of
         Text when is_binary(Text) -> own(Text);
-        {incomplete, Text, _} -> own(Text); % cut within a character
+        {incomplete, Text, _} -> own(Text); % truncated in the middle of a character
         _ -> ''
     catch _:_ -> '' end.
 
@@ -222,7 +221,7 @@ class(Value, _) when is_atom(Value) -> Value;
 class(Value, Most) when is_tuple(Value), tuple_size(Value) > 0, Most > 0 -> class(element(1, Value), Most - 1);
 class(_, _) -> ''.
 
-%% Arguments may stand in place of the arity: their number is all that leaves the node.
+%% A frame may contain the arguments instead of the arity. Only their count is sent.
 frames([{Module, Function, Arity, Place} | Rest], Most) when Most > 0, is_atom(Module), is_atom(Function) ->
     Arguments = if is_integer(Arity) -> Arity band 255; true -> arguments(Arity, 0) end,
     [{Module, Function, Arguments, line(Place, 8)} | frames(Rest, Most - 1)];
@@ -235,18 +234,18 @@ line([{line, Number} | _], _) when is_integer(Number) -> Number band 16#FFFFFFF;
 line([_ | Rest], Most) when Most > 0 -> line(Rest, Most - 1);
 line(_, _) -> 0.
 
-%% -- In the processes of the application: metrics --------------------------------------------------------------
+%% -- Metrics handler (runs in application processes) -----------------------------------------------------------
 
-%% The plan has the groups of each event: metrics that are split alike. A group has a row for each combination
-%% of its tags: the key, when it changed, and the numbers of its metrics.
+%% The plan lists each event's groups, which are metrics that share tags and filters. A group has one row per
+%% combination of tag values, consisting of the key, the modification time and the metrics' cells.
 count(Event, Measurements, Metadata, {Plan, Table, _}) ->
     #{Event := {Step, Groups}} = persistent_term:get(Plan),
     try
         Known = known(Step, Metadata),
         [group(Group, Measurements, Metadata, Known, Table) || Group <- Groups]
-    catch _:_ -> true = is_integer(ets:info(Table, size)) end. % else telemetry detaches this
+    catch _:_ -> true = is_integer(ets:info(Table, size)) end. % crash, and so detach, if the table is gone
 
-%% An operation's end need not repeat what its start said. So the process remembers that for the tags of the end.
+%% An end event may omit metadata of its start event, so the tag values are saved in the process dictionary.
 known({start, Span, Fields}, Metadata) ->
     {_, Values} = take(Fields, Metadata, most(event), []),
     put(heliograph, lists:sublist([{Span, context(Metadata), lists:reverse(Values)} | begun()], 16)),
@@ -281,14 +280,14 @@ passes([{Field, Place, Values} | Rest], Metadata, Known) ->
 passes([], _, _) -> true.
 
 tag({text, Key, []}, _, Metadata, _) when is_binary(map_get(Key, Metadata)), byte_size(map_get(Key, Metadata)) =< 64 ->
-    map_get(Key, Metadata); % most are like that
+    map_get(Key, Metadata); % fast path for short strings
 tag(Field, Place, Metadata, Known) ->
     case take([Field], Metadata, 2 * most(text), []) of
         {_, ['']} when Place > 0, Known =/= [] -> lists:nth(Place, Known);
         {_, [Value]} -> Value
     end.
 
-%% What the metrics do to the numbers of a row.
+%% Returns the ets:update_counter operations that record the measurements in a row.
 steps([{counter, Position, [], _, _} | Rest], Measurements) -> [{Position, 1} | steps(Rest, Measurements)];
 steps([{Kind, Position, Path, Shift, Bounds} | Rest], Measurements) ->
     case whole(find(Path, Measurements), Shift) of
@@ -298,22 +297,22 @@ steps([{Kind, Position, Path, Shift, Bounds} | Rest], Measurements) ->
         Value when Kind =:= sum; Kind =:= total -> [{Position, 1}, {Position + 1, Value} | steps(Rest, Measurements)];
         Value ->
             Bucket = bucket(Value, Bounds, 0, tuple_size(Bounds)),
-            % The least value, the greatest one below 0, and the buckets.
+            % Update the count, the sum, the minimum, the negated maximum and the bucket.
             [{Position, 1}, {Position + 1, Value}, {Position + 2, 0, Value, Value}, {Position + 3, 0, -Value, -Value},
              {Position + 4 + Bucket, 1} | steps(Rest, Measurements)]
     end;
 steps([], _) -> [].
 
-%% Numbers with a fraction are counted in parts of 2^100, which is exact for all that are measured.
+%% Converts a number to fixed point with `Shift` fractional bits. With 100 bits, realistic values are exact.
 whole(Value, 0) when is_integer(Value), Value < 1 bsl 63, Value > -(1 bsl 63) -> Value;
 whole(Value, Shift) when is_integer(Value), Value < 1 bsl 63, Value > -(1 bsl 63) -> Value bsl Shift;
 whole(Value, Shift) when is_float(Value), Value < 1.0e200, Value > -1.0e200 -> round(Value * (1 bsl Shift));
 whole(_, _) -> none.
 
-%% What sets a number in place of adding to it.
+%% An update_counter operation that sets a cell instead of incrementing it.
 set(Position, Value) -> {Position, 0, -(1 bsl 2000), Value}.
 
-%% How many of the bounds a value is above.
+%% Finds a value's bucket by binary search: the number of boundaries that are less than the value.
 bucket(Value, Bounds, Low, High) when Low < High ->
     Middle = (Low + High) div 2,
     case element(Middle + 1, Bounds) < Value of
@@ -335,9 +334,9 @@ add(Table, [Number | Tags] = Key, Steps, Blank, Most) ->
 
 %% -- The relay -------------------------------------------------------------------------------------------------
 
-%% Starts a relay; Events are {Event, {Number, Step, Numbers, Fields}}, where Step is 1 if an operation begins and
-%% -1 if one ends. Exporter is '', or a name and whether it wants to be the only one. Also returns how many events
-%% earlier observers had not handled, and how many they had not exported.
+%% Starts a relay. `Events` is a list of {Event, {Number, Step, Numbers, Fields}}, where `Step` is 1 for the start
+%% of a span and -1 for its end. `Exporter` is '', or a label and whether the exporter must be the only one. Also
+%% returns how many events earlier observers had not handled, and how many they had not exported.
 start(Us, Id, Name, Events, Credit, Exporter) ->
     Starter = self(),
     {Relay, Monitor} = spawn_monitor(fun() -> relay(Starter, Us, Id, Name, Events, Credit, Exporter) end),
@@ -368,32 +367,32 @@ relay(Starter, Us, Id, Name, Events, Granted, Exporter) ->
     Starter ! {self(), attached, Unhandled, Unexported},
     Untold = loop(Us, Id, Handler, Credit, 0, 0, 0),
     detach(Handler),
-    % Credit comes back for each event that the observer has handled: the rest is on its way, or dropped.
+    % Credit is returned for each handled event, so the missing credit is for events in flight or dropped.
     atomics:add(Left, 1, Granted - atomics:get(Credit, ?EVENTS) + Untold),
     atomics:add(Left, 2, atomics:get(Credit, ?UNEXPORTED)).
 
-%% One exporter has the name, so that of two that want to be alone only one begins.
+%% The registered name acts as a lock, so that only one of two exclusive exporters can start.
 exporter('') -> '';
 exporter({Title, Alone}) ->
     First = try register(heliograph_exporter, self()) catch error:badarg -> false end,
     Alone =:= false orelse First andalso exporters() =:= [] orelse exit(observed),
     Title.
 
-%% The exporters that observe this node: their relays, and what they call themselves.
+%% Returns the relay and the label of each exporter that observes this node.
 exporters() ->
     Handlers = try telemetry:list_handlers(?OURS) catch _:_ -> [] end,
     lists:usort([{Relay, Title} || #{config := {_, _, Relay, Life}} <- Handlers, Title <- title(Life), Title =/= '']).
 
 title(Life) -> try [ets:lookup_element(Life, title, 2)] catch error:badarg -> [] end.
 
-%% Handlers read the plan without copying it. It stays when the relay ends, since the node would have to
-%% look through all its processes to free it. The next observer with the same catalogs uses it again.
+%% The plan is a persistent term, so handlers read it without copying. It is never erased, because that would
+%% make the node scan all of its processes. The next observer with the same catalogs reuses it.
 plan(Events) ->
     Plan = {heliograph, binary:decode_unsigned(erlang:md5(term_to_binary({?MODULE, Events}))) band (1 bsl 56 - 1)},
     persistent_term:get(Plan, none) =:= none andalso persistent_term:put(Plan, (maps:from_list(Events))#{left => atomics:new(2, [])}),
     Plan.
 
-%% Attaches a handler and looks after it; `look` finds out when it is gone.
+%% Attaches a handler and schedules the first `look`, which checks that it is still attached.
 attach(Function, Events, Config) ->
     Handler = {{heliograph, self()}, [?OURS | [Event || {Event, _} <- Events]], Function, Config},
     case attached(Handler) of
@@ -413,8 +412,8 @@ attached({Id, Names, Function, Config}) ->
 detach({Id, _, _, _}) -> catch telemetry:detach(Id);
 detach(stopped) -> ok.
 
-%% When telemetry or its table was started again, all handlers are gone. Attaches this one again; returns from when
-%% to when it may have been gone, or nothing if it was there. The end is '' as long as it cannot be attached.
+%% A restart of telemetry or its table removes all handlers, so reattach this one if necessary. Returns the period
+%% during which it may have been detached, or [] if it wasn't. The period's end is '' while reattaching fails.
 look({Id, _, _, _} = Handler) ->
     erlang:send_after(?LOOKING, self(), look),
     Now = erlang:system_time(),
@@ -426,9 +425,9 @@ look({Id, _, _, _} = Handler) ->
     end;
 look(stopped) -> [].
 
-%% Flight: bytes that the observer has not acknowledged. Lost: events dropped here. Told: the drops that
-%% it knows of. Totals are sent, never differences: a message that the connection refuses is gone.
-%% Returns when the observer is gone: how many drops it does not know of.
+%% `Flight` is the number of unacknowledged bytes, `Lost` the number of dropped events, and `Told` the number of
+%% drops that the observer knows about. Drops are sent as totals, because a busy connection may reject a message.
+%% When the observer disconnects, returns the number of drops that it wasn't told about.
 loop(Us, Id, Handler, Credit, Flight, Lost, Told) ->
     receive
         {event, _, _, _, _, _} = Event ->
@@ -457,16 +456,16 @@ loop(Us, Id, Handler, Credit, Flight, Lost, Told) ->
             note(Us, Id, Told, look(Handler)),
             Refused = atomics:exchange(Credit, ?REFUSED, 0),
             Now = Lost + Refused + grant(Credit, Refused),
-            % The observer answers how much is exported by now.
+            % An empty batch prompts the observer to report its export progress.
             atomics:get(Credit, ?UNEXPORTED) =:= 0 orelse send(Us, Id, Told, []),
-            garbage_collect(), % what a burst has left
+            garbage_collect(), % release the memory used by a burst
             loop(Us, Id, Handler, Credit, Flight, Now, tell(Us, Id, drops(Credit, Now), Told));
         stop -> detach(Handler), self() ! stopped, loop(Us, Id, stopped, Credit, Flight, Lost, Told);
-        stopped -> send(Us, Id, drops(Credit, Lost), stopped), exit(normal); % behind the last events
+        stopped -> send(Us, Id, drops(Credit, Lost), stopped), exit(normal); % after all queued events
         _ -> loop(Us, Id, Handler, Credit, Flight, Lost, Told)
     end.
 
-%% Gives credit for so many events; returns how many were dropped since it ran out.
+%% Grants credit for `Number` events, and returns how many events were dropped since the credit ran out.
 grant(Credit, Number) ->
     Left = atomics:get(Credit, ?EVENTS),
     case atomics:compare_exchange(Credit, ?EVENTS, Left, max(Left, 0) + Number) of
@@ -483,7 +482,7 @@ tell(Us, Id, Drops, Told) ->
         _ -> Told
     end.
 
-%% Says what is no event, again and again until the connection takes it.
+%% Sends notices other than events. Those that the connection rejects are retried with the next call.
 note(Us, Id, Told, New) ->
     Notes = get(notes) ++ New,
     put(notes, case Notes =:= [] orelse send(Us, Id, Told, {notes, Notes}) of
@@ -492,7 +491,7 @@ note(Us, Id, Told, New) ->
         _ -> [Note || Note <- Notes, element(3, Note) =/= '']
     end).
 
-%% Takes events until one message is full, or its time is over.
+%% Batches events until the message is full or the batching delay has passed.
 gather({event, Number, Step, Pids, Cost, Values}, Credit, Room, Until, Events, Size, Refused) ->
     atomics:add(Credit, ?BYTES, Cost),
     step(Step, hd(Pids)),
@@ -514,7 +513,7 @@ names(Pids) -> [name(Pid) || Pid <- Pids].
 
 name(Pid) -> list_to_binary(pid_to_list(Pid)).
 
-%% Watches a process while operations of it are under way. When it ends before they do, their ends never come.
+%% Monitors a process while it has open spans, because they will never end if it exits.
 step(0, _) -> none;
 step(Step, Pid) ->
     case {get(Pid), get(watched)} of
@@ -541,8 +540,8 @@ send({Node, Name}, Id, Drops, Events, _) ->
 
 %% -- The keeper ------------------------------------------------------------------------------------------------
 
-%% Counts events, or goes on with what an earlier observer has begun; returns the name of the process that does.
-%% Ask it for the rows that have changed since a time: `{counts, Us, Id, Since}`.
+%% Starts a keeper, or reuses that of an earlier observer, and returns its registered name. Send it
+%% `{counts, Us, Id, Since}` to request the rows that have changed since a given time.
 counting(Events) ->
     {_, Digest} = Plan = plan(Events),
     Name = list_to_atom("heliograph_" ++ integer_to_list(Digest, 36)),
@@ -559,7 +558,7 @@ counting(Events) ->
 keeper(Starter, Plan, Events) ->
     Table = ets:new(heliograph, [public, {write_concurrency, true}]),
     Handler = attach(fun heliograph_tap:count/4, Events, {Plan, Table, self()}),
-    % The counts of other catalogs that no observer has asked for lately are probably for none.
+    % Keepers for other catalogs are probably obsolete if no observer has polled them recently.
     [Keeper ! unneeded || #{config := {_, _, Keeper}, id := {heliograph, Keeper}} <- telemetry:list_handlers(?OURS), Keeper =/= self()],
     monitor(process, telemetry_handler_table),
     Starter ! {self(), counting},
@@ -570,22 +569,22 @@ keep(Handler, Table, Begun, Asked) ->
         Now = erlang:monotonic_time(second),
         case Message of
             {counts, _, _, _} -> put(asked, Message), changed(Table, Begun, Message), keep(Handler, Table, Begun, Now);
-            {'DOWN', _, _, _, _} -> % `telemetry` has stopped, and in a moment the node may: no observer will ask again
+            {'DOWN', _, _, _, _} -> % telemetry has stopped and the node may be next, so push the final counts
                 catch changed(Table, Begun, get(asked)),
                 keep(Handler, Table, Begun, Asked);
-            {exported, Rows} -> % by an observer that sends differences: the next one goes on from there
+            {exported, Rows} -> % a delta exporter's checkpoint, from which the next exporter continues
                 ets:insert(Table, Rows),
                 keep(Handler, Table, Begun, Asked);
             look when Now - Asked < ?KEEPING ->
                 look(Handler) =:= [] orelse monitor(process, telemetry_handler_table),
                 keep(Handler, Table, Begun, Asked);
             unneeded when Now - Asked < ?KEEPING div 10 -> keep(Handler, Table, Begun, Asked);
-            _ when Message =:= look; Message =:= unneeded -> detach(Handler), timer:sleep(?LOOKING); % some still count
+            _ when Message =:= look; Message =:= unneeded -> detach(Handler), timer:sleep(?LOOKING); % let handlers finish
             _ -> keep(Handler, Table, Begun, Asked)
         end
     end.
 
-%% Says which rows have changed since a time.
+%% Sends the rows that have changed since a given time.
 changed(_, _, undefined) -> ok;
 changed(Table, Begun, {counts, Us, Id, Since}) ->
     Until = erlang:monotonic_time(millisecond),
@@ -595,17 +594,17 @@ changed(Table, Begun, {counts, Us, Id, Since}) ->
 pages({Rows, More}, Us, Id) -> send(Us, Id, 0, Rows, [noconnect]), pages(ets:select(More), Us, Id);
 pages('$end_of_table', _, _) -> ok.
 
-%% -- What else an observer asks --------------------------------------------------------------------------------
+%% -- Other calls from the observer -----------------------------------------------------------------------------
 
 %% Detaches the handlers of relays that were killed.
 sweep() ->
     [telemetry:detach(Id) || #{id := {heliograph, Relay} = Id} <- telemetry:list_handlers([]), not is_process_alive(Relay)].
 
-%% Those of these processes that have ended; they are binaries, as in events.
+%% Returns the processes that have exited. Pids are encoded as binaries, as in events.
 dead(Pids) -> [Pid || Pid <- Pids, not is_process_alive(list_to_pid(binary_to_list(Pid)))].
 
-%% Counts the events that are executed within so many milliseconds, by their names. A tracer sees those
-%% without a handler, too. Its memory is limited, and it leaves another tracer alone.
+%% Counts the events emitted during `Time` milliseconds, by name. Call tracing also finds events that have no
+%% handler. The tracer's heap is limited, and it doesn't start if another tracer is active.
 seen(Time) ->
     Function = {telemetry, execute, 3},
     code:ensure_loaded(telemetry),
@@ -622,7 +621,7 @@ trace(Function, Time) ->
     process_flag(max_heap_size, #{size => 2000000, kill => true, error_logger => false}),
     erlang:trace(all, true, [call, arity]),
     erlang:trace_pattern(Function, [{['$1', '_', '_'], [], [{message, '$1'}]}], [local]),
-    erlang:send_after(Time, self(), over), % on a busy node the pattern takes a while
+    erlang:send_after(Time, self(), over), % started last, because setting the pattern is slow on a busy node
     exit({seen, maps:to_list(count(#{}, 100000))}).
 
 count(Counts, 0) -> Counts;
@@ -632,9 +631,9 @@ count(Counts, Left) ->
         over -> Counts
     end.
 
-%% Ecto names its events after the application: what its running repositories use.
+%% Returns the telemetry prefixes of the running Ecto repositories, which are application-specific.
 prefixes() ->
-    % A node without Ecto would look for it in all its folders, which takes seconds when it is busy.
+    % Without Ecto, the call would search the whole code path, which takes seconds on a busy node.
     There = erlang:module_loaded('Elixir.Ecto.Repo') orelse lists:keymember(ecto, 1, application:which_applications()),
     try [Prefix || There, Repo <- 'Elixir.Ecto.Repo':all_running(), is_atom(Repo),
                    {telemetry_prefix, Prefix} <- Repo:config()]

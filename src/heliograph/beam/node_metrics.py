@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics that the node counts itself, so that none is missing, however many events it executes.
+"""Poll the metrics that the node aggregates itself, which stay exact even if events are dropped.
 
-What collects metrics of the node's events here gets their numbers from there, every few seconds,
-in place of what the events that arrive add up to. When the observer is gone, the node counts on for
-ten minutes: the next one reports the totals of both.
+Local aggregates receive their values from the node every few seconds instead of computing them
+from the events that arrive. After an observer disconnects, the node keeps aggregating for ten
+minutes, so that the next observer can continue the same totals.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ if TYPE_CHECKING:
     from heliograph.beam.metric_groups import Group, Groups
     from heliograph.erlang import Term
 
-# Our choice: seconds between two fetches. A node that is killed loses what it has counted since.
-_EVERY: Final = 2.0
-_SHARE: Final = 10
-# A fetch also takes long if the node stood still meanwhile, which says nothing about the next one.
-_LONGEST: Final = 10.0
-_ANSWER: Final = 15.0
-# Milliseconds. A process may be held up between looking at the clock and counting. So what has
-# changed within this time before the last fetch comes again.
-_MARGIN: Final = 10_000
-_FIRST: Final = -(1 << 62)
+# If the node is killed, everything it has aggregated since the last poll is lost.
+_MIN_POLL_INTERVAL_S: Final = 2.0
+_INTERVAL_PER_FETCH_TIME: Final = 10
+# A fetch is also slow if the node was suspended, which doesn't predict the next fetch's duration.
+_MAX_POLL_INTERVAL_S: Final = 10.0
+_FETCH_TIMEOUT_S: Final = 15.0
+# A process can be descheduled between reading the clock and updating a row, so each fetch also
+# includes the rows that changed shortly before the previous fetch.
+_FETCH_OVERLAP_MS: Final = 10_000
+_EARLIEST_TIME_MS: Final = -(1 << 62)
 
-_numbers: Final = count(1)
+_poller_ids: Final = count(1)
 
 
-class Counting:
-    """Fetches what a node has counted.
+class MetricPoller:
+    """Periodically fetches the metric rows that changed on a node.
 
     Args:
-        connection: To the node.
-        tap: The module that it has loaded.
-        groups: What it counts.
-        progress: How the metrics are exported.
+        connection: The connection to the node.
+        tap: The tap's module name.
+        groups: The metrics that the node aggregates.
+        progress: Specifies whether the metrics are exported as deltas.
     """
 
     def __init__(
@@ -55,83 +55,87 @@ class Counting:
         self._tap = tap
         self._groups = groups
         self._progress = progress
-        self._number = -next(_numbers)  # those of events are positive
+        self._id = -next(_poller_ids)  # negative, because event relays use the positive IDs
         self._keeper: Term = None
-        self._since = _FIRST
+        self._since = _EARLIEST_TIME_MS
         self._rows: list[Any] = []
         self._unexported: dict[bytes, Term] = {}
-        self._taken = 0
+        self._fetched_at = 0
         self._fetched = anyio.Event()
 
     async def start(self) -> None:
-        """Let the node count, or go on with what it counts for an earlier observer."""
+        """Start aggregating on the node, or resume the aggregation of an earlier observer."""
         if self._groups.terms:
-            self._connection.taps[self._number] = self._take
+            self._connection.taps[self._id] = self._receive
             terms = self._groups.terms
             self._keeper = await self._connection.call(self._tap, "counting", terms)
 
     async def run(self) -> None:
-        """Fetch again and again, if there is something to count."""
+        """Poll until canceled. Return immediately if there are no metrics to aggregate."""
         while self._groups.terms:
-            begun = anyio.current_time()
+            started = anyio.current_time()
             await self.fetch()
-            # Many series take a while, which must not become all that this does.
-            pause = max(_EVERY, _SHARE * (anyio.current_time() - begun))
-            await anyio.sleep(min(pause, _LONGEST))
+            # Fetching many series is slow, so back off to leave time for handling events.
+            delay = max(
+                _MIN_POLL_INTERVAL_S, _INTERVAL_PER_FETCH_TIME * (anyio.current_time() - started)
+            )
+            await anyio.sleep(min(delay, _MAX_POLL_INTERVAL_S))
 
     async def fetch(self) -> None:
-        """Fetch what has changed, and wait until it is here.
+        """Request the changed rows and wait for them to arrive.
 
         Raises:
-            UnreachableError: The connection has ended.
+            UnreachableError: The connection was lost.
         """
         self._fetched = anyio.Event()
         try:
-            if self._unexported and self._groups.collected > self._taken:
-                await self._tell(Atom("exported"), [*self._unexported.values()])
+            if self._unexported and self._groups.collected > self._fetched_at:
+                await self._send(Atom("exported"), [*self._unexported.values()])
                 self._unexported.clear()
-            await self._tell(Atom("counts"), self._connection.address, self._number, self._since)
-        except RemoteCallError:  # what counts was ended there
-            self._since = _FIRST
+            await self._send(Atom("counts"), self._connection.address, self._id, self._since)
+        except RemoteCallError:  # the aggregating process on the node has exited
+            self._since = _EARLIEST_TIME_MS
             await self.start()
             return
-        with anyio.move_on_after(_ANSWER):
+        with anyio.move_on_after(_FETCH_TIMEOUT_S):
             await self._fetched.wait()
 
-    async def _tell(self, *message: Term) -> None:
+    async def _send(self, *message: Term) -> None:
         await self._connection.call("erlang", "send", self._keeper, message)
 
     async def stop(self) -> None:
-        """Fetch for the last time, if the connection is still there."""
+        """Fetch one last time, unless the connection was lost."""
         if self._keeper is not None:
             with anyio.move_on_after(2, shield=True), suppress(UnreachableError, RemoteCallError):
                 await self.fetch()
 
-    async def _take(self, _drops: int, rows: Term) -> None:
+    async def _receive(self, _drops: int, rows: Term) -> None:
         match rows:
             case list():
                 self._rows += rows
-            case ("counted", int(begun), int(until)):
+            case ("counted", int(started), int(until)):
                 found, self._rows = self._rows, []
-                self._groups.begin((self._keeper, begun), begun)
-                if self._progress.differences:  # an earlier exporter has said how far it was
+                self._groups.begin((self._keeper, started), started)
+                if self._progress.differences:  # skip what an earlier exporter has exported
                     for key, _, *numbers in found:
                         match key:
-                            case ("exported", own) if (place := self._place(own)) is not None:
-                                place[0].skip(encode(own), tuple(numbers))
+                            case ("exported", row_key) if (
+                                parsed := self._parse_key(row_key)
+                            ) is not None:
+                                parsed[0].skip(encode(row_key), tuple(numbers))
                 for key, _, *numbers in found:
-                    if (place := self._place(key)) is not None:
-                        group, tags = place
+                    if (parsed := self._parse_key(key)) is not None:
+                        group, tags = parsed
                         group.take(encode(key), tags, tuple(numbers))
                         if self._progress.differences:
-                            said = (Atom("exported"), key), _FIRST, *numbers
-                            self._unexported[encode(key)] = said
-                self._since = until - _MARGIN
-                self._taken = now()[1]
+                            checkpoint = (Atom("exported"), key), _EARLIEST_TIME_MS, *numbers
+                            self._unexported[encode(key)] = checkpoint
+                self._since = until - _FETCH_OVERLAP_MS
+                self._fetched_at = now()[1]
                 self._fetched.set()
 
-    def _place(self, key: Term) -> tuple[Group, list[Term] | None] | None:
-        """The group of a row, and its tags; None of these for all rows beyond the limit."""
+    def _parse_key(self, key: Term) -> tuple[Group, list[Term] | None] | None:
+        """Return a row's group and tag values. The tags are None for the overflow row."""
         match key:
             case [int(number), *tags]:
                 return self._groups.all[number], tags

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Executes the events of a node here, each in the context of the process that executed it there.
+"""Re-emit a node's events in Python, preserving the span context of each Erlang process.
 
-The OpenTelemetry bridge makes an operation's span the current one where its start is executed. So
-each process of the node has a context of its own here as long as an operation of it is under way,
-and spans get the parents that they had there.
+The OpenTelemetry bridge makes a span current in the context in which its start event is emitted.
+Each Erlang process with open spans therefore gets its own `contextvars.Context`, so that spans have
+the same parents as on the node.
 """
 
 from __future__ import annotations
@@ -29,69 +29,69 @@ if TYPE_CHECKING:
     from heliograph.beam.event_plan import Field, Plan, Route
     from heliograph.erlang import Term
 
-__all__ = ["Intake", "Process"]
+__all__ = ["EventReceiver", "Process"]
 
-# Our choice, as the bridge's: more operations are rarely under way.
-_PROCESSES: Final = 10_000
-_NESTED: Final = 64
+# These limits bound memory use. Real workloads rarely have more open spans.
+_MAX_PROCESSES: Final = 10_000
+_MAX_OPEN_SPANS_PER_PROCESS: Final = 64
 
-# For operations without a `telemetry_span_context`. No number comes again: when a node is observed
-# again, spans of the last time may still be open.
-_numbers: Final = count(1)
+# IDs for spans without a `telemetry_span_context`. They are never reused, because spans from an
+# earlier observation may still be open.
+_span_ids: Final = count(1)
 
 
-class Operation(NamedTuple):
-    """An operation under way."""
+class OpenSpan(NamedTuple):
+    """A span that has started but not ended."""
 
     span: str
     context: Hashable
-    """Its `telemetry_span_context`."""
+    """The span's `telemetry_span_context`."""
     metadata: Mapping[str, Any]
-    """What its start said."""
-    begun: int
+    """The metadata of the start event."""
+    started_ns: int
 
 
 class Process:
-    """A process of the node with operations under way.
+    """An Erlang process that has open spans.
 
     Attributes:
-        context: Where the process's events are executed; it has the current span.
-        open: The operations.
-        outside: The context as it was before the operations began.
-        inside: The context as it was just after each start, by span and `telemetry_span_context`.
-            Only operations that can be parents are in it.
-        outlived: Spans of operations that ended before others that had begun within them.
-        age: How often events had been dropped when the context was made.
+        context: The context in which the process's events are emitted. It holds the current span.
+        open: The open spans, oldest first.
+        outside: A snapshot of the context from before the first span started.
+        inside: A snapshot of the context from just after each start, by span name and
+            `telemetry_span_context`. Only includes spans that may become parents.
+        outlived: The names of spans that ended before one of their children.
+        drop_epoch: The number of drop reports that had been received when the context was created.
     """
 
-    __slots__ = ("age", "context", "inside", "open", "outlived", "outside")
+    __slots__ = ("context", "drop_epoch", "inside", "open", "outlived", "outside")
 
-    def __init__(self, age: int, context: Context) -> None:
-        self.open: list[Operation] = []
-        self.begin_with(age, context)
+    def __init__(self, drop_epoch: int, context: Context) -> None:
+        self.open: list[OpenSpan] = []
+        self.reset_context(drop_epoch, context)
 
-    def begin_with(self, age: int, context: Context) -> None:
-        """Let none of the operations under way be the parent of those that follow."""
+    def reset_context(self, drop_epoch: int, context: Context) -> None:
+        """Switch to a new context, so that no open span becomes the parent of later spans."""
         self.context: Context = context
         self.outside: Context = context.copy()
         self.inside: dict[tuple[str, Hashable], Context] = {}
         self.outlived: set[str] = set()
-        self.age: int = age
+        self.drop_epoch: int = drop_epoch
 
     def leave(self, span: str) -> bool:
-        """Let no operation of a span be the next one's parent; return whether another one is."""
-        around = [context for (name, _), context in self.inside.items() if name != span]
-        self.context = (around[-1] if around else self.outside).copy()
-        return bool(around)
+        """Exclude spans with this name as parents, and return whether another parent remains."""
+        enclosing = [context for (name, _), context in self.inside.items() if name != span]
+        self.context = (enclosing[-1] if enclosing else self.outside).copy()
+        return bool(enclosing)
 
 
-class Intake:
-    """Takes what the tap sends.
+class EventReceiver:
+    """Decodes the events that the tap sends and emits them on a dispatcher.
 
     Attributes:
-        counts: How many events were `executed`, and `dropped` on the node for want of room; and
-            how many values or whole events were `unreadable` here.
-        processes: Those with operations under way, by what the node calls them.
+        counts: The number of events that were `executed` or were `dropped` by flow control on the
+            node, and the number of events or individual values that were `unreadable`.
+        processes: The processes that have open spans, by encoded pid.
     """
 
     def __init__(self, plan: Plan, telemetry: Telemetry) -> None:
@@ -101,49 +101,49 @@ class Intake:
         self._telemetry = telemetry
         self._execute = telemetry.execute
         self.processes: dict[bytes, Process] = {}
-        # Which process has begun an operation that any process can end.
+        # The process that started each span, for spans that any process can end.
         self._owners: dict[tuple[str | None, Hashable], bytes] = {}
-        # Spans of which one process began an operation, and another one ended it.
-        self._handed_on: set[str] = set()
-        # When it was noted that a process has ended; when that was on the node, and why.
-        self._ended: dict[bytes, tuple[float, int, BaseException]] = {}
-        self._age = 0
-        self._elsewhere = Context()
+        # The names of spans that have been started by one process and ended by another.
+        self._handed_off: set[str] = set()
+        # For each crashed process: when the crash was noticed, its time on the node, the reason.
+        self._crashed: dict[bytes, tuple[float, int, BaseException]] = {}
+        self._drop_epoch = 0
+        self._default_context = Context()
 
     def dropped(self, total: int) -> int:
-        """Take the node's total of dropped events; return how many are new.
+        """Update the node's total of dropped events, and return the increase.
 
-        The end of an operation may be among them, which must not stay the parent of what follows.
+        A dropped event may have been the end of a span, so open spans stop being used as parents.
         """
         new = total - self.counts["dropped"]
         if new > 0:
             self.counts["dropped"] = total
-            self._age += 1
+            self._drop_epoch += 1
         return max(new, 0)
 
     def take(self, raw: bytes) -> None:
-        """Execute an event, if it can be read."""
+        """Decode and emit an event, or count it as unreadable."""
         try:
             event: Any = decode(raw)
             number, pids, values = event
             self._handle(self._routes[number], pids, values)
-        except Exception:  # noqa: BLE001 - the node can send anything; it costs this event alone
+        except Exception:  # noqa: BLE001 - a malformed event must not affect other events
             self.counts["unreadable"] += 1
         else:
             self.counts["executed"] += 1
 
     def _handle(self, route: Route, pids: bytes | list[bytes], values: list[Term]) -> None:
         amount = len(route.measurements)
-        measurements = self._converted(route.measurements, values)
-        metadata = self._converted(route.metadata, values[amount:])
+        measurements = self._convert(route.measurements, values)
+        metadata = self._convert(route.metadata, values[amount:])
         kind = route.kind
         if kind == "undeclared":
             measurements = {**measurements.pop("numbers", {}), **measurements}
             metadata = metadata.get("samples", metadata)
-        # Behind a task's own process are those for which it works.
+        # A task's pid is followed by the pids of its callers.
         pid, *callers = [pids] if isinstance(pids, bytes) else pids
         if kind in {"point", "undeclared"}:
-            context = self._context_for(pid, *callers) or self._elsewhere
+            context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
         elif kind == "start":
             given = values[-1]
@@ -155,11 +155,11 @@ class Intake:
             self._start(pid, callers, route, measurements, metadata, headers)
         elif kind == "whole":
             context = self._context_for(pid, *callers) or Context()
-            self._whole(context, route, measurements, metadata)
+            self._emit_completed_span(context, route, measurements, metadata)
         else:
             self._end(pid, route, measurements, metadata)
 
-    def _converted(self, fields: Iterable[Field], values: Iterable[Term]) -> dict[str, Any]:
+    def _convert(self, fields: Iterable[Field], values: Iterable[Term]) -> dict[str, Any]:
         found = {}
         for (key, convert, absent), value in zip(fields, values, strict=False):
             if type(value) is Atom and value in absent:
@@ -171,7 +171,7 @@ class Intake:
         return found
 
     def _context_for(self, *pids: bytes) -> Context | None:
-        """The context of the first of these processes that has operations under way."""
+        """Return the context of the first of these processes that has open spans."""
         for pid in pids:
             process = self.processes.get(pid)
             if process is not None:
@@ -189,38 +189,40 @@ class Intake:
     ) -> None:
         assert route.span is not None, "a start belongs to a span"
         process = self.processes.get(pid)
-        handed_on = route.span in self._handed_on
-        if handed_on and process is not None and len(process.open) >= _NESTED:
-            # A request may hand on any number of jobs. The end of a job still finds its span.
+        handed_off = route.span in self._handed_off
+        if handed_off and process is not None and len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
+            # A request can hand off any number of jobs. An evicted job's end still finds its span.
             job = next((each for each in process.open if each.span == route.span), None)
             if job is not None:
                 self._close(pid, job)
-        if process is None or len(process.open) >= _NESTED:
+        if process is None or len(process.open) >= _MAX_OPEN_SPANS_PER_PROCESS:
             if process is not None:
                 self.forget(pid)
-            elif len(self.processes) >= _PROCESSES:
+            elif len(self.processes) >= _MAX_PROCESSES:
                 self.forget(next(iter(self.processes)))
-            # What a task does is a part of what its caller does.
+            # A task's spans are children of its caller's current span.
             caller = self._context_for(*callers)
             context = Context() if caller is None else caller.copy()
-            process = self.processes[pid] = Process(self._age, context)
-        elif process.age != self._age or route.span in process.outlived:
-            # Its current span may be one whose end never comes: that would be a wrong parent.
-            process.begin_with(self._age, Context())
+            process = self.processes[pid] = Process(self._drop_epoch, context)
+        elif process.drop_epoch != self._drop_epoch or route.span in process.outlived:
+            # The current span may never end, and would wrongly become the parent of all others.
+            process.reset_context(self._drop_epoch, Context())
         if SPAN_CONTEXT in metadata:
             self._owners[route.span, metadata[SPAN_CONTEXT]] = pid
         else:
-            metadata[SPAN_CONTEXT] = next(_numbers)
-        # Jobs that a process hands on are under way side by side, not one within the other.
-        within = process.leave(route.span) if handed_on else bool(process.inside)
-        carrier = {} if within else headers  # within an operation that is the parent
+            metadata[SPAN_CONTEXT] = next(_span_ids)
+        # Jobs that a process hands off run concurrently, so they are siblings rather than nested.
+        has_parent = process.leave(route.span) if handed_off else bool(process.inside)
+        carrier = {} if has_parent else headers  # a local parent takes precedence over the headers
         time = measurements.get("system_time")
-        begun = time if type(time) is int else 0
-        process.open.append(Operation(route.span, metadata[SPAN_CONTEXT], metadata, begun))
-        process.context.run(self._begin, carrier, route.names[0], measurements, metadata)
+        started_ns = time if type(time) is int else 0
+        process.open.append(OpenSpan(route.span, metadata[SPAN_CONTEXT], metadata, started_ns))
+        process.context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
         process.inside[route.span, metadata[SPAN_CONTEXT]] = process.context.copy()
 
-    def _begin(self, headers: Mapping[str, str], event: str, *given: Mapping[str, Any]) -> None:
+    def _emit_start(
+        self, headers: Mapping[str, str], event: str, *given: Mapping[str, Any]
+    ) -> None:
         if not headers:
             self._execute(event, *given)
             return
@@ -228,33 +230,35 @@ class Intake:
             self._execute(event, *given)
 
     def ended(self, pid: bytes, time: int, reason: BaseException) -> None:
-        """Take note that a process has ended in the middle of its operations.
+        """Record that a process crashed while it had open spans.
 
-        Those fail that no other process can end. `fail_late` lets the others fail.
+        Spans that no other process can end fail immediately. `fail_late` handles the rest.
 
         Args:
-            pid: The process.
-            time: When it ended, in nanoseconds since the epoch.
-            reason: Why.
+            pid: The encoded pid.
+            time: The exit time, in nanoseconds since the epoch.
+            reason: The exit reason.
         """
         if pid in self.processes:
-            self._ended[pid] = monotonic(), time, reason
+            self._crashed[pid] = monotonic(), time, reason
             self._fail(pid, lambda each: (each.span, each.context) not in self._owners)
 
     def fail_late(self, waiting: float) -> None:
-        """Let operations fail whose process has ended, if no other one has ended them meanwhile."""
-        for pid, (noted, _, _) in [*self._ended.items()]:
+        """Fail the remaining spans of processes that crashed at least `waiting` seconds ago."""
+        for pid, (noted, _, _) in [*self._crashed.items()]:
             if monotonic() - noted < waiting:
                 break
             self._fail(pid, lambda _: True)
-            self._ended.pop(pid, None)
+            self._crashed.pop(pid, None)
 
-    def _fail(self, pid: bytes, lost: Callable[[Operation], bool]) -> None:
-        """Let operations fail at the moment at which their process has ended."""
+    def _fail(self, pid: bytes, lost: Callable[[OpenSpan], bool]) -> None:
+        """Emit an exception event, dated at the process's exit, for each span `lost` selects."""
         process = self.processes[pid]
-        if process.age != self._age:  # perhaps their ends were dropped
+        if (
+            process.drop_epoch != self._drop_epoch
+        ):  # the spans may have ended in events that were dropped
             return
-        _, time, reason = self._ended[pid]
+        _, time, reason = self._crashed[pid]
         for each in reversed([*filter(lost, process.open)]):
             metadata = {
                 key: value
@@ -263,12 +267,12 @@ class Intake:
             }
             failure = {"kind": "exit", "reason": reason, "stacktrace": StackSummary()}
             metadata |= {SPAN_CONTEXT: each.context, **failure}
-            measurements = {"duration": max(time - each.begun, 0), "system_time": time}
+            measurements = {"duration": max(time - each.started_ns, 0), "system_time": time}
             process.context.run(self._execute, f"{each.span}.exception", measurements, metadata)
             self._close(pid, each)
 
-    def _close(self, pid: bytes, operation: Operation) -> None:
-        """Wait for an operation's end no more."""
+    def _close(self, pid: bytes, operation: OpenSpan) -> None:
+        """Stop tracking a span."""
         process = self.processes[pid]
         process.open.remove(operation)
         process.inside.pop((operation.span, operation.context), None)
@@ -276,16 +280,16 @@ class Intake:
         if not process.open:
             self.forget(pid)
 
-    def forget(self, pid: bytes) -> list[Operation]:
-        """Wait no more for the ends of a process's operations, and return these."""
-        left = self.processes.pop(pid).open
-        for each in left:
+    def forget(self, pid: bytes) -> list[OpenSpan]:
+        """Stop tracking a process, and return its open spans."""
+        remaining = self.processes.pop(pid).open
+        for each in remaining:
             self._owners.pop((each.span, each.context), None)
-        self._ended.pop(pid, None)
-        return left
+        self._crashed.pop(pid, None)
+        return remaining
 
-    def adopt(self, pid: bytes, operations: Iterable[Operation]) -> None:
-        """Wait for the ends of operations that began before this observation."""
+    def adopt(self, pid: bytes, operations: Iterable[OpenSpan]) -> None:
+        """Track spans that started during an earlier observation."""
         process = self.processes.setdefault(pid, Process(-1, Context()))
         process.open[:0] = operations
         for each in process.open:
@@ -296,30 +300,30 @@ class Intake:
     ) -> None:
         if route.kind == "exception":
             reason = metadata.get("reason")
-            if reason is None:  # without one the operation would not count as failed
+            if reason is None:  # a span only counts as failed if it has a reason
                 reason = metadata["reason"] = unnamed()
             frames = metadata.setdefault("stacktrace", StackSummary())
             if frames:
-                # What prints an exception prints its notes; it has no frames of its own here.
+                # The exception has no Python traceback, so attach the node's stack trace as a note.
                 text = "".join(frames.format()).rstrip()
                 reason.add_note(f"On the node (most recent call last):\n{text}")
         given = metadata.get(SPAN_CONTEXT)
-        # Another process may end what one has begun, also after that one has ended.
-        ender, pid = pid, self._owners.get((route.span, given), pid)
+        # A span may be ended by another process, even after the one that started it has exited.
+        ending_pid, pid = pid, self._owners.get((route.span, given), pid)
         process = self.processes.get(pid)
         if process is None:
-            metadata.setdefault(SPAN_CONTEXT, None)  # it began before it was observed
-            self._elsewhere.run(self._execute, route.names[0], measurements, metadata)
+            metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
+            self._default_context.run(self._execute, route.names[0], measurements, metadata)
             return
         for each in reversed(process.open):
             if each.span == route.span and given in {None, each.context}:
                 metadata[SPAN_CONTEXT] = each.context
-                # Emitters need not repeat at the end what they said at the start.
+                # Emitters don't have to repeat the start event's metadata in the end event.
                 for key, _, _ in route.metadata:
                     if key in each.metadata and key not in metadata:
                         metadata[key] = each.metadata[key]
-                if ender != pid:
-                    self._handed_on.add(each.span)
+                if ending_pid != pid:
+                    self._handed_off.add(each.span)
                 elif each is not process.open[-1]:
                     process.outlived.add(each.span)
                 self._close(pid, each)
@@ -328,15 +332,15 @@ class Intake:
             metadata.setdefault(SPAN_CONTEXT, None)
         process.context.run(self._execute, route.names[0], measurements, metadata)
 
-    def _whole(
+    def _emit_completed_span(
         self,
         context: Context,
         route: Route,
         measurements: dict[str, Any],
         metadata: dict[str, Any],
     ) -> None:
-        """Execute the start and the stop of an operation that is over."""
-        metadata[SPAN_CONTEXT] = next(_numbers)
+        """Emit a start and a stop event for a span that the node only reports on completion."""
+        metadata[SPAN_CONTEXT] = next(_span_ids)
         duration = measurements.setdefault("duration", 0)
         start = {
             "system_time": measurements.pop("system_time") - duration,

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Puts the tap into the memory of a node; no file is written there.
+"""Load the tap, the Erlang module that captures events, into a node's memory.
 
-`heliograph_tap.erl` beside this module is what runs on the node, `heliograph_tap.beam` the same as
-compiled code: a node needs no compiler, and gets no atoms of one.
+`heliograph_tap.erl` is the source. The package ships it precompiled as `heliograph_tap.beam`, so
+that the node needs no compiler and the compiler's atoms don't fill its atom table. No file is
+written on the node.
 """
 
 from __future__ import annotations
@@ -24,35 +25,35 @@ __all__ = ["compiled_tap", "load_tap"]
 
 @cache
 def compiled_tap() -> tuple[str, bytes]:
-    """Return the name of the tap's module, and its code.
+    """Return the tap's module name and bytecode.
 
-    The name has a hash of the source: loading other code under the same name would end the relays
-    of other observers.
+    The name includes a hash of the source, because loading a different version under the same name
+    would kill the relays of other observers.
     """
     code = files("heliograph.beam").joinpath("heliograph_tap.beam").read_bytes()
     found = re.search(rb"heliograph_tap_[0-9a-f]{8}", code)
-    assert found is not None, "a module has its name in it"
+    assert found is not None, "the bytecode contains the module name"
     return found[0].decode(), code
 
 
 async def load_tap(connection: BeamConnection) -> str:
-    """Load the tap where it is not loaded yet, and return its module's name.
+    """Load the tap unless it is already loaded, and return its module name.
 
     Raises:
-        ObserveError: The node refuses it.
-        UnreachableError: The connection has ended.
+        ObserveError: The node can't load the module.
+        UnreachableError: The connection was lost.
     """
     name, code = compiled_tap()
     if await connection.call("code", "is_loaded", Atom(name)) is not False:
         return name
     try:
-        answer = await connection.call("code", "load_binary", Atom(name), [*b"heliograph"], code)
+        result = await connection.call("code", "load_binary", Atom(name), [*b"heliograph"], code)
     except RemoteCallError as error:
         raise ObserveError(f"{connection.peer} cannot load the observing module: {error}") from None
-    if answer != (Atom("module"), Atom(name)):
-        reason = format_term(answer, limit=200)
+    if result != (Atom("module"), Atom(name)):
+        reason = format_term(result, limit=200)
         raise ObserveError(
             f"{connection.peer} cannot load the observing module: {reason}; "
-            "it needs Erlang/OTP 25 to 29"
+            "Erlang/OTP 25 to 29 is required"
         )
     return name

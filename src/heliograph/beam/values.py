@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Erlang's and Elixir's values as those that a catalog's types stand for.
+"""Convert Erlang and Elixir terms to the Python values that catalog field types specify.
 
-| on the node                          | here                                              |
-| ------------------------------------ | ------------------------------------------------- |
-| `nil`, `undefined`                   | None; left out where a field is optional          |
-| another atom, a module               | its text, without `Elixir.`                       |
-| a binary, a list of characters       | text where a field is text; bytes if it is none   |
-| `:ok`, `{:ok, v}`, `{:error, r}`     | `Ok(...)`, `Error(...)` where a field is a result |
-| an exception                         | an exception whose class has its name             |
-| a process, a reference               | text, as `<0.102.0>`                              |
+| term                             | Python value                                        |
+| -------------------------------- | --------------------------------------------------- |
+| `nil`, `undefined`               | None, or omitted if the field is optional           |
+| another atom, or a module        | a string, without the `Elixir.` prefix              |
+| a binary                         | a string, or bytes if it isn't valid UTF-8          |
+| a charlist                       | a string, in a `string` field                       |
+| `:ok`, `{:ok, v}`, `{:error, r}` | `Ok(...)` or `Error(...)`, in a `result` field      |
+| an exception                     | an exception whose class has the same name          |
+| a pid or a reference             | a string such as `<0.102.0>`                        |
 """
 
 from __future__ import annotations
@@ -37,45 +38,47 @@ __all__ = [
 Convert: TypeAlias = Callable[[Term], Any]
 
 ABSENT: Final = Atom("")
-"""What the tap writes for a value that an event does not have."""
+"""The placeholder that the tap sends for a missing value."""
 
 NOTHING: Final = frozenset({"nil", "undefined"})
-_CLASSES_KEPT: Final = 256
-_SHOWN: Final = 2048  # characters of a term that is written as text
+_MAX_EXCEPTION_CLASSES: Final = 256
+_MAX_FORMATTED_CHARS: Final = 2048
 
 
 class NodeError(Exception):
-    """An exception of an observed node; each has a class with its name there."""
+    """Base class for a node's exceptions. Each subclass is named after the original exception."""
 
 
 _classes: dict[str, type[NodeError]] = {}
 
 
-def _exception(name: str, text: str = "") -> NodeError:
-    made = _classes.get(name)
-    if made is None:
-        # A node could invent names for ever.
-        known = len(_classes) < _CLASSES_KEPT
-        made = type(name if known else "_OTHER", (NodeError,), {"__module__": "builtins"})
-        if known:
-            _classes[name] = made
-    return made(text) if text else made()
+def _create_exception(name: str, text: str = "") -> NodeError:
+    error_class = _classes.get(name)
+    if error_class is None:
+        # Bound the cache, because a node can send any number of distinct names.
+        has_capacity = len(_classes) < _MAX_EXCEPTION_CLASSES
+        error_class = type(
+            name if has_capacity else "_OTHER", (NodeError,), {"__module__": "builtins"}
+        )
+        if has_capacity:
+            _classes[name] = error_class
+    return error_class(text) if text else error_class()
 
 
 def unnamed() -> NodeError:
-    """Return what stands for an exception of which nothing is known."""
-    return _exception("_OTHER")
+    """Return a placeholder for an exception of unknown type."""
+    return _create_exception("_OTHER")
 
 
-def _text(term: Term) -> object:
-    """What a field of type string has."""
+def _to_string(term: Term) -> object:
+    """Convert the value of a `string` field."""
     if type(term) is bytes:
         try:
             return term.decode()
         except UnicodeDecodeError as error:
-            # The tap cuts long texts, perhaps within a character.
-            cut = error.reason == "unexpected end of data"
-            return term[: error.start].decode() if cut else term
+            # The tap truncates long strings, possibly in the middle of a character.
+            truncated = error.reason == "unexpected end of data"
+            return term[: error.start].decode() if truncated else term
     if type(term) is Atom:
         return None if term in NOTHING else term.removeprefix("Elixir.")
     if type(term) is bool:
@@ -85,127 +88,131 @@ def _text(term: Term) -> object:
             return "".join(map(chr, term))
         except (TypeError, ValueError, OverflowError):
             pass
-    return format_term(term, limit=_SHOWN)
+    return format_term(term, limit=_MAX_FORMATTED_CHARS)
 
 
-def _plain(term: Term) -> Any:
-    """What a field of another type has: the same values without Erlang's types."""
+def _to_builtin(term: Term) -> Any:
+    """Convert a term to built-in Python types."""
     if type(term) is int:
         return term
     if type(term) is bytes:
-        return _text(term)
+        return _to_string(term)
     if type(term) is Atom:
         return None if term in NOTHING else term.removeprefix("Elixir.")
     if type(term) is list:
-        return [_plain(each) for each in term]
+        return [_to_builtin(each) for each in term]
     if type(term) is tuple:
-        return tuple([_plain(each) for each in term])
+        return tuple([_to_builtin(each) for each in term])
     if isinstance(term, Fun | Export):
-        # A closure carries the variables that it has caught.
+        # Omit a closure's captured variables, which may be sensitive.
         return f"fun {term.module}:{getattr(term, 'function', '...')}"
     if isinstance(term, Mapping):
         try:
-            return {_plain(key): _plain(value) for key, value in term.items()}
+            return {_to_builtin(key): _to_builtin(value) for key, value in term.items()}
         except TypeError:
-            return format_term(term, limit=_SHOWN)
+            return format_term(term, limit=_MAX_FORMATTED_CHARS)
     if term is None or type(term) is float or type(term) is bool:
         return term
-    return format_term(term, limit=_SHOWN)
+    return format_term(term, limit=_MAX_FORMATTED_CHARS)
 
 
 def operation(term: Term) -> object:
-    """What tells operations of the same name apart; nearly always it is a reference."""
-    return term if type(term) is Reference else _plain(term)
+    """Convert a `telemetry_span_context`, which is almost always a reference."""
+    return term if type(term) is Reference else _to_builtin(term)
 
 
-def _result(term: Term) -> object:
+def _to_result(term: Term) -> object:
     match term:
         case "ok" | ("ok",):
             return Ok()
         case ("ok", value):
-            return Ok(_plain(value))
+            return Ok(_to_builtin(value))
         case "error":
             return Error(None)
         case ("error", reason):
-            return Error(_reason(reason))
+            return Error(_to_reason(reason))
         case {"__exception__": True}:
-            return Error(_failure(term))
+            return Error(_to_exception(term))
         case _:
-            return _plain(term)
+            return _to_builtin(term)
 
 
-def _reason(term: Term) -> object:
-    """The reason of an error: an exception if it is one there, else a word or a value."""
+def _to_reason(term: Term) -> object:
+    """Convert an error reason to an exception if it is an Elixir exception, else to a value."""
     match term:
         case (Atom() as name, bytes() | Atom()) if name.startswith("Elixir."):
-            return _failure(term)
+            return _to_exception(term)
         case {"__exception__": True}:
-            return _failure(term)
+            return _to_exception(term)
         case _:
-            return _plain(term)
+            return _to_builtin(term)
 
 
-def _failure(term: Term) -> NodeError:
-    """What a field of type exception has; the tap sends a class's name and perhaps its text."""
+def _to_exception(term: Term) -> NodeError:
+    """Convert an `exception` field. The tap sends the class name and, optionally, the message."""
     match term:
         case {"__struct__": Atom() as name, "message": bytes() as text} | (
             Atom() as name,
             bytes() as text,
         ):
-            return _exception(name.removeprefix("Elixir.") or "_OTHER", str(_text(text)))
+            return _create_exception(
+                name.removeprefix("Elixir.") or "_OTHER", str(_to_string(text))
+            )
         case {"__struct__": Atom() as name} | (Atom() as name, _) | (Atom() as name):
-            return _exception(name.removeprefix("Elixir.") or "_OTHER")
+            return _create_exception(name.removeprefix("Elixir.") or "_OTHER")
         case _:
             return unnamed()
 
 
-def _frames(term: Term) -> StackSummary:
-    """A stack trace as Python has it, the innermost call last."""
+def _to_stack_summary(term: Term) -> StackSummary:
+    """Convert a stack trace to Python's order, with the most recent call last."""
     found = StackSummary()
     for frame in reversed(term) if isinstance(term, list) else ():
         match frame:
             case (Atom() as module, Atom() as function, int(arity), int(line)):
                 name = f"{function}/{arity}"
-                place = module.removeprefix("Elixir.")
-                found.append(FrameSummary(place, line, name, lookup_line=False, line=""))
+                filename = module.removeprefix("Elixir.")
+                found.append(FrameSummary(filename, line, name, lookup_line=False, line=""))
     return found
 
 
 def nanoseconds(frequency: int) -> Convert:
-    """Return what converts a time of which a second has so many units; nothing else changes."""
+    """Return a converter from `frequency` units per second to nanoseconds. It only scales ints."""
 
     def convert(term: Term) -> object:
         if type(term) is not int:
-            return _plain(term)
+            return _to_builtin(term)
         return term * 1_000_000_000 // frequency
 
-    return _plain if frequency == 1_000_000_000 else convert
+    return _to_builtin if frequency == 1_000_000_000 else convert
 
 
 def packed(convert: Convert) -> Convert:
-    """Return what converts a value that the tap has encoded by itself if it is no simple one."""
+    """Wrap a converter for values that the tap encodes separately unless they are simple."""
     return lambda term: convert(decode(term) if type(term) is bytes else term)
 
 
 def samples(term: Term) -> Mapping[str, Any]:
-    """What the tap has made of an event's metadata for the draft of a catalog."""
+    """Convert the metadata samples that the tap collects for drafting a catalog."""
     given = term if isinstance(term, Mapping) else {}
     return {
-        str(key): _result(value) if isinstance(value, tuple) else _plain(value)
+        str(key): _to_result(value) if isinstance(value, tuple) else _to_builtin(value)
         for key, value in given.items()
     }
 
 
 _CONVERTERS: Final[Mapping[str, Convert]] = {
-    "string": _text,
-    "string[]": lambda term: [_text(each) for each in term] if type(term) is list else _plain(term),
-    "result": _result,
-    "exception": _failure,
-    "stacktrace": _frames,
+    "string": _to_string,
+    "string[]": lambda term: (
+        [_to_string(each) for each in term] if type(term) is list else _to_builtin(term)
+    ),
+    "result": _to_result,
+    "exception": _to_exception,
+    "stacktrace": _to_stack_summary,
 }
-"""By the type of a field; `_plain` does for all others."""
+"""The converter for each field type. All other types use `_to_builtin`."""
 
 
 def converter(kind: str) -> Convert:
-    """What converts values of fields of this type."""
-    return _CONVERTERS.get(kind, _plain)
+    """Return the converter for a field type."""
+    return _CONVERTERS.get(kind, _to_builtin)

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The node's own numbers, read at intervals: memory, run queues, counts.
+"""Poll the node's VM statistics: memory, run queue lengths and system counts.
 
-The library `telemetry_poller` executes the same events on nodes that have it. Those are left there,
-so that every node gives them, and none gives them twice.
+The `telemetry_poller` library emits the same events, but not every node has it. Its events are
+therefore never forwarded, so that each node reports these statistics exactly once.
 """
 
 from __future__ import annotations
@@ -23,25 +23,24 @@ if TYPE_CHECKING:
 
 __all__ = ["POLLED", "poll"]
 
-EVERY: Final = 10.0
-"""Seconds between two readings."""
+_POLL_INTERVAL_S: Final = 10.0
 
-_COUNTS: Final = ("process", "atom", "port")
+_COUNTED_RESOURCES: Final = ("process", "atom", "port")
 
 POLLED: Final = frozenset(
     {"vm.memory", "vm.total_run_queue_lengths", "vm.system_counts", "vm.persistent_term"}
 )
-"""The events that are executed here instead of there."""
+"""The events that are produced by polling instead of being forwarded from the node."""
 
 
 async def poll(connection: BeamConnection, telemetry: Telemetry, events: Collection[str]) -> None:
-    """Execute these events again and again."""
+    """Poll the statistics and emit the given events until canceled."""
     while events:
         for event in events:
-            # A release may lack the function; the others go on.
+            # A release may lack one of the functions, which must not stop the other events.
             with suppress(RemoteCallError, TypeError, ValueError):
                 telemetry.execute(event, await _read(connection, event))
-        await anyio.sleep(EVERY)
+        await anyio.sleep(_POLL_INTERVAL_S)
 
 
 async def _read(connection: BeamConnection, event: str) -> dict[str, Any]:
@@ -53,11 +52,11 @@ async def _read(connection: BeamConnection, event: str) -> dict[str, Any]:
         terms: Any = await call("persistent_term", "info")
         return {str(key): value for key, value in terms.items()}
     if event == "vm.total_run_queue_lengths":
-        every: Any = await call("erlang", "statistics", Atom("total_run_queue_lengths_all"))
+        total: Any = await call("erlang", "statistics", Atom("total_run_queue_lengths_all"))
         without_io: Any = await call("erlang", "statistics", Atom("total_run_queue_lengths"))
-        return {"total": every, "cpu": without_io, "io": max(every - without_io, 0)}
+        return {"total": total, "cpu": without_io, "io": max(total - without_io, 0)}
     return {
         f"{each}_{kind}": await call("erlang", "system_info", Atom(f"{each}_{kind}"))
-        for each in _COUNTS
+        for each in _COUNTED_RESOURCES
         for kind in ("count", "limit")
     }

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Observes Erlang and Elixir nodes, and exports their events to an OTLP collector."""
+"""The BEAM exporter, which observes Erlang and Elixir nodes and exports their events over OTLP."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Observes the nodes that a file names, until it is stopped."""
+"""Run the BEAM exporter: one task per configured node, a health server and config reloads."""
 
 from __future__ import annotations
 
@@ -23,17 +23,19 @@ if TYPE_CHECKING:
 
 _log: Final = logging.getLogger("heliograph.beam")
 
-_TOTALS: Final = "cumulative"
-_TEMPORALITY: Final = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
-_DELAYS: Final = "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BLRP_SCHEDULE_DELAY"
-_STORED: Final = 0.5  # seconds of spans and log events that a killed process may lose
+_CUMULATIVE: Final = "cumulative"
+_TEMPORALITY_ENV_VAR: Final = "OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"
+_DELAY_ENV_VARS: Final = "OTEL_BSP_SCHEDULE_DELAY", "OTEL_BLRP_SCHEDULE_DELAY"
+_DISK_FLUSH_DELAY_S: Final = (
+    0.5  # a killed process loses at most this many seconds of spans and log records
+)
 
 
 class Exporter:
-    """Exports the events of nodes, each with its own service name.
+    """Exports the events of several nodes, each under its own service name.
 
     Args:
-        config: Which nodes, and where to.
+        config: The nodes and the export settings.
     """
 
     def __init__(self, config: ExportConfig) -> None:
@@ -43,21 +45,21 @@ class Exporter:
         self._changed = asyncio.Event()
 
     def stop(self) -> None:
-        """Let `run` end."""
+        """Make `run` shut down and return."""
         self._stopped.set()
         self._changed.set()
 
     def reload(self) -> None:
-        """Read the file again; a faulty one is logged, and changes nothing."""
+        """Reload the configuration file. If it is invalid, log the error and change nothing."""
         self._changed.set()
 
     def state(self) -> dict[str, Any]:
-        """Return what `/health` answers."""
+        """Return the body of the `/health` response."""
         nodes = {name: node.state() for name, (node, _) in self._nodes.items()}
         return {"ready": bool(nodes), "nodes": nodes}
 
     async def run(self) -> None:
-        """Observe until `stop` is called, and export what is left.
+        """Observe the nodes until `stop` is called, then flush the pending telemetry.
 
         Raises:
             OSError: The health server cannot listen.
@@ -67,31 +69,31 @@ class Exporter:
                 health = HealthServer(self._config.health, self.state)
                 await stack.enter_async_context(health)
                 host = health.listens.rpartition(":")[0]
-                _log.info("Health answers at http://%s:%s", host, health.port)
+                _log.info("Health server listening on http://%s:%s", host, health.port)
             self.observe(self._config)
             while not self._stopped.is_set():
                 await self._changed.wait()
                 self._changed.clear()
                 if not self._stopped.is_set():
-                    self._read_again()
+                    self._reload_config()
             tasks = [task for _, task in self._nodes.values()]
             for task in tasks:
                 task.cancel()
-            ends = await asyncio.gather(*tasks, return_exceptions=True)
-            for end in ends:
-                if isinstance(end, Exception):
-                    raise end
+            results = await asyncio.gather(*tasks, return_exceptions=True)
+            for result in results:
+                if isinstance(result, Exception):
+                    raise result
 
-    def _read_again(self) -> None:
+    def _reload_config(self) -> None:
         if self._config.path is None:
             return
         try:
             self.observe(load(self._config.path))
         except ConfigError as error:
-            _log.error("Cannot apply the changed file; the nodes are observed as before: %s", error)
+            _log.error("Cannot reload the configuration; keeping the previous one: %s", error)
 
     def observe(self, config: ExportConfig) -> None:
-        """Begin with new nodes, and end with those that are changed or gone; while it runs."""
+        """Apply a configuration while running: start, restart and stop nodes as needed."""
         old = self._config
         same = (config.endpoint, config.keep, config.otlp) == (old.endpoint, old.keep, old.otlp)
         self._config = config
@@ -101,28 +103,32 @@ class Exporter:
                 del self._nodes[name]
         for name, node_config in config.nodes.items():
             if name not in self._nodes:
-                # Most gateways have no nodes, and would need 1 MiB more for it.
+                # Imported lazily because it takes 1 MiB, and most gateways observe no nodes.
                 from heliograph.apps.beam.observed_node import ObservedNode
 
                 otlp = {**config.otlp}
                 if config.keep is not None:
-                    otlp = _lasting(config.keep / name, node_config.service, otlp)
-                node = ObservedNode(node_config, config.endpoint, otlp, totals=_are_totals(otlp))
+                    otlp = _with_disk_buffer(config.keep / name, node_config.service, otlp)
+                node = ObservedNode(
+                    node_config, config.endpoint, otlp, cumulative=_is_cumulative(otlp)
+                )
                 task = asyncio.create_task(node.run(), name=name)
                 self._nodes[name] = node, task
 
 
-def _lasting(folder: Path, service: str, otlp: Mapping[str, Any]) -> dict[str, Any]:
-    """Add to the settings of an export what makes a kill cost little."""
-    found: dict[str, Any] = {"keep": folder}
-    if not any(map(os.environ.get, _DELAYS)):
-        found["delay"] = _STORED
-    if _are_totals(otlp):
-        # The next process goes on with what this one has counted itself.
-        found["workers"] = folder / f"metrics-{quote(service, safe='')}"
-    return {**found, **otlp}
+def _with_disk_buffer(directory: Path, service: str, otlp: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the export settings that minimize data loss if the process is killed."""
+    defaults: dict[str, Any] = {"keep": directory}
+    if not any(map(os.environ.get, _DELAY_ENV_VARS)):
+        defaults["delay"] = _DISK_FLUSH_DELAY_S
+    if _is_cumulative(otlp):
+        # File-backed metrics let the next process continue this one's cumulative totals.
+        defaults["workers"] = directory / f"metrics-{quote(service, safe='')}"
+    return {**defaults, **otlp}
 
 
-def _are_totals(otlp: Mapping[str, Any]) -> bool:
-    """Say whether metrics are exported as totals, and not as differences."""
-    return (otlp.get("temporality") or os.environ.get(_TEMPORALITY) or _TOTALS).lower() == _TOTALS
+def _is_cumulative(otlp: Mapping[str, Any]) -> bool:
+    """Return whether metrics use cumulative rather than delta temporality."""
+    return (
+        otlp.get("temporality") or os.environ.get(_TEMPORALITY_ENV_VAR) or _CUMULATIVE
+    ).lower() == _CUMULATIVE

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The protocol by which Erlang nodes are connected."""
+"""A client for the Erlang distribution protocol."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A connection to a node by Erlang's distribution: calls, messages from and to its processes."""
+"""An Erlang distribution connection: EPMD lookup, handshake, RPCs, messages and monitors."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from heliograph.erlang.text import format_term
 if TYPE_CHECKING:
     from anyio.abc import ByteStream
 
-    from heliograph.beam.connection_interface import Take
+    from heliograph.beam.connection_interface import RelayCallback
     from heliograph.beam.distribution.cookies import Cookie
     from heliograph.beam.distribution.distribution_protocol import (
         NodeIdentity,
@@ -47,26 +47,26 @@ if TYPE_CHECKING:
 
 __all__ = ["Link", "open_link"]
 
-FRAME_LIMIT: Final = 16 * 1024 * 1024  # results of calls are small, messages of the tap smaller
+FRAME_LIMIT: Final = 16 * 1024 * 1024  # bytes; far above any call result or message from the tap
 
-# Seconds without a word after which a node is given up, until it has said its `net_ticktime`. It
-# sends something four times in that; one and a half of it leave room for a late tick.
-_SILENCE: Final = 90.0
-_TICKS: Final = 1.5
-_CALL: Final = 15.0
-_HANDSHAKE: Final = 4096  # bytes
-_EPMD_ANSWER: Final = 4096
-_UNTIL_COOKIE: Final = 2  # packets of the node before it checks the cookie
-_SLOW: Final = 5.0  # seconds; a node gives up a handshake after 7, its `net_setuptime`
+# A node sends at least four ticks per `net_ticktime`. The idle timeout is 1.5 times that period to
+# allow for late ticks. The minimum also applies until the node has reported its `net_ticktime`.
+_MIN_IDLE_TIMEOUT_S: Final = 90.0
+_TICKTIME_FACTOR: Final = 1.5
+_CALL_TIMEOUT_S: Final = 15.0
+_MAX_HANDSHAKE_BYTES: Final = 4096
+_MAX_EPMD_RESPONSE_BYTES: Final = 4096
+_PACKETS_BEFORE_COOKIE_CHECK: Final = 2
+_SLOW_HANDSHAKE_S: Final = 5.0  # a node aborts the handshake after `net_setuptime`, 7 s by default
 
 
 class Link:
-    """An open connection; `run` reads it.
+    """An open distribution connection. `run` must be running for it to receive anything.
 
     Attributes:
         peer: The node's name.
-        ignored: Frames that were of no use, by reason.
-        taps: What takes the messages of each tap, by the tap's number.
+        ignored: Number of ignored frames, by reason.
+        taps: The callback for each relay's messages, by relay ID.
     """
 
     def __init__(
@@ -77,78 +77,80 @@ class Link:
         self._stream = stream
         self._identity = identity
         self._frames = frames
-        self._me = identity.pid
-        self._numbers = count(1)
-        self._writing = anyio.Lock()
+        self._own_pid = identity.pid
+        self._reference_ids = count(1)
+        self._write_lock = anyio.Lock()
         self._calls: dict[Reference, tuple[anyio.Event, list[Term]]] = {}
         self._monitors: dict[Reference, Callable[[Term], None]] = {}
-        self.taps: dict[int, Take] = {}
-        self._rest = rest  # came with the end of the handshake
-        self._silence = _SILENCE
-        self._reading = anyio.CancelScope()
+        self.taps: dict[int, RelayCallback] = {}
+        self._rest = rest  # bytes that were received along with the last handshake packet
+        self._idle_timeout_s = _MIN_IDLE_TIMEOUT_S
+        self._read_scope = anyio.CancelScope()
 
     @property
     def address(self) -> Term:
-        """What a process of the node sends messages to."""
-        return self._me
+        """The pid to which the node's processes send their messages."""
+        return self._own_pid
 
     @property
     def relay_name(self) -> Atom:
-        """The name a relay registers; none is needed, since it can be reached by its pid."""
+        """The empty atom, because a relay is addressed by pid and needs no registered name."""
         return Atom("")
 
     async def run(self) -> BeamError:
-        """Read until the connection ends, and return why it did."""
+        """Read frames until the connection closes, and return the reason."""
         try:
             chunk = self._rest
             while True:
                 for payload in self._frames.feed(chunk):
-                    await self._arrived(payload)
-                with anyio.fail_after(self._silence) as self._reading:
+                    await self._handle_frame(payload)
+                with anyio.fail_after(self._idle_timeout_s) as self._read_scope:
                     chunk = await self._stream.receive()
         except BeamError as error:
             return error
         except TimeoutError:
-            return UnreachableError(f"{self.peer} has sent nothing for {self._silence:.0f} s")
+            return UnreachableError(
+                f"{self.peer} has sent nothing for {self._idle_timeout_s:.0f} s"
+            )
         except FrameError as error:
             return UnreachableError(f"{self.peer}: {error}")
         except (anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, OSError):
             return UnreachableError(f"{self.peer} has closed the connection")
         finally:
-            await self.close()  # else a call under way would wait for its answer
+            await self.close()  # so that further calls fail instead of waiting for a response
 
-    async def learn_silence(self) -> None:
-        """Ask the node how long it may be silent."""
+    async def adjust_idle_timeout(self) -> None:
+        """Adjust the idle timeout to the node's `net_ticktime`."""
         match await self.call("net_kernel", "get_net_ticktime"):
             case int(seconds) | ("ongoing_change_to", int(seconds)):
-                self._silence = max(_SILENCE, _TICKS * seconds)
-                self._reading.deadline = anyio.current_time() + self._silence
+                self._idle_timeout_s = max(_MIN_IDLE_TIMEOUT_S, _TICKTIME_FACTOR * seconds)
+                self._read_scope.deadline = anyio.current_time() + self._idle_timeout_s
 
     async def close(self) -> None:
-        """Close the connection; the node's relays detach their handlers."""
+        """Close the connection, which makes the node's relays detach their handlers."""
         await anyio.aclose_forcefully(self._stream)
 
     async def call(self, module: str, function: str, *arguments: Term) -> Term:
-        """Call a function of the node, and return its result.
+        """Call a function on the node and return its result.
 
         Raises:
-            RemoteCallError: The function failed, or there is none of the name.
-            UnreachableError: No answer came in time.
+            RemoteCallError: The function failed or is undefined.
+            UnreachableError: The call timed out.
         """
-        reference = self._identity.reference(next(self._numbers))
-        done, answer = self._calls[reference] = anyio.Event(), []
+        reference = self._identity.reference(next(self._reference_ids))
+        done, response = self._calls[reference] = anyio.Event(), []
         call = (Atom("call"), Atom(module), Atom(function), [*arguments], Atom("user"))
-        request = (Atom("$gen_call"), (self._me, reference), call)
+        request = (Atom("$gen_call"), (self._own_pid, reference), call)
         try:
-            await self._write(control((6, self._me, Atom(""), Atom("rex")), request))
-            with anyio.fail_after(_CALL):
+            await self._write(control((6, self._own_pid, Atom(""), Atom("rex")), request))
+            with anyio.fail_after(_CALL_TIMEOUT_S):
                 await done.wait()
         except TimeoutError:
             name = f"{module}:{function}/{len(arguments)}"
-            raise UnreachableError(f"{self.peer} did not answer a call of {name}") from None
+            raise UnreachableError(f"call to {name} on {self.peer} timed out") from None
         finally:
             del self._calls[reference]
-        match answer[0]:
+        match response[0]:
             case ("badrpc", reason):
                 text = format_term(reason, limit=300)
                 raise RemoteCallError(f"{module}:{function} failed on {self.peer}: {text}", reason)
@@ -156,24 +158,24 @@ class Link:
                 return result
 
     async def send(self, process: Term, message: Term) -> None:
-        """Send a message to a process of the node."""
+        """Send a message to a process on the node."""
         await self._write(control((2, Atom(""), process), message))
 
-    async def monitor(self, process: Term, ended: Callable[[Term], None]) -> None:
-        """Call a function with the reason when a process of the node ends."""
-        reference = self._identity.reference(next(self._numbers))
-        self._monitors[reference] = ended
-        await self._write(control((19, self._me, process, reference)))
+    async def monitor(self, process: Term, on_exit: Callable[[Term], None]) -> None:
+        """Call `on_exit` with the exit reason when a process on the node exits."""
+        reference = self._identity.reference(next(self._reference_ids))
+        self._monitors[reference] = on_exit
+        await self._write(control((19, self._own_pid, process, reference)))
 
     async def _write(self, data: bytes) -> None:
         try:
-            async with self._writing:
+            async with self._write_lock:
                 await self._stream.send(data)
         except (anyio.BrokenResourceError, anyio.ClosedResourceError, OSError):
             raise UnreachableError(f"{self.peer} has closed the connection") from None
 
-    async def _arrived(self, payload: bytes) -> None:
-        """Do what this table says, and nothing else: the node can send anything."""
+    async def _handle_frame(self, payload: bytes) -> None:
+        """Handle one frame. The node is untrusted, so only expected messages have an effect."""
         if not payload:
             await self._write(TICK)
             return
@@ -187,21 +189,21 @@ class Link:
 
         match operation, message:
             case (2, _, target), (Atom("heliograph"), int(number), int(drops), events) if (
-                target == self._me and number in self.taps
+                target == self._own_pid and number in self.taps
             ):
                 await self.taps[number](drops, events)
             case (2, _, target), (Reference() as reference, result) if (
-                target == self._me and reference in self._calls
+                target == self._own_pid and reference in self._calls
             ):
-                done, answer = self._calls[reference]
-                answer.append(result)
+                done, response = self._calls[reference]
+                response.append(result)
                 done.set()
             case (21, _, target, Reference() as reference, reason), None if (
-                target == self._me and reference in self._monitors
+                target == self._own_pid and reference in self._monitors
             ):
                 self._monitors.pop(reference)(reason)
-            case (19, _, target, _), None if target == self._me:
-                pass  # a relay waits for the end of this connection
+            case (19, _, target, _), None if target == self._own_pid:
+                pass  # a relay monitors this side to detect a disconnect
             case _:
                 self.ignored["unexpected"] += 1
                 reply = no_process(operation)
@@ -220,65 +222,67 @@ async def open_link(
     """Connect to a node.
 
     Args:
-        node: Its name, as `shop@127.0.0.1`.
-        cookie: The cookie of its cluster.
-        port: The node's port; EPMD is asked if None.
-        epmd_port: EPMD's port; the variable ERL_EPMD_PORT or 4369 if None.
-        tls: How to check the node's certificate, and which to show it.
+        node: The node name, such as `shop@127.0.0.1`.
+        cookie: The cluster's cookie.
+        port: The node's distribution port. By default, it is looked up in EPMD.
+        epmd_port: EPMD's port. Defaults to the environment variable ERL_EPMD_PORT, then to 4369.
+        tls: An SSL context with the trusted CA and the client certificate.
 
     Raises:
-        UnreachableError: Nothing answers, or EPMD knows no such node.
-        RefusedError: The node refuses this cookie or certificate.
+        UnreachableError: The node is unreachable or not registered with EPMD.
+        RefusedError: The node rejected the cookie or the certificate.
     """
     name, _, host = node.partition("@")
     if port is None:
-        port = await _find(name, host, epmd_port or _usual_epmd_port())
+        port = await _look_up_port(name, host, epmd_port or _default_epmd_port())
     try:
-        stream = await _connected(host, port, tls)
+        stream = await _open_stream(host, port, tls)
     except ssl.SSLError as error:
-        raise _no_tls(node, error) from None
+        raise _tls_error(node, error) from None
     except (anyio.BrokenResourceError, anyio.EndOfStream):
         raise UnreachableError(
-            f"{node} closed the connection during the TLS handshake: is it starting or ending? Else"
-            " look at its own certificate"
+            f"{node} closed the connection during the TLS handshake: if it is not starting or "
+            "shutting down, check its certificate"
         ) from None
     except OSError as error:
-        raise UnreachableError(f"cannot connect to {node} at port {port}: {_why(error)}") from None
+        raise UnreachableError(
+            f"cannot connect to {node} at port {port}: {_describe_error(error)}"
+        ) from None
     keep_from_children(
         stream,
         lambda it: [it.extra(SocketAttribute.raw_socket).fileno()],  # noqa: S610 - no query
     )
-    begun = time.monotonic()
+    started = time.monotonic()
     packets: list[bytes] = []
     try:
-        identity, rest = await _shake(stream, cookie, 2 if tls is None else 4, packets)
+        identity, rest = await _perform_handshake(stream, cookie, 2 if tls is None else 4, packets)
         frames = FrameReader(FRAME_LIMIT)
         if identity.peer != node:
             raise RefusedError(
-                f"the node at {host}:{port} is {identity.peer}, not {node}; use the name it has"
+                f"the node at {host}:{port} is {identity.peer}, not {node}; use its actual name"
             )
         return Link(stream, identity, frames, rest)
     except BaseException as error:
         await anyio.aclose_forcefully(stream)
         if isinstance(error, BeamError):
             raise
-        # Since TLS 1.3 a node refuses a certificate after the connection is there.
+        # With TLS 1.3, the node rejects a client certificate only after the TLS handshake.
         for cause in (error, error.__cause__):
             if isinstance(cause, ssl.SSLError):
-                raise _no_tls(node, cause) from None
+                raise _tls_error(node, cause) from None
         if isinstance(error, anyio.EndOfStream | anyio.BrokenResourceError | OSError):
-            if len(packets) == _UNTIL_COOKIE:
-                question = "is the cookie the node's own?"
+            if len(packets) == _PACKETS_BEFORE_COOKIE_CHECK:
+                hint = "is the cookie correct?"
             else:
-                question = "does it need TLS, or is another program at its port?"
-            if time.monotonic() - begun > _SLOW:
-                question = f"is it or this machine overloaded? If not, {question}"
-            raise RefusedError(f"{node} closed the connection: {question}") from None
+                hint = "does it require TLS, or is another service listening on that port?"
+            if time.monotonic() - started > _SLOW_HANDSHAKE_S:
+                hint = f"is it or this machine overloaded? If not, {hint}"
+            raise RefusedError(f"{node} closed the connection: {hint}") from None
         raise
 
 
-async def _connected(host: str, port: int, tls: ssl.SSLContext | None = None) -> ByteStream:
-    """Connect to the first address of a host that answers."""
+async def _open_stream(host: str, port: int, tls: ssl.SSLContext | None = None) -> ByteStream:
+    """Try each of the host's addresses in turn, and return the first successful connection."""
     failure = OSError(f"{host} has no address")
     for *_, found in await addresses(host, port):
         try:
@@ -294,46 +298,47 @@ async def _connected(host: str, port: int, tls: ssl.SSLContext | None = None) ->
     raise failure
 
 
-def _no_tls(node: str, error: ssl.SSLError) -> RefusedError:
-    return RefusedError(f"no TLS connection to {node}: {why_no_tls(error)}")
+def _tls_error(node: str, error: ssl.SSLError) -> RefusedError:
+    return RefusedError(f"TLS connection to {node} failed: {why_no_tls(error)}")
 
 
-def _usual_epmd_port() -> int:
+def _default_epmd_port() -> int:
     given = os.environ.get("ERL_EPMD_PORT", str(EPMD_PORT))
     if not given.isdecimal() or not 0 < int(given) < 65536:
-        raise UnreachableError(f"ERL_EPMD_PORT is {given!r}; set it to the port of EPMD")
+        raise UnreachableError(f"invalid ERL_EPMD_PORT {given!r}: expected a port number")
     return int(given)
 
 
-async def _find(name: str, host: str, port: int) -> int:
-    """Ask EPMD for a node's port."""
+async def _look_up_port(name: str, host: str, port: int) -> int:
+    """Look up a node's distribution port in EPMD."""
     where = f"EPMD at {host}:{port}"
-    answer = b""
+    response = b""
     try:
-        async with await _connected(host, port) as stream:
+        async with await _open_stream(host, port) as stream:
             await stream.send(epmd_request(name))
             with suppress(anyio.EndOfStream):
-                while len(answer) < _EPMD_ANSWER:
-                    answer += await stream.receive()
+                while len(response) < _MAX_EPMD_RESPONSE_BYTES:
+                    response += await stream.receive()
     except OSError as error:
-        reason = _why(error)
+        reason = _describe_error(error)
         raise UnreachableError(
-            f"cannot ask {where} for the node {name}: {reason}; is the node running with a name?"
+            f"cannot query {where} for the node {name}: {reason}; is the node running with a name?"
         ) from None
     except anyio.BrokenResourceError:
         pass
-    found = node_port(answer)
+    found = node_port(response)
     if found is None:
-        raise UnreachableError(f"{where} knows no node {name!r}; `epmd -names` lists those it does")
+        raise UnreachableError(f"{where} has no node {name!r}; run `epmd -names` to list its nodes")
     return found
 
 
-async def _shake(
+async def _perform_handshake(
     stream: ByteStream, cookie: Cookie, width: int, packets: list[bytes]
 ) -> tuple[NodeIdentity, bytes]:
-    """Do the handshake, whose packets have a length of so many bytes in front.
+    """Perform the handshake, and return the identity and any bytes received after it.
 
-    Those that came are in `packets`, also when it fails.
+    Each packet has a length prefix of `width` bytes. Received packets are appended to `packets`, so
+    that the caller can tell at which step a handshake failed.
     """
     steps = handshake(socket.gethostname(), cookie, secrets.randbits(32))
     buffer = b""
@@ -343,19 +348,21 @@ async def _shake(
             if packet:
                 await stream.send(len(packet).to_bytes(width) + packet)
             while len(buffer) < width or len(buffer) < width + int.from_bytes(buffer[:width]):
-                if len(buffer) > _HANDSHAKE:
-                    raise UnreachableError(f"the node's handshake has more than {_HANDSHAKE} bytes")
+                if len(buffer) > _MAX_HANDSHAKE_BYTES:
+                    raise UnreachableError(
+                        f"the node's handshake exceeds {_MAX_HANDSHAKE_BYTES} bytes"
+                    )
                 buffer += await stream.receive()
             end = width + int.from_bytes(buffer[:width])
-            came, buffer = buffer[width:end], buffer[end:]
-            packets.append(came)
-            packet = steps.send(came)
+            received, buffer = buffer[width:end], buffer[end:]
+            packets.append(received)
+            packet = steps.send(received)
     except StopIteration as finished:
         return finished.value, buffer
 
 
-def _why(error: OSError) -> str:
-    """The reason in words: anyio wraps what several addresses have said."""
+def _describe_error(error: OSError) -> str:
+    """Describe a connection error, unwrapping the exception group that anyio chains to it."""
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]
