@@ -263,14 +263,14 @@ class TestSpans:
 
             assert indents(output) == [(0, "a.start")]
 
-    def test_that_never_end_here_indent_only_so_far(
+    def test_unended_spans_indent_up_to_a_limit(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
         for number in range(200):
             telemetry.execute("a.start", {}, {"telemetry_span_context": number})
         assert max(indents(output)) == (8, "a.start")
 
-    def test_that_are_begun_twice_or_ended_unbegun_are_no_trouble(
+    def test_duplicate_starts_and_unmatched_ends_are_tolerated(
         self, telemetry: Telemetry, output: io.StringIO
     ) -> None:
         same = {"telemetry_span_context": "same"}
@@ -382,19 +382,19 @@ class TestTheOutput:
             ({"colour": True}, ValueError, "unknown option 'colour'; did you mean 'color'"),
         ],
     )
-    def test_that_would_stay_silent_is_refused_when_it_is_attached(
+    def test_invalid_options_are_rejected_at_attach(
         self, telemetry: Telemetry, config: dict[str, Any], error: type[Exception], message: str
     ) -> None:
         with pytest.raises(error, match=message):
             telemetry.attach("console", "a.b", console_line, config)
 
-    def test_that_knows_few_characters_gets_escapes(self) -> None:
+    def test_unencodable_characters_are_escaped(self) -> None:
         raw = io.BytesIO()
         output = io.TextIOWrapper(raw, encoding="ascii", write_through=True)
         Console(output)("a.b", {"duration": 1500}, {"name": "größe"})
         assert raw.getvalue().endswith(b"duration=1.50 \\xb5s  name=gr\\xf6\\xdfe\n")
 
-    def test_that_is_closed_or_broken_or_absent_is_no_trouble(
+    def test_closed_broken_or_missing_output_does_not_raise(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         class Broken(io.StringIO):

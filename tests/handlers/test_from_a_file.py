@@ -95,7 +95,7 @@ def test_a_handler_of_the_application_may_check_too(
         assert attached.handler_ids == ("first",)
 
 
-def test_what_is_lacking_at_present_is_known_before_and_logged_when_attached(
+def test_temporary_problem_is_detected_early_and_logged_at_attach(
     file: Path, telemetry: Telemetry, own: ModuleType, caplog: pytest.LogCaptureFixture
 ) -> None:
     file.write_text(FILE.format(handler="own_handlers:handler", config="away"))

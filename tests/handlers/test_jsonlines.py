@@ -121,7 +121,7 @@ class TestALine:
         assert placed["metadata"] == {"order_id": "x"}
         assert other["metadata"].keys() == {"card"}
 
-    def test_that_would_be_too_long_is_written_with_less_detail(self, path: Path) -> None:
+    def test_oversize_line_is_written_with_less_detail(self, path: Path) -> None:
         with JsonLines(path, max_line=1000) as lines:
             lines("a.b", {"n": 1}, {"long": "x" * 5000, "many": list(range(1000))})
         ((record),) = read(path)
@@ -130,7 +130,7 @@ class TestALine:
         assert record["metadata"]["many"][-1] == "… 992 more"
         assert path.stat().st_size <= 1000
 
-    def test_that_is_still_too_long_is_dropped(
+    def test_line_that_stays_oversize_is_dropped(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]]
     ) -> None:
         with JsonLines(path, max_line=256, telemetry=telemetry) as lines:
@@ -146,7 +146,7 @@ class TestALine:
         assert [record["event"] for record in read(path)] == ["\\ud800"]
 
     @pytest.mark.parametrize("event", [["a", "b"], 17, None])
-    def test_that_cannot_be_made_is_dropped(
+    def test_unencodable_line_is_dropped(
         self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], event: Any
     ) -> None:
         with JsonLines(path, telemetry=telemetry) as lines:
@@ -212,9 +212,7 @@ class TestTheFile:
                 emit(lines, number)
         assert numbers(path) == [0, 1, 2]
 
-    def test_that_somebody_left_in_the_middle_of_a_line_goes_on_with_the_next(
-        self, path: Path
-    ) -> None:
+    def test_partial_last_line_is_terminated_before_the_next(self, path: Path) -> None:
         path.write_text('{"torn')
         with JsonLines(path) as lines:
             emit(lines, 1, 2)
@@ -222,7 +220,7 @@ class TestTheFile:
         assert first == '{"torn'
         assert [json.loads(line)["measurements"]["n"] for line in rest] == [1, 2]
 
-    def test_that_somebody_moved_or_removed_is_made_again(self, path: Path) -> None:
+    def test_moved_or_removed_file_is_recreated(self, path: Path) -> None:
         with JsonLines(path) as lines:
             emit(lines, 1)
             path.rename(path.with_suffix(".old"))
@@ -242,7 +240,7 @@ class TestTheFile:
         assert kept == list(range(100))[-len(kept) :]
         assert len(kept) > 15
 
-    def test_that_another_program_reads_keeps_its_lines_when_it_is_full(self, path: Path) -> None:
+    def test_full_file_with_an_external_reader_keeps_its_lines(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=1000, backups=20) as lines:
             emit(lines, 0)
             with path.open():  # Windows renames no file that Python has opened so
@@ -256,7 +254,7 @@ class TestTheFile:
         assert path.stat().st_size <= 300
         assert numbers(path)[-1] == 9
 
-    def test_that_another_process_is_rotating_is_left_to_it(self, path: Path) -> None:
+    def test_concurrent_rotation_is_left_to_the_other_process(self, path: Path) -> None:
         with JsonLines(path, max_line=256, max_bytes=256) as lines:
             emit(lines, 1)
             with path.open() as others:
@@ -266,7 +264,7 @@ class TestTheFile:
             emit(lines, 4, 5, 6)
         assert path.with_name("events.jsonl.1").exists()
 
-    def test_that_another_process_has_just_rotated_is_not_rotated_again(
+    def test_concurrent_rotation_is_not_repeated(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         rotated = path.with_name("rotated")
@@ -281,9 +279,7 @@ class TestTheFile:
         assert numbers(rotated) + numbers(path) == [1, 2, 3]
         assert not path.with_name("events.jsonl.1").exists()
 
-    def test_whose_descriptor_somebody_closed_is_opened_again(
-        self, path: Path, tmp_path: Path
-    ) -> None:
+    def test_externally_closed_descriptor_is_reopened(self, path: Path, tmp_path: Path) -> None:
         with JsonLines(path) as lines:
             emit(lines, 1)
             assert lines._file.descriptor is not None
@@ -493,7 +489,7 @@ class TestSharing:
         lines.close()
         assert drops == [(1, "write_failed")]
 
-    def test_what_is_emitted_while_a_line_is_being_written_follows_it(
+    def test_reentrant_event_is_written_after_the_current_line(
         self, path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         # A signal handler that emits, called in the middle of a write.
@@ -538,7 +534,11 @@ class TestFromAConfiguration:
         ("options", "error", "message"),
         [
             ({"max_line": 255}, ValueError, "max_line must be at least 256, got 255"),
-            ({"max_line": 1000, "max_bytes": 999}, ValueError, "max_bytes must be at least 1000, got 999"),
+            (
+                {"max_line": 1000, "max_bytes": 999},
+                ValueError,
+                "max_bytes must be at least 1000, got 999",
+            ),
             ({"backups": -1}, ValueError, "backups must be at least 0, got -1"),
             ({"backups": 1.5}, TypeError, "backups must be an integer, got 1.5"),
             ({"max_line": True}, TypeError, "max_line must be an integer, got True"),

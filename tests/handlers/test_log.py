@@ -176,9 +176,7 @@ def test_the_level_is_the_given_one_or_the_declared_severity(
     assert [record.levelno for record in caplog.records] == [level]
 
 
-def test_what_the_catalog_calls_sensitive_is_left_out(
-    shop: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_sensitive_fields_are_omitted(shop: Path, caplog: pytest.LogCaptureFixture) -> None:
     handler = LogLine(catalog=shop)
     handler("shop.order.placed", {"count": 1, "margin": 0.5}, {"order_id": "x", "card": "4111"})
     (record,) = caplog.records

@@ -82,7 +82,7 @@ with heliograph.bind(tenant="acme", region="north"):
 
 
 @pytest.mark.medium
-def test_one_request_has_its_fields_everywhere(tmp_path: Path) -> None:
+def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP)
     with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
         done = subprocess.run(

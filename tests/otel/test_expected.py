@@ -45,7 +45,7 @@ def find(telemetry: Telemetry, failure: BaseException) -> None:
         raise failure
 
 
-def test_what_the_catalog_expects_is_no_failure_at_the_collector(
+def test_expected_exception_is_not_exported_as_a_failure(
     telemetry: Telemetry, export: Callable[..., FarSide]
 ) -> None:
     class GoneError(NotFoundError):

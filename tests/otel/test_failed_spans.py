@@ -14,7 +14,7 @@ BAKE = "bakery.bake"
 
 @pytest.mark.parametrize("failure", [LookupError, KeyboardInterrupt, asyncio.CancelledError])
 @pytest.mark.parametrize("touched", [False, True])
-def test_what_was_said_before_a_failure_is_exported_with_it(
+def test_fields_set_before_a_failure_are_exported(
     opener: Opener, failure: type[BaseException], touched: bool
 ) -> None:
     kitchen = opener()

@@ -19,7 +19,7 @@ def only(kitchen: Kitchen) -> Any:
     return record
 
 
-def test_it_has_the_events_name_severity_scope_and_resource(kitchen: Kitchen) -> None:
+def test_log_record_has_event_name_severity_scope_and_resource(kitchen: Kitchen) -> None:
     kitchen.telemetry.execute("bakery.door.opened", {"count": 2}, {"oven": "left"})
 
     readable = only(kitchen)
@@ -37,13 +37,13 @@ def test_it_has_the_events_name_severity_scope_and_resource(kitchen: Kitchen) ->
     assert readable.resource.attributes["service.name"] == "bakery"
 
 
-def test_it_has_the_events_own_time_where_that_carries_one(kitchen: Kitchen) -> None:
+def test_log_record_uses_the_event_timestamp_if_present(kitchen: Kitchen) -> None:
     kitchen.telemetry.execute("bakery.door.opened", {"count": 1, "system_time": 123_456})
 
     assert only(kitchen).log_record.timestamp == 123_456
 
 
-def test_it_has_the_trace_context_of_the_place(kitchen: Kitchen) -> None:
+def test_log_record_has_the_current_trace_context(kitchen: Kitchen) -> None:
     with kitchen.telemetry.span("bakery.knead"):
         inside = trace.get_current_span().get_span_context()
         kitchen.telemetry.execute("bakery.door.opened", {"count": 1})
@@ -54,7 +54,7 @@ def test_it_has_the_trace_context_of_the_place(kitchen: Kitchen) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:Log record attributes were dropped")
-def test_it_has_as_many_attributes_as_the_limits_allow(opener: Opener, path: str) -> None:
+def test_log_record_respects_the_attribute_limit(opener: Opener, path: str) -> None:
     kitchen = opener(Choices(log_limits=LogRecordLimits(max_log_record_attributes=2)))
     event = ("bakery.door.opened", {"count": 1}, {"oven": "left", "order": "A-17"})
     kitchen.telemetry.execute(*event)
@@ -66,7 +66,7 @@ def test_it_has_as_many_attributes_as_the_limits_allow(opener: Opener, path: str
     assert readable.dropped_attributes == 1
 
 
-def test_what_is_too_frequent_for_a_log_is_none(kitchen: Kitchen) -> None:
+def test_event_with_log_disabled_is_not_logged(kitchen: Kitchen) -> None:
     kitchen.telemetry.execute("bakery.tick", {"count": 1})
 
     assert not kitchen.records()
@@ -130,7 +130,7 @@ def test_an_endless_message_and_stacktrace_are_cut_and_flagged(kitchen: Kitchen)
     assert attributes["heliograph.truncated"] == ("exception.message", "exception.stacktrace")
 
 
-def test_what_cannot_be_read_is_counted_and_never_raised(kitchen: Kitchen) -> None:
+def test_unreadable_events_are_counted_and_never_raise(kitchen: Kitchen) -> None:
     unreadable: Any = 17
     kitchen.telemetry.execute("bakery.burnt", {}, unreadable)
 
@@ -139,7 +139,7 @@ def test_what_cannot_be_read_is_counted_and_never_raised(kitchen: Kitchen) -> No
     assert len(kitchen.telemetry.list_handlers("bakery.burnt")) == 1
 
 
-def test_what_is_no_exception_and_no_stacktrace_is_left_out(kitchen: Kitchen) -> None:
+def test_invalid_exception_and_stacktrace_values_are_omitted(kitchen: Kitchen) -> None:
     kitchen.telemetry.execute("bakery.burnt", {}, {"reason": None, "stacktrace": "not frames"})
 
     assert not only(kitchen).log_record.attributes

@@ -205,7 +205,7 @@ def test_a_series_that_has_ended_is_observed_no_more(telemetry: Telemetry) -> No
     bridge.detach()
 
 
-def test_what_detached_bridges_leave_is_bounded(telemetry: Telemetry) -> None:
+def test_retained_totals_of_detached_bridges_are_bounded(telemetry: Telemetry) -> None:
     few = metrics.counter("shop.orders", event=EVENT, tags=["id"], cardinality_limit=2)
     given, reader = provider()
     bridge = MeterBridge([few], given, telemetry)
@@ -237,7 +237,7 @@ def test_two_bridges_onto_one_provider_add_up(
     assert caplog.records == []
 
 
-def test_one_bridge_onto_each_of_two_providers(telemetry: Telemetry) -> None:
+def test_separate_bridges_feed_separate_providers(telemetry: Telemetry) -> None:
     readers = []
     for _ in range(2):
         given, reader = provider()
@@ -315,7 +315,7 @@ def test_definitions_and_catalogs_are_taken() -> None:
     assert MeterBridge(iter(definitions), given).aggregate.definitions == (ORDERS,)
 
 
-def test_what_is_observed_has_the_exemplars_of_what_was_measured(telemetry: Telemetry) -> None:
+def test_observations_carry_the_exemplars_of_measurements(telemetry: Telemetry) -> None:
     reader = InMemoryMetricReader()
     bridge = MeterBridge([ORDERS, STOCK, OPEN], MeterProvider([reader]), telemetry)
     bridge.attach()

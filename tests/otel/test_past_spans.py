@@ -73,7 +73,7 @@ def test_without_an_end_it_takes_as_long_as_the_block(telemetry: Telemetry) -> N
     assert stop.measurements["duration"] == 2 * SECOND
 
 
-def test_it_may_fail_or_end_with_an_expected_exception(telemetry: Telemetry) -> None:
+def test_past_span_can_fail_or_end_with_an_expected_exception(telemetry: Telemetry) -> None:
     def run(failure: Exception) -> None:
         with telemetry.span("shop.import").expect(KeyError).at(START, START + 5):
             raise failure

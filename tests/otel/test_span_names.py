@@ -112,7 +112,7 @@ def test_the_check_names_fields_that_do_not_belong_there(name: str, problem: str
     assert [each.rule for each in found if problem in each.message] == ["span-name"] * bool(problem)
 
 
-def test_what_names_no_field_is_exported_as_it_stands(
+def test_span_name_without_a_field_is_exported_verbatim(
     telemetry: Telemetry, export: Callable[..., FarSide]
 ) -> None:
     text = SHOP.replace("{method} {route}", "{operation} {method}")

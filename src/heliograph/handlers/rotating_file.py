@@ -113,7 +113,7 @@ class RotatingFile:
             with suppress(OSError), open(self._target, "rb") as written:  # noqa: PTH123
                 # The previous writer may have been interrupted in the middle of a line.
                 written.seek(-1, os.SEEK_END)
-                self._torn = written.read(1) != b"\n"  # another process may write meanwhile
+                self._torn = written.read(1) != b"\n"  # another process may be writing
         return status
 
     def _is_same_file(self) -> bool:

@@ -123,9 +123,7 @@ def arguments(method: Any) -> list[tuple[str, Any, object]]:
 @pytest.mark.parametrize(
     ("make", "abstract"), [each[1:] for each in OBJECTS], ids=[each[0] for each in OBJECTS]
 )
-def test_each_method_takes_what_the_api_says_in_its_order_and_by_its_names(
-    make: Callable[[], Any], abstract: Any
-) -> None:
+def test_method_signatures_match_the_api(make: Callable[[], Any], abstract: Any) -> None:
     ours = make()
     assert isinstance(ours, abstract)
     public = [

@@ -122,7 +122,9 @@ def ours(sampler: Sampler) -> tuple[_Tracers, list[Any]]:
 
 @pytest.mark.parametrize("sampler", [DEFAULT_ON, ALWAYS_ON, ALWAYS_OFF])
 @pytest.mark.parametrize("work", [plain, everything, linked, failing, many])
-def test_they_export_what_the_sdk_does(work: Callable[[Tracer], None], sampler: Sampler) -> None:
+def test_api_spans_export_the_same_data_as_sdk_spans(
+    work: Callable[[Tracer], None], sampler: Sampler
+) -> None:
     if sampler is ALWAYS_OFF and work is everything:
         return  # what it checks is not there
     exporter = InMemorySpanExporter()
@@ -190,7 +192,7 @@ def test_a_span_is_as_long_as_it_took_when_the_clock_is_set(by: int) -> None:
     assert taken[0].end_time - taken[0].start_time == 2 * 10**9
 
 
-def test_they_are_spans_of_the_sdk_to_libraries_that_ask() -> None:
+def test_api_spans_are_instances_of_the_sdk_span() -> None:
     provider, _ = ours(ALWAYS_ON)
     span = provider.get_tracer("orchard").start_span("press apples")
     assert isinstance(span, Span)

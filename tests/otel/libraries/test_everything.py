@@ -19,7 +19,7 @@ from tests.ports import free_port
 
 
 @pytest.mark.thorough
-def test_one_line_exports_all_of_a_service_in_one_trace(tmp_path: Path) -> None:
+def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Path) -> None:
     port = free_port()
     with (
         FarSide() as far,
@@ -152,7 +152,7 @@ os._exit(0)
 
 
 @pytest.mark.thorough
-def test_what_a_provider_has_flushed_outlives_the_process(tmp_path: Path) -> None:
+def test_flushed_data_survives_the_process(tmp_path: Path) -> None:
     with http_receiver() as receiver:
         run(KILLED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
         assert "boxes" in {each.name for each in receiver.taken("metrics")}
@@ -461,7 +461,7 @@ for _ in range(2):
 
 
 @pytest.mark.thorough
-def test_what_prometheus_reads_is_exported_whole(tmp_path: Path) -> None:
+def test_prometheus_scrape_does_not_consume_exported_data(tmp_path: Path) -> None:
     with http_receiver() as receiver:
         said = run(SCRAPED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
         exported = {each.name: each for each in receiver.taken("metrics")}

@@ -54,7 +54,9 @@ class ByItself(Kept):
         return False
 
 
-def test_what_no_handler_takes_stays_in_the_process(taken: list[Any], log: logging.Logger) -> None:
+def test_records_rejected_by_all_handlers_are_not_exported(
+    taken: list[Any], log: logging.Logger
+) -> None:
     log.addHandler(Kept(logging.WARNING))
     log.addHandler(logging.NullHandler())
     log.debug("Content: %s", {"code": "login('ada', 'opensesame')"})

@@ -294,7 +294,7 @@ def test_quantiles_are_named_and_make_no_series(register, exported, caplog):
     assert "quantiles of pauses: only counts" in caplog.text
 
 
-def test_what_is_no_family_costs_only_itself(register, exported, caplog):
+def test_invalid_family_does_not_affect_other_metrics(register, exported, caplog):
     odd = CounterMetricFamily("odd", "Odd")
     odd.add_sample("odd_total", None, 1)
     register(Saying()).families = [None, odd, CounterMetricFamily("paid", "Paid", 5)]

@@ -256,7 +256,7 @@ class Odd(Decimal):
 
 
 @pytest.mark.parametrize("shared", [False, True])
-def test_whatever_python_takes_for_a_number_counts(
+def test_numeric_types_are_all_accepted(
     shared: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     service = Service(tmp_path if shared else None)
@@ -333,7 +333,7 @@ def test_a_total_is_not_added_again_after_its_callback_has_failed(
     assert found == [30, 30, 30, 32]
 
 
-def test_what_is_not_observed_any_more_is_gone(
+def test_series_that_are_no_longer_observed_disappear(
     tmp_path: Path, observed: dict[str, float], callback: Any
 ) -> None:
     gauges, sums = Service(tmp_path / "gauges"), Service(tmp_path / "sums")
@@ -358,7 +358,7 @@ def test_totals_of_the_machine_are_not_added_up(
     assert service.aggregate.collect() == ()
 
 
-def test_one_name_for_two_things_is_reported_and_nothing_is_lost(
+def test_name_conflict_is_reported_without_data_loss(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     service = Service(tmp_path)
@@ -369,7 +369,7 @@ def test_one_name_for_two_things_is_reported_and_nothing_is_lost(
         assert caplog.text == ""
         meter.create_up_down_counter("shop.orders").add(5)
 
-    assert "Each worker exports it alone, and /metrics does not show it" in caplog.text
+    assert "Each worker exports it separately, and /metrics omits it" in caplog.text
     assert sorted(points[0]["value"] for *_, points in service.said()) == [2, 5]
 
 
@@ -415,7 +415,7 @@ def test_a_child_does_not_count_what_it_inherits(
     assert values(service) == {"a": 100 + 3 * 5, "b": 100 + 3 * 1}
 
 
-def test_what_several_callbacks_say_of_one_series_is_added_up(tmp_path: Path) -> None:
+def test_observations_of_the_same_series_are_summed(tmp_path: Path) -> None:
     alone, shared = Service(None), Service(tmp_path)
     for service in (alone, shared):
         callbacks = [lambda _: [Observation(2)], lambda _: [Observation(3)]]

@@ -142,7 +142,7 @@ def test_taken_again_is_what_is_another_object(
     assert same(found, reference(changed))
 
 
-def test_what_cannot_be_told_is_left_out() -> None:
+def test_unconvertible_values_are_omitted() -> None:
     found: dict[str, Any] = {}
     STOP.take(found, {"loaves": "3"}, {"hot": 1, "share": math.nan, "heat": "220", "steps": 5})
 
@@ -156,7 +156,7 @@ def test_a_set_has_the_same_order_in_each_process() -> None:
     assert [value for value in found.values() if type(value) is tuple] == [("e", "r", "y")]
 
 
-def test_what_must_be_there_and_is_not_costs_nothing_else() -> None:
+def test_missing_required_field_does_not_affect_other_attributes() -> None:
     start = Extractor(SPEC.start, ATTRIBUTES, LIMITS)
     found: dict[str, Any] = {}
     start.take(found, {}, {"order": "A-17"})

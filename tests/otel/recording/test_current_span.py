@@ -17,7 +17,7 @@ from heliograph.otel_context import SafeContext
 A, B = Context({"is": "a"}), Context({"is": "b"})
 
 
-def test_what_was_attached_is_current_until_it_is_given_back():
+def test_attached_context_is_current_until_detached():
     context = SafeContext()
     assert context.get_current() == {}
     first = context.attach(A)
@@ -33,7 +33,7 @@ def test_what_was_attached_is_current_until_it_is_given_back():
 
 
 @pytest.mark.parametrize("under", [None, A])
-def test_what_is_given_back_elsewhere_is_over_everywhere(under):
+def test_context_detached_elsewhere_ends_everywhere(under):
     context = SafeContext()
     if under is not None:
         context.attach(under)
@@ -57,7 +57,7 @@ def test_a_copy_keeps_what_was_current_when_it_was_made():
     assert background.run(context.get_current) is A
 
 
-def test_it_answers_by_the_names_of_a_context_variable():
+def test_safe_context_has_the_interface_of_a_context_variable():
     """OpenTelemetry's own code reaches it by a token's `var`."""
     context = SafeContext()
     token = context.set(A)

@@ -107,7 +107,7 @@ def test_metrics() -> None:
     assert found["level"].gauge.data_points[0].as_double == -float(GREAT)
 
 
-def test_nothing_ends_before_it_begins() -> None:
+def test_data_points_never_end_before_they_start() -> None:
     exporter = InMemorySpanExporter()
     provider = TracerProvider(shutdown_on_exit=False)
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -127,7 +127,7 @@ def test_nothing_ends_before_it_begins() -> None:
     assert (point.start_time_unix_nano, point.time_unix_nano) == (5, 5)
 
 
-def test_what_nothing_can_encode_is_said() -> None:
+def test_unencodable_data_is_reported() -> None:
     answer = encode("logs", [ReadableLogRecord(LogRecord(timestamp=-1), None)])  # type: ignore[arg-type]
     assert not isinstance(answer, bytes)
     assert answer.code == "unencodable"

@@ -89,7 +89,7 @@ def test_slow_traces_are_kept():
     assert found == []
 
 
-def test_what_is_held_has_a_limit_and_an_end(monkeypatch):
+def test_span_buffer_is_bounded_and_released_at_shutdown(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
     with bridged(tail_sampling=TailSampling(rest=1)) as (telemetry, found):
@@ -108,7 +108,7 @@ def test_what_is_held_has_a_limit_and_an_end(monkeypatch):
     assert {span.name for span in found} == {"bake bread", "bakery.knead"}
 
 
-def test_what_fails_after_its_request_has_ended_brings_the_whole_trace():
+def test_failure_after_the_request_exports_the_whole_trace():
     def request(telemetry, *, fails):
         with telemetry.span("bakery.bake"):
             task = contextvars.copy_context()
@@ -126,7 +126,7 @@ def test_what_fails_after_its_request_has_ended_brings_the_whole_trace():
     assert sorted(span.trace_state for span in found) == [""] * 3 + ["ot=th:0"] * 4
 
 
-def test_what_was_not_chosen_is_forgotten_first(monkeypatch):
+def test_unsampled_traces_are_evicted_first(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     rule = TailSampling(rest=0)
     with bridged(tail_sampling=rule) as (telemetry, found), telemetry.span("bakery.bake"):
@@ -137,7 +137,7 @@ def test_what_was_not_chosen_is_forgotten_first(monkeypatch):
     assert len({span.trace_id for span in found}) == 1
 
 
-def test_it_chooses_its_share_behind_a_sampler_that_says_nothing():
+def test_sampling_rate_holds_behind_a_sampler_without_threshold():
     sampler = ParentBasedTraceIdRatio(0.1)
     rule = TailSampling(rest=0.5)
     with bridged(tail_sampling=rule, sampler=sampler) as (telemetry, found):
@@ -203,7 +203,7 @@ def test_the_next_service_chooses_the_same_traces():
     assert {span.trace_state for span in second} == {"ot=th:c"}
 
 
-def test_each_kind_of_sampler_says_what_it_can():
+def test_threshold_is_reported_where_the_sampler_allows():
     parent = SpanContext(1, 1, True, TraceFlags(1), TraceState([("ot", "th:4")]))
     nothing = SpanContext(0, 0, False)
 

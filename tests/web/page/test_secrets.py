@@ -47,7 +47,7 @@ def test_names_that_only_look_like_it(name: str) -> None:
     assert Secrets().without({name: 5}) == {name: 5}
 
 
-def test_what_the_catalog_calls_sensitive() -> None:
+def test_sensitive_attributes_come_from_the_catalog() -> None:
     names = sensitive_attributes(Catalog([load_text(CATALOG, "shop.yaml")]))
     assert Secrets(names).without({"shop.card": "4111", "shop.order": 7}) == {"shop.order": 7}
 
@@ -70,7 +70,7 @@ def test_texts_that_say_secrets(text: str, kept: str) -> None:
     assert Secrets().without({"url.full": text}) == {"url.full": kept}
 
 
-def test_nothing_secret_is_in_the_file(tmp_path: Path) -> None:
+def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
     """Wherever a span, a log record or a metric says it."""
     secret = "hunter2"
     said = f"password={secret}"

@@ -279,8 +279,8 @@ class SharedInstruments:
             except DefinitionError:  # leave the instrument to the SDK
                 if self._aggregate.workers is not None:
                     _log.warning(
-                        "%s of %s is the name of another metric as well. Each worker exports it "
-                        "alone, and /metrics does not show it. Rename one of them.",
+                        "%s of %s has the same name as another metric. Each worker exports it "
+                        "separately, and /metrics omits it. Rename one of them.",
                         definition.name,
                         definition.scope.name,
                     )
