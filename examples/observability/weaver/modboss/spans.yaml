@@ -34,22 +34,22 @@ spans:
     requirement_level: recommended
   - ref: modboss.batch.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.attempt.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.object.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.address.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.gap.address.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.gap.largest
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: error.type
     requirement_level:
       conditionally_required: If the operation failed.
@@ -58,7 +58,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: modboss.write
   kind: client
   name:
@@ -92,13 +92,13 @@ spans:
     requirement_level: recommended
   - ref: modboss.batch.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.attempt.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.object.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: error.type
     requirement_level:
       conditionally_required: If the operation failed.
@@ -107,7 +107,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: modboss.read_callback
   kind: client
   name:
@@ -160,10 +160,10 @@ spans:
     sampling_relevant: true
   - ref: modboss.gap.address.count
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: modboss.gap.largest
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: error.type
     requirement_level:
       conditionally_required: If the operation failed.
@@ -174,7 +174,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: modboss.write_callback
   kind: client
   name:
@@ -235,7 +235,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: modboss.serve
   kind: server
   name:
@@ -288,4 +288,4 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.

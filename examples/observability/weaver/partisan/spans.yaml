@@ -31,7 +31,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.message.process
   kind: consumer
   name:
@@ -56,7 +56,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.rpc.call
   kind: client
   name:
@@ -84,7 +84,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.rpc.serve
   kind: server
   name:
@@ -113,7 +113,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.discovery.attempt
   kind: client
   name:
@@ -136,7 +136,7 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.discovery.contact
   kind: client
   name:
@@ -157,7 +157,7 @@ spans:
     requirement_level: recommended
   - ref: partisan.discovery.joined
     requirement_level:
-      conditionally_required: If the operation ran to its end.
+      conditionally_required: If the operation completed without raising.
   - ref: error.type
     requirement_level:
       conditionally_required: If the operation failed.
@@ -166,4 +166,4 @@ spans:
       conditionally_required: If a value was longer than its limit.
   - ref: heliograph.orphan
     requirement_level:
-      conditionally_required: If the operation's end never came.
+      conditionally_required: If the span's end event never arrived.
