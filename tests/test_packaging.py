@@ -34,6 +34,7 @@ EXTRAS = {
     "cluster",
     "dns",
     "gateway",
+    "instruments",  # older versions of `opentelemetry-instrument` abort without it
     "modbus",
     "mqtt",
     "otel",

@@ -128,11 +128,11 @@ def test_a_span_has_the_attributes_of_all_its_events(everything: Document) -> No
     }
     conditions = {each.name: each.condition for each in attributes if each.condition}
     assert conditions == {
-        "all.number": "If the operation ran to its end.",
+        "all.number": "If the operation completed without raising.",
         "error.type": "If the operation failed.",
         "all.clash": "If the operation raised.",
         "heliograph.truncated": "If a value was longer than its limit.",
-        "heliograph.orphan": "If the operation's end never came.",
+        "heliograph.orphan": "If the span's end event never arrived.",
     }
     assert {each.name for each in attributes if each.at_start} == {
         "all.text",

@@ -92,14 +92,14 @@ Client().get("/reset/17/hunter2?password=hunter2&n=1")
 """
 
 
-def exported(program, directory):
-    """Run a program, and return the spans and the log records that it exports, as text."""
+def exported(program, directory, signals=("traces", "logs")):
+    """Run a program, and return what it exports for each signal, as text."""
     (directory / "generated.py").write_text(standalone.render(load_text(CATALOG)))
     environment = {name: value for name, value in os.environ.items() if "OTEL" not in name}
     with http_receiver() as receiver:
         environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{receiver.port}"
         subprocess.run([sys.executable, "-c", program], cwd=directory, env=environment, check=True)
-        return str(receiver.taken("traces")), str(receiver.taken("logs"))
+        return [str(receiver.taken(signal)) for signal in signals]
 
 
 @pytest.mark.parametrize("setup", [SDK, CONFIGURE, INSTRUMENT], ids=["sdk", "own", "instrument"])
@@ -114,6 +114,14 @@ def test_urls_of_instrumented_frameworks_are_redacted(program, tmp_path):
     spans, _ = exported(program, tmp_path)
     assert "/reset/17/***?password=***&n=1" in spans
     assert "hunter2" not in spans
+
+
+def test_django_metrics_omit_the_url_of_a_request_without_a_route(tmp_path):
+    request = 'Client().get("/missing/hunter2", REQUEST_URI="/missing/hunter2?token=hunter2")'
+    (metrics,) = exported(DJANGO + request, tmp_path, ["metrics"])
+    assert "reset/<user>/<token>" in metrics
+    assert "int_value: 404" in metrics
+    assert "hunter2" not in metrics
 
 
 @pytest.mark.parametrize("setup", [CONFIGURE, INSTRUMENT], ids=["own", "instrument"])

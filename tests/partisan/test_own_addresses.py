@@ -44,7 +44,7 @@ def test_an_unknown_host_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr("heliograph.partisan.addresses.addresses", unknown)
 
-    with pytest.raises(ListenError, match="cannot advertise orders:1: this machine knows no such"):
+    with pytest.raises(ListenError, match="cannot advertise orders:1: unknown host"):
         told("orders:1")
 
 

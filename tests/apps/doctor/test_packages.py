@@ -34,7 +34,8 @@ def test_packages_whose_versions_do_not_fit_are_found(monkeypatch: pytest.Monkey
 def test_all_extras_are_looked_at() -> None:
     found = {each.subject: each for each in extras()}
 
-    assert sorted(found) == sorted(metadata("heliograph").get_all("Provides-Extra") or ())
+    provided = set(metadata("heliograph").get_all("Provides-Extra") or ())
+    assert set(found) == provided - {"instruments"}
     assert found["catalog"] == Finding("extra", "catalog", "ok", "complete")
 
 

@@ -259,7 +259,7 @@ def test_a_span_says_when_its_attributes_are_there(everything: Document) -> None
         "sampling_relevant": True,
     }
     assert refs["all.number"]["requirement_level"] == {
-        "conditionally_required": "If the operation ran to its end."
+        "conditionally_required": "If the operation completed without raising."
     }
     assert "sampling_relevant" not in refs["all.number"]
 

@@ -264,7 +264,7 @@ def test_more_elements_than_a_receiver_counts_are_not_sent(run_asyncio: Run) -> 
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
-            with pytest.raises(EncodeError, match="more elements than the 4194304"):
+            with pytest.raises(EncodeError, match="exceeds the limit of 4194304"):
                 await a.send(b.name, "sink", [1] * 4_200_000, ack=True)
             many = [b"x" * 4_200_000, 1]
             await a.send(b.name, "sink", many, ack=True)

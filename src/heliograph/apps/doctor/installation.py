@@ -117,6 +117,7 @@ def _requirements() -> dict[str, list[str]]:
     """Extra -> the packages that it requires, by the installed metadata."""
     about = metadata(_NAME)
     known: dict[str, list[str]] = {extra: [] for extra in about.get_all("Provides-Extra") or ()}
+    known.pop("instruments", None)  # only exists for `opentelemetry-instrument`
     for line in about.get_all("Requires-Dist") or ():
         marker = line.partition(";")[2]
         wanted = _EXTRA.search(marker)

@@ -291,6 +291,8 @@ class SharedInstruments:
             record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
             if definition.name.startswith(METRICS):
                 record = without_own_pages(definition.name, record)
+                if definition.scope.name == "opentelemetry.instrumentation.django":
+                    record = _without_raw_target(record)
             setattr(instrument, method, record)
             return
         self._pollers.append(_ObservablePoller(instrument, self._aggregate, definition, record))
@@ -378,6 +380,21 @@ def _is_for_sdk(instrument: Any, workers: bool) -> bool:
             _HOST_NAMESPACES
         )
     return isinstance(instrument, _OBSERVABLES) or bool(instrument.instrumentation_scope.attributes)
+
+
+def _without_raw_target(record: Record) -> Record:
+    """Drop `http.target` from Django's metrics if it is a request's URL rather than a route.
+
+    If no view is reached, as with a 404 or an HTTPS redirect, the instrumentation reports the path
+    and query, whose secrets the open `/metrics` would publish. Routes have no leading slash.
+    """
+
+    def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
+        if attributes and str(attributes.get("http.target")).startswith("/"):
+            attributes = {key: value for key, value in attributes.items() if key != "http.target"}
+        record(amount, attributes, context)
+
+    return record_request
 
 
 def _record_to_both(record: Record, sdk: Record) -> Record:
