@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which mistakes are noticed in each profile, and whether a right one is doubted in a week.
 
-`python -m tests.modboss.plausibility.measure table` prints the table of
-docs/explanation/wrong-values.md, and `... week` the readings and doubts of each profile.
+`python -m tests.modboss.plausibility.measure table` prints how soon each mistake is detected,
+and `... week` prints the number of readings and warnings for each profile.
 `... broken` says what a gateway makes of a broken sensor.
 With `--unsaid W`, `kW` or `kWh`, the profiles have no units, and count as `plant.UNSAID` says.
 """

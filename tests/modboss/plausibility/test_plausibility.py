@@ -73,15 +73,23 @@ def test_a_right_device_file_without_units_is_not_doubted(
         assert week(found, schema, site, 15000) == (41, [])
 
 
+# Mistakes that a minute of readings can't reveal: only the energy counters have two words, no value
+# has two words, or the neighboring registers hold plausible values.
+NOT_DETECTED_IN_A_MINUTE = {
+    "deye/hybrid-3p-lv": {"words swapped", "address one too high"},
+    "solax/hybrid": {"address one too high"},
+    "victron/gx": {"words swapped", "address one too high"},
+    "victron/gx-grid-meter": {"words swapped"},
+}
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [each.name for each in profiles()])
-def test_mistakes_are_named_as_the_page_says(name: str, tmp_path: Path) -> None:
-    page = Path("docs/explanation/wrong-values.md").read_text("utf-8")
-    [row] = [line for line in page.splitlines() if line.startswith(f"| `{name}` |")]
-    cells = [each.split(" (")[0] for each in row.strip("| ").split(" | ")[1:]]
+def test_mistakes_are_detected_within_a_minute(name: str, tmp_path: Path) -> None:
     found = profile(name)
-    for mistake, said in zip(MISTAKES, cells, strict=True):
-        if said == "minute":
+    skipped = {"energy times 10", *NOT_DETECTED_IN_A_MINUTE.get(name, ())}
+    for mistake in MISTAKES:
+        if mistake not in skipped:
             changes = named(found, mistaken(found, mistake, tmp_path), HOURS[1], 60, 10)
             assert is_right(changes, mistake), (mistake, changes)
 

@@ -34,7 +34,7 @@ def sources(*names: str) -> str:
 
 
 def test_every_codec_is_there() -> None:
-    assert named("Codecs") - {"enum", "flags", "bit"} == set(codecs.NAMES)
+    assert named("Codecs") == set(codecs.NAMES)
 
 
 def test_type_checkers_know_the_values_of_every_codec() -> None:
@@ -45,20 +45,20 @@ def test_type_checkers_know_the_values_of_every_codec() -> None:
 
 def test_every_option_is_there() -> None:
     options = set(mapping_options.OPTIONS) - codecs.CODEC_OPTIONS
-    assert named("Mappings") | named("Values made of several") == options | {
+    assert named("Mappings") | named("Derived values") == options | {
         "name",
         "type",
         "address",
         "codec",
     }
-    assert named("Options of codecs") | {"enum", "flags", "bits", "bit"} == codecs.CODEC_OPTIONS
+    assert named("Codec options") | {"enum", "flags", "bits", "bit"} == codecs.CODEC_OPTIONS
 
 
 def test_every_fault_of_a_definition_is_there() -> None:
     text = sources("schemas/*.py")
     given = set(re.findall(r"""(?:\b_?fault|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
-    assert named("Faults") == given
+    assert named("Validation errors") == given
 
 
 def test_every_code_of_a_refused_value_is_there() -> None:
@@ -68,7 +68,7 @@ def test_every_code_of_a_refused_value_is_there() -> None:
             codes = [str(arg.value) for arg in call.args if isinstance(arg, ast.Constant)]
             given |= {code for code in codes if re.fullmatch("[a-z]+(_[a-z0-9]+)+", code)}
 
-    assert named("What is refused") == given
+    assert named("Codec errors") == given
 
 
 RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error")

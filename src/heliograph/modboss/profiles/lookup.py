@@ -146,9 +146,9 @@ def named_schema(name: str) -> type[Schema] | None:
 
 _PAGE_HEADER = """# Devices with a profile
 
-[Read a device by its name](../how-to/devices-by-name.md) explains how to use these names.
+[Schemas, profiles and SunSpec](../modbus/schemas.md#profiles) explains how to use these names.
 SunSpec devices don't need a profile. If your device is missing,
-[add it](../how-to/add-your-device.md).
+[add it](../modbus/schemas.md#contributing-a-profile).
 
 This page is generated from the profiles by `make generated`.
 
