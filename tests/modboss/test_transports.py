@@ -164,3 +164,26 @@ def test_tls_uses_a_context_of_ones_own() -> None:
 
 def test_tls_wants_at_least_version_1_2() -> None:
     assert Tls("plc").ssl_context().minimum_version == ssl.TLSVersion.TLSv1_2
+
+
+def test_full_url_omits_the_key_password() -> None:
+    transport = transport_from_url("tls://plc?certificate=c.pem&password=hunter2&key=k.pem")
+
+    assert transport.password == "hunter2"
+    assert full_url(transport) == "tls://plc:802?certificate=c.pem&key=k.pem"
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "tls://plc?password=hunter2&cert=c.pem",
+        "tls://plc?key=k.pem&password=hunter2",
+        "tls://plc?timeout=soon&password=hunter2",
+        "tcp://plc?password=hunter2",
+    ],
+)
+def test_url_errors_redact_the_key_password(url: str) -> None:
+    with pytest.raises(ValueError, match=r"password=\*\*\*") as raised:
+        transport_from_url(url)
+
+    assert "hunter2" not in str(raised.value)

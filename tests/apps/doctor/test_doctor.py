@@ -90,6 +90,16 @@ def device(address: str) -> dict[str, Any]:
 
 class TestDevices:
     @pytest.mark.medium
+    def test_key_password_is_redacted(self, look: Look, tmp_path: Path) -> None:
+        (tmp_path / "boiler.yaml").write_text(BOILER)
+        address = f"tls://127.0.0.1:{free_port()}"
+
+        found = look(devices=device(f"{address}?password=hunter2"))["device"]
+
+        assert found.subject == f"boiler at {address}?password=***"
+        assert "hunter2" not in str(found)
+
+    @pytest.mark.medium
     def test_one_that_answers(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
 

@@ -63,8 +63,9 @@ def read(
     partial = partial or bool(target.schema.schema_settings.about)
     from heliograph.modboss import DecodeError, DeviceError
     from heliograph.modboss.plausibility import summaries
-    from heliograph.modboss.transports import otherwise
+    from heliograph.modboss.transports import otherwise, redact_password
 
+    url = redact_password(url)  # from here on, it is only used in hints
     search = schema == "sunspec" and unit is None
     try:
         reading, found, notes, doubts = asyncio.run(
