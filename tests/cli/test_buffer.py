@@ -61,12 +61,12 @@ def test_it_shows_what_a_process_keeps_at_present(call: Call, folder: Path) -> N
         result = call("buffer", "show", "kept", "--journal", "memory", "--json")
         (store,) = json.loads(result.stdout)["stores"]
         assert store["living"]
-        assert store["waiting"]["metrics"]["state"] == "waits for the collector"
+        assert store["waiting"]["metrics"]["state"] == "waiting for the collector"
         assert store["waiting"]["metrics"]["items"] == 1
 
         with http_receiver(port):
             assert bridge.flush(120)
-            assert call("buffer", "kept", "--journal", "memory").stderr == "nothing waits\n"
+            assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
 
 
 def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) -> None:
@@ -77,7 +77,7 @@ def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) ->
         url = f"http://localhost:{receiver.port}"
         result = call("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 0 left\n"
-    assert "a running process keeps data there as well" in result.stderr
+    assert "a running process also uses this directory" in result.stderr
     assert sorted(each.name for each in (folder / "kept").iterdir()) == ["1"]
 
 
@@ -85,7 +85,7 @@ def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) ->
 def test_it_says_how_long_draining_takes(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.cli.buffer._BETWEEN", 0.5)
+    monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
     port = refusing_port()
     bridge, telemetry = begin(folder, port, rate=10)
     with bridge:
@@ -97,7 +97,7 @@ def test_it_says_how_long_draining_takes(
             result = call("buffer", "kept", "--journal", "memory")
 
     (line,) = [each for each in result.stdout.splitlines() if "metrics" in each]
-    assert re.search(r"empty in \d+ s, at \d+ items a second$", line)
+    assert re.search(r"empty in \d+ s, at \d+ items/s$", line)
 
 
 @pytest.mark.usefixtures("left")
@@ -217,7 +217,7 @@ def test_what_is_wrong_is_said(call: Call, folder: Path, monkeypatch: pytest.Mon
     assert "does not exist" in call("buffer", "nowhere").stderr
     (folder / "kept").mkdir()
     result = call("buffer", "send", "kept", "--header", "abc")
-    assert "'abc' is no NAME=VALUE" in result.stderr
+    assert "expected NAME=VALUE, got 'abc'" in result.stderr
     result = call("buffer", "send", "kept", "localhost:4318")
     assert result.exit_code == 2
     assert "use a URL such as http://collector:4318" in result.stderr

@@ -24,7 +24,7 @@ import pytest
 from heliograph.apps.collect import BusyError
 from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
-from heliograph.cli.collect import _putter
+from heliograph.cli.collect import _enqueuer
 from tests.apps.collect.samples import TRACE, logs_request, metrics_request, traces_request
 from tests.cli.conftest import Call
 
@@ -133,12 +133,12 @@ def test_what_arrives_is_on_a_page_as_well() -> None:
 def test_a_page_that_cannot_be_served_is_an_error(call: Call) -> None:
     wrong = call("collect", "--web", "127.0.0.1:70000", *ANYWHERE)
     assert wrong.exit_code == ExitCode.USAGE
-    assert "Invalid value for --web: '127.0.0.1:70000' is no address" in " ".join(
+    assert "Invalid value for --web: invalid address '127.0.0.1:70000'" in " ".join(
         wrong.stderr.split()
     )
     both = call("collect", "--web", "127.0.0.1:0", "--catalog", "heliograph")
     assert both.exit_code == ExitCode.USAGE
-    assert "--web shows what arrives, and --catalog judges it: give one" in both.stderr
+    assert "--web and --catalog cannot be used together" in both.stderr
 
 
 @pytest.mark.thorough
@@ -255,7 +255,7 @@ def test_it_ends_after_its_time(call: Call) -> None:
 
 
 def test_a_sender_is_asked_to_try_again_when_too_much_waits_to_be_shown() -> None:
-    put = _putter(queue.SimpleQueue(), 1)
+    put = _enqueuer(queue.SimpleQueue(), 1)
     put(Batch())
 
     with pytest.raises(BusyError):
@@ -310,10 +310,10 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
 @pytest.mark.parametrize(
     ("options", "complaint"),
     [
-        (["--http", "nowhere:x"], "'nowhere:x' is no address; write host:port"),
-        (["--grpc", "::1"], "write an IPv6 address in brackets"),
+        (["--http", "nowhere:x"], "invalid address 'nowhere:x': expected host:port"),
+        (["--grpc", "::1"], "put an IPv6 address in brackets"),
         (["--http", "off", "--grpc", "off"], "both --http and --grpc are off"),
-        (["--duration", "0"], "0 s is too short; give more than 0 s"),
+        (["--duration", "0"], "0 s is too short; use more than 0 s"),
     ],
 )
 def test_wrong_calls_are_told(call: Call, options: list[str], complaint: str) -> None:

@@ -226,7 +226,7 @@ def test_the_missing_package_of_a_framework_is_named(tmp_path: Path) -> None:
 def test_an_environment_without_heliograph_is_named_with_what_it_needs(tmp_path: Path) -> None:
     _, said = collected(tmp_path, "import sys\nsys.modules['heliograph'] = None\n" + FASTAPI)
 
-    assert f"none of them has arrived here.\n{sys.executable} cannot export: " in said
+    assert f"but no spans have arrived.\n{sys.executable} cannot export: " in said
     installed = re.search(r'-m pip install "heliograph\[otel\](?: @ (.+))?"\n', said)
     assert installed, said
     source = installed[1] or ""
@@ -238,7 +238,7 @@ def test_an_export_of_the_programs_own_stays_and_explains_the_silence(tmp_path: 
     arrived, said = collected(tmp_path, OWN_EXPORT)
 
     assert not [each for each in arrived if each["kind"] == "span"]
-    assert "none of them has arrived here.\nThe program has an export of its own" in said
+    assert "but no spans have arrived.\nThe application configures its own exporter" in said
 
 
 @pytest.mark.thorough

@@ -33,7 +33,7 @@ from tests.ports import free_port
             2,
             "'x' is not an object type",
         ),
-        (["gateway", "nope.yaml"], "gateway", 4, "there is no such file: nope.yaml"),
+        (["gateway", "nope.yaml"], "gateway", 4, "no such file: nope.yaml"),
     ],
 )
 def test_with_json_a_failure_is_a_document(

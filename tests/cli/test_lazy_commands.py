@@ -101,7 +101,7 @@ def test_help_imports_no_command(group: Make) -> None:
 
 @pytest.mark.parametrize(
     ("name", "words"),
-    [("fial", "no command 'fial'; did you mean 'fail'?"), ("xyz", "there are fail, never")],
+    [("fial", "no command 'fial'; did you mean 'fail'?"), ("xyz", "choose from fail, never")],
 )
 def test_an_unknown_command_names_the_nearest(group: Make, name: str, words: str) -> None:
     result = CliRunner().invoke(group(None), [name])

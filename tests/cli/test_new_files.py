@@ -30,4 +30,4 @@ def test_a_folder_that_cannot_be_made_is_refused_before_the_work_begins(tmp_path
     ended = CliRunner().invoke(work, ["--report", str(tmp_path / "build" / "report.xml")])
 
     assert ended.exit_code == 2
-    assert "cannot make the folder" in ended.output
+    assert "cannot create the directory" in ended.output

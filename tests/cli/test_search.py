@@ -107,7 +107,7 @@ def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
 @pytest.mark.medium
 @pytest.mark.usefixtures("service")
 def test_what_exceeds_the_limit_is_mentioned(call: Call) -> None:
-    assert "These are the newest 1." in call("search", "orders", "--limit", "1").stderr
+    assert "Showing the newest 1." in call("search", "orders", "--limit", "1").stderr
     assert call("search", "orders", "--limit", "2").stderr == ""
 
 
@@ -139,4 +139,4 @@ def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, call: Call) -> No
     found = call("search", "x", "--folder", str(tmp_path))
 
     assert found.exit_code == ExitCode.UNREACHABLE
-    assert "mount a page by heliograph.web.asgi(page=True)" in found.stderr
+    assert "mount a page with heliograph.web.asgi(page=True)" in found.stderr

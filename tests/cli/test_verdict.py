@@ -78,7 +78,7 @@ def test_a_right_program_passes_and_covers_its_catalog(shop: Path) -> None:
 
     assert run.stdout == (
         "Telemetry passed: 0 findings in 1 span, 1 metric point, 1 log record. "
-        "3 of 3 declared signals came.\n"
+        "3 of 3 declared signals were received.\n"
     )
     assert run.returncode == ExitCode.OK
     suite = ElementTree.parse(shop / "report.xml").getroot()[0]
@@ -129,7 +129,7 @@ def test_a_failed_command_fails_the_run(shop: Path) -> None:
     listening, verdict = map(json.loads, run.stdout.splitlines())
     assert listening["kind"] == "listening"
     assert verdict["result"] == "failed"
-    assert verdict["trouble"] == [f"`{sys.executable} failing.py` ended with status 3"]
+    assert verdict["trouble"] == [f"`{sys.executable} failing.py` exited with status 3"]
     assert "said" in run.stderr
     assert run.returncode == ExitCode.FINDINGS
 
@@ -308,7 +308,7 @@ def test_a_command_that_takes_too_long_is_ended(shop: Path) -> None:
         *("--", sys.executable, "-c", "import time; time.sleep(600)"),
     )
 
-    assert "did not end within 0.5 s" in run.stdout
+    assert "did not exit within 0.5 s" in run.stdout
     assert run.returncode == ExitCode.FINDINGS
 
 
@@ -420,5 +420,5 @@ def test_without_a_catalog_a_command_is_shown(shop: Path) -> None:
 
     killed = collect(shop, "--", sys.executable, "-c", "import os; os.kill(os.getpid(), 15)")
 
-    assert "was ended by SIGTERM" in killed.stderr
+    assert "was killed by SIGTERM" in killed.stderr
     assert killed.returncode == ExitCode.FINDINGS

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The `heliograph` command.
+"""The `heliograph` command-line interface (CLI).
 
-Each command is imported when it is called. Help, version and completion scripts need only click.
+Subcommands are imported lazily. Help, version and completion scripts only require click.
 """
 
 from __future__ import annotations
@@ -19,18 +19,17 @@ __all__ = ["ExitCode", "main"]
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command.
+    """Run the CLI.
 
     Args:
-        arguments: The arguments after `heliograph`; those of this process if None.
+        arguments: The arguments after `heliograph`. Defaults to `sys.argv[1:]`.
 
     Returns:
         The exit code, one of `ExitCode`.
     """
     _open_closed_streams()
     if arguments is None and sys.argv[1:2] == ["gateway"]:
-        # Do this before the imports, which take a second: a hang-up signal would kill the gateway
-        # meanwhile.
+        # The imports below take about a second, during which a SIGHUP would kill the gateway.
         from heliograph.cli.process_signals import SIGNALS
 
         SIGNALS.hold()
@@ -50,7 +49,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         sys.stderr.write(f"heliograph: {hint(''.join(called), 'click')}\n")
         return ExitCode.INVALID
     for stream in (sys.stdout, sys.stderr):
-        # If a terminal can't show a character, print its code instead of raising.
+        # Escape characters that the terminal can't encode instead of raising.
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
             reconfigure(errors="backslashreplace")
@@ -65,8 +64,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _open_closed_streams() -> None:
     """Open the null device for each standard stream that the caller has closed.
 
-    Otherwise the next file or socket would get the stream's number, and code that uses the standard
-    stream would read or write it.
+    Otherwise the next file or socket would reuse the stream's file descriptor, and code that uses
+    the standard stream would read or write that file instead.
     """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:

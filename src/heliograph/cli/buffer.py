@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph buffer`: what waits on the disk for a collector, as a table, as files, and sent."""
+"""`heliograph buffer`: inspect, export or send the contents of the disk buffer."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ Examples:
   heliograph buffer export /var/lib/gateway > readings.csv
   heliograph buffer send /var/lib/gateway http://localhost:4318
 """
-# Seconds between two looks, by which the speed of draining is told.
-_BETWEEN: Final = 2.0
+# Time between the two samples from which the drain rate is calculated.
+_SAMPLE_INTERVAL_S: Final = 2.0
 _SIGNALS: Final = ("metrics", "logs", "traces")
 
 
-class _Buffer(click.Group):
-    """A group whose first argument may be a folder: then that is shown."""
+class _BufferGroup(click.Group):
+    """A group that runs `show` if its first argument is not a subcommand."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
@@ -43,17 +43,17 @@ class _Buffer(click.Group):
         return super().resolve_command(ctx, args)
 
 
-@click.group(cls=_Buffer, epilog=_EPILOG)
+@click.group(cls=_BufferGroup, epilog=_EPILOG)
 def buffer() -> None:
-    """Show, export or send what is kept on the disk for a collector.
+    """Inspect, export or send the telemetry in a disk buffer.
 
     `heliograph buffer FOLDER` is short for `heliograph buffer show FOLDER`.
     """
 
 
-_folder: Final = click.argument("folder", type=click.Path(exists=True, file_okay=False))
-_journal: Final = click.option(
-    "--journal", metavar="FOLDER", help="The folder in memory, if the program names one."
+_folder_argument: Final = click.argument("folder", type=click.Path(exists=True, file_okay=False))
+_journal_option: Final = click.option(
+    "--journal", metavar="FOLDER", help="The in-memory journal directory, if one is configured."
 )
 
 
@@ -64,19 +64,19 @@ Examples:
   heliograph buffer /var/lib/gateway --json
 """
 )
-@_folder
-@_journal
+@_folder_argument
+@_journal_option
 @json_option
 def show(folder: str, journal: str | None, output: Output) -> None:
-    """Show what waits, since when, and how long draining will take.
+    """Show the size and age of the backlog, and how long it will take to drain.
 
-    Each process has a store of its own. The speed of draining is measured for two seconds.
+    Each process has its own store. The drain rate is measured over two seconds.
     """
     from heliograph.store.inspection import look
 
     found = look(folder, journal)
-    if any(each.living and _waiting(each) for each in found):
-        time.sleep(_BETWEEN)
+    if any(each.living and _count_pending(each) for each in found):
+        time.sleep(_SAMPLE_INTERVAL_S)
         before, found = {each.number: each for each in found}, look(folder, journal)
     else:
         before = {}
@@ -91,7 +91,7 @@ def show(folder: str, journal: str | None, output: Output) -> None:
                 str(store["store"]),
                 signal,
                 f"{waiting['items']:,}",
-                _size(waiting["size"]),
+                _format_size(waiting["size"]),
                 waiting["since"],
                 waiting["state"],
             )
@@ -105,18 +105,18 @@ def show(folder: str, journal: str | None, output: Output) -> None:
         if each.refused:
             output.note(
                 f"store {each.number} has {plural(each.refused, 'request')} that the collector "
-                f"refused; see them by: heliograph buffer export --refused {folder}"
+                f"refused; to view them, run: heliograph buffer export --refused {folder}"
             )
-    if not any(_waiting(each) for each in found):
-        output.note("nothing waits")
-    elif any(_waiting(each) and not each.living for each in found):
+    if not any(_count_pending(each) for each in found):
+        output.note("the buffer is empty")
+    elif any(_count_pending(each) and not each.living for each in found):
         output.note(
-            "what a process has left is sent by another one that keeps data there, "
-            f"within a minute, or by: heliograph buffer send {folder}"
+            "data left by an exited process is sent within a minute by any other process that "
+            f"uses this directory; to send it now, run: heliograph buffer send {folder}"
         )
 
 
-def _waiting(contents: Contents) -> int:
+def _count_pending(contents: Contents) -> int:
     return sum(each.items for each in contents.waiting.values())
 
 
@@ -129,11 +129,11 @@ def _document(now: Contents, before: Contents | None) -> dict[str, Any]:
         if not now.living:
             state = "left by a process"
         elif before is None or before.waiting[signal].items <= found.items:
-            state = "waits for the collector"
+            state = "waiting for the collector"
         else:
-            speed = (before.waiting[signal].items - found.items) / _BETWEEN
+            speed = (before.waiting[signal].items - found.items) / _SAMPLE_INTERVAL_S
             seconds = round(found.items / speed, 1)
-            state = f"empty in {_duration(seconds)}, at {speed:,.0f} items a second"
+            state = f"empty in {_format_duration(seconds)}, at {speed:,.0f} items/s"
         since = datetime.fromtimestamp(found.since / 1e9, UTC).isoformat(timespec="seconds")
         waiting[signal] = {
             "items": found.items,
@@ -145,7 +145,7 @@ def _document(now: Contents, before: Contents | None) -> dict[str, Any]:
     return {"store": now.number, "living": now.living, "waiting": waiting, "refused": now.refused}
 
 
-def _size(size: float) -> str:
+def _format_size(size: float) -> str:
     for unit in ("B", "KiB", "MiB"):
         if size < 1024:
             return f"{size:.3g} {unit}"
@@ -153,7 +153,7 @@ def _size(size: float) -> str:
     return f"{size:.3g} GiB"
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     if seconds < 90:
         return f"{seconds:.0f} s"
     minutes = round(seconds / 60)
@@ -167,22 +167,22 @@ Examples:
   heliograph buffer export /var/lib/gateway --signal logs --json > logs.jsonl
 """
 )
-@_folder
-@_journal
+@_folder_argument
+@_journal_option
 @click.option(
     "--signal",
     type=click.Choice(_SIGNALS),
     default="metrics",
     show_default=True,
-    help="What to write; a file holds one signal.",
+    help="The signal to export.",
 )
-@click.option("--refused", is_flag=True, help="Write what the collector refused instead.")
+@click.option("--refused", is_flag=True, help="Export the requests that the collector refused.")
 @json_option
 def export(folder: str, journal: str | None, signal: Signal, refused: bool, output: Output) -> None:
-    """Print what waits as CSV; it stays on the disk.
+    """Print the buffered data as CSV without removing it.
 
-    With --json, each line is a request in OTLP's JSON, as OpenTelemetry's collector reads it from
-    files. A running program has its latest readings in memory for a moment; they are missing.
+    With --json, each line is an OTLP/JSON request that the OpenTelemetry Collector can read from a
+    file. The latest readings of a running process may still be in memory and are not included.
     """
     from heliograph.apps.unsent import json_line
     from heliograph.store.inspection import requests
@@ -197,20 +197,20 @@ def export(folder: str, journal: str | None, signal: Signal, refused: bool, outp
 def _write_csv(signal: Signal, read: Callable[[], Iterable[bytes]]) -> None:
     from heliograph.apps.unsent import COLUMNS, rows
 
-    # All is read twice: the columns have to be known before the first row.
+    # Read the data twice, because the header needs all column names before the first row.
     names: dict[str, None] = {}
     for request in read():
         for _, attributes in rows(signal, request):
             names.update(dict.fromkeys(attributes))
-    _write([(*COLUMNS[signal], *names)])
+    _write_rows([(*COLUMNS[signal], *names)])
     for request in read():
-        _write(
+        _write_rows(
             (*values, *(attributes.get(name, "") for name in names))
             for values, attributes in rows(signal, request)
         )
 
 
-def _write(lines: Iterable[Sequence[object]]) -> None:
+def _write_rows(lines: Iterable[Sequence[object]]) -> None:
     csv.writer(sys.stdout, lineterminator="\n").writerows(lines)
 
 
@@ -221,11 +221,11 @@ Examples:
   heliograph buffer send /var/lib/gateway --header "authorization=Bearer TOKEN"
 """
 )
-@_folder
+@_folder_argument
 @click.argument("endpoint", required=False)
-@_journal
+@_journal_option
 @click.option(
-    "--header", "headers", metavar="NAME=VALUE", multiple=True, help="Sent with each request."
+    "--header", "headers", metavar="NAME=VALUE", multiple=True, help="Add a request header."
 )
 @json_option
 @click.pass_context
@@ -237,20 +237,19 @@ def send(
     headers: Sequence[str],
     output: Output,
 ) -> None:
-    """Send what ended processes have left, and remove it.
+    """Send the data left by exited processes, and remove it from the buffer.
 
-    ENDPOINT is the collector, without a signal's path. If it is missing, OpenTelemetry's variables
-    name it, such as OTEL_EXPORTER_OTLP_ENDPOINT, or it is http://localhost:4318. A store that a
-    process has at present is left to it.
+    ENDPOINT is the collector's base URL. It defaults to OTEL_EXPORTER_OTLP_ENDPOINT and related
+    environment variables, or http://localhost:4318. Stores that are in use are skipped.
     """
     from heliograph.apps.unsent import send_left
     from heliograph.otel import ConfigurationError
     from heliograph.store.inspection import look
 
-    pairs = dict(_pair(each) for each in headers)
+    pairs = dict(_parse_header(each) for each in headers)
     try:
         ended = send_left(
-            folder, endpoint, pairs, journal, lambda items: output.note(f"{items:,} items wait")
+            folder, endpoint, pairs, journal, lambda items: output.note(f"{items:,} items pending")
         )
     except ConfigurationError as error:
         raise click.UsageError("; ".join(map(str, error.faults))) from None
@@ -267,15 +266,15 @@ def send(
     for signal, reasons in dropped.items():
         for reason, count in reasons.items():
             output.note(f"{count:,} items of {signal} were dropped: {reason}")
-    if any(each.living and _waiting(each) for each in look(folder, journal)):
-        output.note("a running process keeps data there as well, and sends them itself")
+    if any(each.living and _count_pending(each) for each in look(folder, journal)):
+        output.note("a running process also uses this directory and sends its own data")
     if not result:
         errors = [f"{signal}: {error}" for signal, error in result.errors.items()]
-        output.fail(ctx, ExitCode.UNREACHABLE, *(errors or ["the collector does not answer"]))
+        output.fail(ctx, ExitCode.UNREACHABLE, *(errors or ["the collector does not respond"]))
 
 
-def _pair(text: str) -> tuple[str, str]:
+def _parse_header(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
-        raise click.BadParameter(f"{text!r} is no NAME=VALUE", param_hint="--header")
+        raise click.BadParameter(f"expected NAME=VALUE, got {text!r}", param_hint="--header")
     return name.strip(), value.strip()

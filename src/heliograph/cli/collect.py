@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph collect`: receives OpenTelemetry data and shows it."""
+"""`heliograph collect`: a local OTLP collector that prints what it receives."""
 
 from __future__ import annotations
 
@@ -20,7 +20,13 @@ from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import JSON_VERSION, json_option, plural
 from heliograph.cli.process_signals import ended_by_signals
 from heliograph.cli.seconds import Seconds
-from heliograph.cli.verdict import asked, judged, print_lines, start, verdict_options
+from heliograph.cli.verdict import (
+    print_lines,
+    run_validation,
+    start,
+    validation_requested,
+    verdict_options,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -32,26 +38,26 @@ if TYPE_CHECKING:
     from heliograph.cli.output import Output
 
 
-Waiting: TypeAlias = "queue.SimpleQueue[Batch | None]"
-"""Batches to show; None ends the command.
+BatchQueue: TypeAlias = "queue.SimpleQueue[Batch | None]"
+"""Batches to print. None stops the command.
 
-A signal handler may put None there, which the lock of `queue.Queue` would not allow.
+A signal handler may enqueue None, which could deadlock on the lock of a `queue.Queue`.
 """
 
-_HTTP: Final = "127.0.0.1:4318"
-_GRPC: Final = "127.0.0.1:4317"
-# Our choice: so many requests may wait to be shown. Further senders are told to retry.
-_WAITING: Final = 64
+_DEFAULT_HTTP_ADDRESS: Final = "127.0.0.1:4318"
+_DEFAULT_GRPC_ADDRESS: Final = "127.0.0.1:4317"
+# When the queue is full, senders are told to retry.
+_MAX_QUEUED_BATCHES: Final = 64
 
-# Seconds without data after the first request of a started service, until the reason is printed;
-# SDKs export each 5 seconds.
-_PATIENCE: Final = 10.0
-_LOOK: Final = 1.0
+# How long after a service's first request to explain why no spans have arrived. SDKs export every
+# 5 seconds by default.
+_DIAGNOSIS_DELAY_S: Final = 10.0
+_DIAGNOSIS_POLL_S: Final = 1.0
 
-_UNSEEN: Final = """\
-Nothing has arrived. If the program is in Python and has no telemetry in its code, `collect` sees
-the requests of FastAPI, Starlette, Flask, Django, and of plain ASGI applications under uvicorn. To
-see what others do, such as aiohttp:
+_NO_DATA_HINT: Final = """\
+Nothing has arrived. In a Python application without its own telemetry, `collect` instruments
+FastAPI, Starlette, Flask, Django, and plain ASGI applications under uvicorn. For other
+frameworks, such as aiohttp, run:
 pip install "heliograph[otel]" opentelemetry-distro
 OTEL_PYTHON_DISTRO=heliograph heliograph collect -- opentelemetry-instrument {}"""
 
@@ -65,7 +71,7 @@ Examples:
 """
 
 
-def _origins(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
+def _validate_origins(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
     if value:
         from heliograph.apps.collect.http_server import Origins
 
@@ -81,23 +87,25 @@ def _origins(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
 @click.option(
     "--http",
     metavar="HOST:PORT",
-    help=f"Where to listen, or off.  [{_HTTP}]",
+    help=f"OTLP/HTTP address, or off.  [{_DEFAULT_HTTP_ADDRESS}]",
 )
-@click.option("--grpc", metavar="HOST:PORT", help=f"The same, if grpcio is installed.  [{_GRPC}]")
-@click.option("--duration", metavar="SECONDS", type=Seconds(), help="End after this time.")
+@click.option(
+    "--grpc", metavar="HOST:PORT", help=f"OTLP/gRPC; needs grpcio.  [{_DEFAULT_GRPC_ADDRESS}]"
+)
+@click.option("--duration", metavar="SECONDS", type=Seconds(), help="Exit after this time.")
 @click.option(
     "--until-idle",
     metavar="SECONDS",
     type=Seconds(),
-    help="End when data came, then none for this time.",
+    help="Exit this long after the last data arrived.",
 )
-@click.option("--web", metavar="HOST:PORT", help="Show what arrives on a live page as well.")
+@click.option("--web", metavar="HOST:PORT", help="Also serve a live page.")
 @click.option(
     "--allow-origin",
     metavar="URL",
     multiple=True,
-    callback=_origins,
-    help="Let pages of a web site send. Repeatable.",
+    callback=_validate_origins,
+    help="Allow a CORS origin. Repeatable.",
 )
 @verdict_options
 @json_option
@@ -113,26 +121,23 @@ def collect(
     web: str | None,
     allow_origin: tuple[str, ...],
     output: Output,
-    **wanted: Any,
+    **options: Any,
 ) -> None:
-    """Receive OpenTelemetry data and show it, or judge it by catalogs.
+    """Receive OTLP data and print it, or validate it against catalogs.
 
-    Traces are shown as trees, metrics as tables, log records as lines. With --catalog, it reports
-    what differs from the catalog, and fails if anything does. It starts COMMAND, and ends
-    with it.
+    Prints traces as trees, metrics as tables and logs as lines. With --catalog, it reports
+    violations instead and fails on errors. If COMMAND is given, it runs until COMMAND exits.
     """
     from heliograph.apps.collect.receiver import Receiver
 
     at_http, at_grpc = _addresses(ctx, http, grpc, free=bool(command))
-    if asked(ctx, wanted):
+    if validation_requested(ctx, options):
         if web is not None:
-            raise click.UsageError(
-                "--web shows what arrives, and --catalog judges it: give one", ctx
-            )
+            raise click.UsageError("--web and --catalog cannot be used together", ctx)
         make = partial(Receiver, http=at_http, grpc=at_grpc, origins=allow_origin)
-        judged(ctx, output, wanted, command, make, duration, until_idle)
+        run_validation(ctx, output, options, command, make, duration, until_idle)
         return
-    waiting: Waiting = queue.SimpleQueue()
+    batches: BatchQueue = queue.SimpleQueue()
     running: Command | None = None
     interrupted = False
 
@@ -140,22 +145,22 @@ def collect(
         nonlocal interrupted
         interrupted = True
         if running is None or running.status is not None:
-            waiting.put(None)
-        else:  # whose end ends the reception
+            batches.put(None)
+        else:  # the receiver stops when the command exits
             running.signal(number)
 
     def ended(left: bool) -> None:
         if left:
             return
         if web is not None and output.rich and not interrupted:
-            output.note("The command has ended. Its page stays until an interrupt (Ctrl-C).")
+            output.note("The command has exited. The page stays up until you press Ctrl-C.")
         else:
-            waiting.put(None)
+            batches.put(None)
 
     with (
         TemporaryDirectory(prefix="heliograph-") as reasons,
         ended_by_signals(end),
-        shown_on_page(web, output, _putter(waiting)) as put,
+        _live_page(web, output, _enqueuer(batches)) as put,
         Receiver(
             put, http=at_http, grpc=at_grpc, origins=allow_origin, waits=web is not None
         ) as receiver,
@@ -165,15 +170,15 @@ def collect(
         try:
             if command:
                 running = start(command, receiver, output, ended, Path(reasons))
-            session.run(waiting, duration, until_idle)
+            session.run(batches, duration, until_idle)
         finally:
             if running is not None:
                 running.end()
-        # The senders got a confirmation for this data, so show all of it.
+        # This data has been acknowledged to its senders, so print all of it.
         receiver.close()
-        silent = session.end(waiting)
+        silent = session.end(batches)
     if silent and running is not None and (running.status or 0) <= 0:
-        output.note(_UNSEEN.format(running))
+        output.note(_NO_DATA_HINT.format(running))
     if running is not None and running.failure:
         output.note(running.failure)
         ctx.exit(ExitCode.FINDINGS)
@@ -184,18 +189,23 @@ def _addresses(
 ) -> tuple[Address | None, Address | None]:
     from heliograph.apps.collect.receiver import GRPC_PORT, HTTP_PORT
 
-    # A command gets the port in its environment, so that any port will do.
+    # A child command gets the port from its environment, so any free port will do.
     any_port = "127.0.0.1:0" if free else None
-    at_http, at_grpc = _address(ctx, "--http", http or any_port or _HTTP, HTTP_PORT), None
+    at_http, at_grpc = (
+        _parse_address(ctx, "--http", http or any_port or _DEFAULT_HTTP_ADDRESS, HTTP_PORT),
+        None,
+    )
     if grpc is not None or find_spec("grpc") is not None:
-        at_grpc = _address(ctx, "--grpc", grpc or any_port or _GRPC, GRPC_PORT)
+        at_grpc = _parse_address(
+            ctx, "--grpc", grpc or any_port or _DEFAULT_GRPC_ADDRESS, GRPC_PORT
+        )
     if at_http is None and at_grpc is None:
         msg = "both --http and --grpc are off; turn one on"
         raise click.UsageError(msg, ctx)
     return at_http, at_grpc
 
 
-def _address(ctx: click.Context, option: str, text: str, port: int) -> Address | None:
+def _parse_address(ctx: click.Context, option: str, text: str, port: int) -> Address | None:
     from heliograph.apps.collect.receiver import Address
 
     if text == "off":
@@ -206,37 +216,37 @@ def _address(ctx: click.Context, option: str, text: str, port: int) -> Address |
         raise click.BadParameter(str(error), ctx, param_hint=option) from error
 
 
-def _putter(waiting: Waiting, most: int = _WAITING) -> Callable[[Batch], None]:
+def _enqueuer(batches: BatchQueue, max_size: int = _MAX_QUEUED_BATCHES) -> Callable[[Batch], None]:
     from heliograph.apps.collect.intake import BusyError
 
     def put(batch: Batch) -> None:
-        if waiting.qsize() >= most:
+        if batches.qsize() >= max_size:
             raise BusyError
-        waiting.put(batch)
+        batches.put(batch)
 
     return put
 
 
-class _Silence:
-    """Why nothing arrives of a service that has answered requests, as its processes say."""
+class _NoDataDiagnosis:
+    """Explains why a service that has handled requests sends no spans, using its own reports."""
 
     def __init__(self, reasons: Path, output: Output) -> None:
         self._reasons = reasons
         self._output = output
 
-    def explained(self, patience: float = _PATIENCE) -> bool:
-        """Print the reasons if a request was answered so many seconds ago; return whether so."""
+    def explained(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
+        """Print the reasons and return True if a request was handled at least `delay_s` ago."""
         answered = [*self._reasons.iterdir()]
-        if not any(time.time() - each.stat().st_mtime >= patience for each in answered):
+        if not any(time.time() - each.stat().st_mtime >= delay_s for each in answered):
             return False
-        self._output.note("The service has answered requests, and none of them has arrived here.")
+        self._output.note("The service has handled requests, but no spans have arrived.")
         for reason in sorted({each.read_text("utf-8") for each in answered} - {""}):
             self._output.note(reason)
         return True
 
 
 class _CollectSession:
-    """One run: counts and shows the data."""
+    """Counts and prints the data received during one run."""
 
     def __init__(self, output: Output, receiver: Receiver, reasons: Path) -> None:
         from heliograph.apps.collect.printed_views import Viewer
@@ -245,7 +255,7 @@ class _CollectSession:
         self._receiver = receiver
         self._viewer = Viewer()
         self._counts: Counter[str] = Counter()
-        self._silence: _Silence | None = _Silence(reasons, output)
+        self._diagnosis: _NoDataDiagnosis | None = _NoDataDiagnosis(reasons, output)
 
     def begin(self, grpc: str | None, *, of_command: bool) -> None:
         receiver, note = self._receiver, self._output.note
@@ -255,12 +265,12 @@ class _CollectSession:
             if address is not None
         ]
         if self._output.json:
-            self._object(
+            self._print_object(
                 "listening", {protocol.lower(): str(address) for protocol, address in listening}
             )
         where = " and ".join(f"{protocol} at {address}" for protocol, address in listening)
-        if not of_command:  # which learns the address from its environment
-            note(f"Listening for OTLP over {where}; an interrupt (Ctrl-C) ends it.")
+        if not of_command:  # a child command gets the address from its environment
+            note(f"Listening for OTLP over {where}; press Ctrl-C to stop.")
             if grpc is None and receiver.grpc is None:
                 note('gRPC is off: it needs pip install "heliograph[otel-grpc]"')
         for _, address in listening:
@@ -270,27 +280,29 @@ class _CollectSession:
                     "There is no authentication."
                 )
 
-    def run(self, waiting: Waiting, duration: float | None, until_idle: float | None) -> None:
+    def run(self, batches: BatchQueue, duration: float | None, until_idle: float | None) -> None:
         end = None if duration is None else time.monotonic() + duration
         idle = None
         while True:
             now = time.monotonic()
-            if self._silence is not None and (self._counts["spans"] or self._silence.explained()):
-                self._silence = None
-            look = None if self._silence is None else now + _LOOK
-            moments = [
-                each for each in (self._viewer.next_due(), end, idle, look) if each is not None
+            if self._diagnosis is not None and (
+                self._counts["spans"] or self._diagnosis.explained()
+            ):
+                self._diagnosis = None
+            next_poll = None if self._diagnosis is None else now + _DIAGNOSIS_POLL_S
+            deadlines = [
+                each for each in (self._viewer.next_due(), end, idle, next_poll) if each is not None
             ]
             try:
-                # On some platforms, a wait without a limit can't be interrupted.
-                batch = waiting.get(timeout=max(0.0, min([*moments, now + 3600.0]) - now))
+                # On some platforms, a wait without a timeout can't be interrupted.
+                batch = batches.get(timeout=max(0.0, min([*deadlines, now + 3600.0]) - now))
             except queue.Empty:
                 pass
             else:
                 if batch is None:
                     return
                 now = time.monotonic()
-                self._take(batch, now)
+                self._handle_batch(batch, now)
                 idle = None if until_idle is None else now + until_idle
             now = time.monotonic()
             if not self._output.json:
@@ -298,22 +310,22 @@ class _CollectSession:
             if any(each is not None and each <= now for each in (end, idle)):
                 return
 
-    def end(self, waiting: Waiting) -> bool:
-        """Show the rest and the summary; return whether nothing came, for no reason known here."""
-        while not waiting.empty():
-            batch = waiting.get()
+    def end(self, batches: BatchQueue) -> bool:
+        """Print the remaining data and the summary. Return True if inexplicably nothing arrived."""
+        while not batches.empty():
+            batch = batches.get()
             if batch is not None:
-                self._take(batch, 0.0)
+                self._handle_batch(batch, 0.0)
         self._show(self._viewer.rest())
         explained = (
-            self._silence is None
+            self._diagnosis is None
             or self._counts["spans"] > 0
-            or self._silence.explained(patience=0.0)
+            or self._diagnosis.explained(delay_s=0.0)
         )
         refused = self._receiver.intake.refused
         silent = not (explained or refused or any(self._counts.values()))
         if self._output.json:
-            self._object(
+            self._print_object(
                 "summary",
                 {
                     **{kind: self._counts[kind] for kind in ("spans", "points", "logs")},
@@ -321,20 +333,20 @@ class _CollectSession:
                 },
             )
             return silent
-        said = [
+        parts = [
             plural(self._counts["spans"], "span"),
             plural(self._counts["points"], "metric point"),
             plural(self._counts["logs"], "log record"),
         ]
         if refused:
             reasons = ", ".join(f"{refused[status]} with {status}" for status in sorted(refused))
-            said.append(f"{plural(sum(refused.values()), 'request')} refused ({reasons})")
-        self._output.note(f"Received {', '.join(said)}.")
+            parts.append(f"{plural(sum(refused.values()), 'request')} refused ({reasons})")
+        self._output.note(f"Received {', '.join(parts)}.")
         if refused:
             self._output.note(f"Last refused: {self._receiver.intake.refusals[-1]}")
         return silent
 
-    def _take(self, batch: Batch, now: float) -> None:
+    def _handle_batch(self, batch: Batch, now: float) -> None:
         self._counts["spans"] += len(batch.spans)
         self._counts["points"] += sum(len(metric.points) for metric in batch.metrics)
         self._counts["logs"] += len(batch.logs)
@@ -342,11 +354,11 @@ class _CollectSession:
             from heliograph.apps.collect.printed_views import objects
 
             for each in objects(batch):
-                self._object(each.pop("kind"), each)
+                self._print_object(each.pop("kind"), each)
         else:
             self._show(self._viewer.add(batch, now))
 
-    def _object(self, kind: str, data: dict[str, Any]) -> None:
+    def _print_object(self, kind: str, data: dict[str, Any]) -> None:
         whole = {"version": JSON_VERSION, "command": "collect", "kind": kind, **data}
         self._output.line(json.dumps(whole, ensure_ascii=False, allow_nan=False))
 
@@ -370,10 +382,10 @@ class _CollectSession:
 
 
 @contextmanager
-def shown_on_page(
+def _live_page(
     listen: str | None, output: Output, put: Callable[[Batch], None]
 ) -> Iterator[Callable[[Batch], None]]:
-    """Serve a page, if one is wanted; return what takes batches for it, and then for `put`."""
+    """Serve the live page if `listen` is set, and yield a callback that feeds it and `put`."""
     if listen is None:
         yield put
         return

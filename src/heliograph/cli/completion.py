@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Shell completion: the script for the shell, and the names that it completes."""
+"""Shell completion: the completion script and the callbacks that suggest names."""
 
 from __future__ import annotations
 
@@ -47,29 +47,29 @@ def completion(ctx: click.Context, shell: str, output: Output) -> None:
 def complete_catalog(
     _ctx: click.Context, _parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    """Names of installed catalogs, and files."""
+    """Complete the names of installed catalogs and files."""
     from heliograph.catalog.find import installed
 
-    names = _beginning(installed(), incomplete)
+    names = _with_prefix(installed(), incomplete)
     return [*map(CompletionItem, names), CompletionItem(incomplete, type="file")]
 
 
 def complete_event(
     ctx: click.Context, _parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
-    """Names of events and spans, from the catalogs named so far, or from all available ones."""
-    catalog = _at_hand(ctx.params.get("catalogs") or ())
+    """Complete event and span names from the catalogs given so far, or from all available ones."""
+    catalog = _load_catalogs(ctx.params.get("catalogs") or ())
     if catalog is None:
         return []
     described = {name: event.brief for name, event in catalog.events.items()}
     described.update((name, span.brief) for name, span in catalog.spans.items())
     return [
         CompletionItem(name, help=described[name])
-        for name in _beginning(sorted(described), incomplete)
+        for name in _with_prefix(sorted(described), incomplete)
     ]
 
 
-def _at_hand(names: Iterable[str]) -> Catalog | None:
+def _load_catalogs(names: Iterable[str]) -> Catalog | None:
     from heliograph.catalog.project_settings import catalogs
 
     try:
@@ -79,5 +79,5 @@ def _at_hand(names: Iterable[str]) -> Catalog | None:
         return None
 
 
-def _beginning(names: Iterable[str], start: str) -> list[str]:
+def _with_prefix(names: Iterable[str], start: str) -> list[str]:
     return [name for name in names if name.startswith(start)]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph doctor`: finds what is missing, and says how to fix it."""
+"""`heliograph doctor`: diagnose the installation and a gateway's connectivity."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ Examples:
     type=Seconds(),
     default=5,
     show_default=True,
-    help="Seconds to wait for each answer.",
+    help="Seconds to wait for each response.",
 )
 @json_option
 @click.pass_context
 def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output) -> None:
-    """Check versions, extras, and the connections of a gateway.
+    """Check versions, extras and a gateway's connectivity.
 
-    With a gateway's FILE, it tries to reach the collector, the devices and the peers. It reads one
-    value of each device, over a separate connection. Exits with 1 if something failed, and with 4
-    if there is no FILE; an extra that is not installed is no failure.
+    Given a gateway configuration FILE, it contacts the collector, the devices and the peers. Each
+    device is read over a separate connection, unless a running gateway reports on it. Exits with 1
+    if a check fails and with 4 if FILE does not exist. A missing extra is not a failure.
     """
     from heliograph.apps.doctor import examine
 
@@ -58,7 +58,7 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
         output.document({"failed": failed, "findings": [each.document() for each in found]})
     else:
         output.table(("", "topic", "subject", "found"), rows)
-        output.note(f"{plural(failed, 'fault')}" if failed else "all is well")
+        output.note(plural(failed, "error") if failed else "OK")
     if file is not None and not Path(file).is_file():
         ctx.exit(ExitCode.UNREACHABLE)
     if failed:

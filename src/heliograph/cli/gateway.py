@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph gateway`: polls devices, shares them with other gateways, and exports it all."""
+"""`heliograph gateway`: run, configure or send writes to a Modbus gateway."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway import Gateway, GatewayConfig
     from heliograph.cli.output import Output
 
-# What an operator looks at first; the rest is in the gateway's telemetry.
-_TOLD: Final = (
+# The events that matter most to an operator. The others are only exported as telemetry.
+_LOGGED_EVENTS: Final = (
     "gateway.*",
     "gateway.reload.*",
     "gateway.peer.*",
@@ -54,11 +54,11 @@ _TOLD: Final = (
     "telemetry.handler.failure",
 )
 
-_PATIENCE: Final = 60.0
-"""Seconds for the answer to a write, which may need several attempts."""
+_WRITE_TIMEOUT_S: Final = 60.0
+"""How long to wait for the result of a write, which may need several attempts."""
 
-_MOST_HEAPS: Final = -8
-"""What glibc calls M_ARENA_MAX."""
+_M_ARENA_MAX: Final = -8
+"""The glibc `mallopt` parameter that limits the number of malloc arenas."""
 
 _EPILOG: Final = """\b
 Examples:
@@ -69,10 +69,10 @@ Examples:
 """
 
 
-class _Gateway(click.Command):
+class _GatewayCommand(click.Command):
     """A command that runs a gateway, unless its first argument is `init` or `write`.
 
-    `./init` names a file that is called so.
+    To run a configuration file with one of those names, pass it as `./init`.
     """
 
     def make_context(
@@ -87,20 +87,20 @@ class _Gateway(click.Command):
         return super().make_context(info_name, args, parent, **extra)
 
 
-@click.command(cls=_Gateway, epilog=_EPILOG)
+@click.command(cls=_GatewayCommand, epilog=_EPILOG)
 @click.argument("file", required=False, type=click.Path(dir_okay=False))
-@click.option("--check", is_flag=True, help="Look for faults in the file, and end.")
-@click.option("--print-default", is_flag=True, help="Print a file to begin with, and end.")
+@click.option("--check", is_flag=True, help="Validate the configuration and exit.")
+@click.option("--print-default", is_flag=True, help="Print a starter configuration and exit.")
 @json_option
 @click.pass_context
 def gateway(
     ctx: click.Context, file: str | None, check: bool, print_default: bool, output: Output
 ) -> None:
-    """Poll Modbus devices, share them with other gateways, and export what happens.
+    """Poll Modbus devices and export their readings, with failover between gateways.
 
-    FILE names the devices, the other gateways and the collector. SIGHUP makes the gateway read it
-    again. SIGTERM or Ctrl-C ends the gateway. `heliograph gateway init` writes such a file, and
-    `heliograph gateway write` changes a device that the running gateway polls.
+    FILE configures the devices, the other gateways and the collector. SIGHUP reloads it; SIGTERM
+    or Ctrl-C stops the gateway. `heliograph gateway init` generates such a file, and
+    `heliograph gateway write` writes to a device through the running gateway.
     """
     from heliograph.apps.gateway import DEFAULT, load
 
@@ -111,12 +111,12 @@ def gateway(
             output.line(DEFAULT.rstrip("\n"))
         return
     if file is None:
-        raise click.UsageError("name the gateway's file, or begin with --print-default", ctx)
+        raise click.UsageError("specify a configuration file; --print-default prints one", ctx)
     if not Path(file).is_file():
-        raise FileNotFoundError(2, "there is no such file", file)
+        raise FileNotFoundError(2, "no such file", file)
     config = load(file)
     if check:
-        _checked(config, output)
+        _validate_config(config, output)
         return
     from heliograph.partisan import PartisanError
 
@@ -141,19 +141,17 @@ Examples:
     type=NewFile(),
     default="gateway.yaml",
     show_default=True,
-    help="What is written; a file that is there already stays.",
+    help="The file to create; an existing file is not overwritten.",
 )
 @click.option(
     "--add",
     is_flag=True,
-    help="Add the devices to a file that is there; its other lines and comments stay.",
+    help="Add the devices to an existing file, preserving its contents and comments.",
 )
 @click.option(
-    "--units", metavar="IDS", help="Unit ids to try, as 1-32,100.  [default: all of a line]"
+    "--units", metavar="IDS", help="Unit IDs to try, as in 1-32,100.  [default: all on a line]"
 )
-@click.option(
-    "--mqtt", "broker", metavar="URL", help="The broker through which Home Assistant finds them."
-)
+@click.option("--mqtt", "broker", metavar="URL", help="MQTT broker for Home Assistant discovery.")
 @search_timeout
 @json_option
 @click.pass_context
@@ -167,32 +165,32 @@ def init(
     timeout: float,
     output: Output,
 ) -> None:
-    """Write a gateway's file for the devices at some addresses.
+    """Generate a gateway configuration for the devices at the given addresses.
 
-    The devices are asked what they are, as by `heliograph modbus identify`, and nothing is written
-    to them. All units of a serial line are found, which may take a minute; name their ids by
-    --units to be faster. What could not be found out stands in comments.
+    Devices are detected as in `heliograph modbus identify` and are never written to. Scanning all
+    units of a serial line may take a minute; use --units to speed it up. Anything that could not
+    be detected is noted in comments.
     """
     transports = [transport_of(ctx, each, timeout) for each in dict.fromkeys(addresses)]
     ids = () if units is None else parse_units(ctx, units)
     for transport, unit in product(transports, ids):
         check_unit(ctx, transport, unit)
     if broker is not None and ("@" in broker or not broker.startswith(("mqtt://", "mqtts://"))):
-        fix = "write `user` and `password_file` below `mqtt` into the new file, if the broker asks"
-        text = f"it must be like mqtt://127.0.0.1:1883, without a user; {fix}"
+        fix = "if the broker requires a login, set mqtt.user and mqtt.password_file in the new file"
+        text = f"expected a URL like mqtt://127.0.0.1:1883, without a user; {fix}"
         raise click.BadParameter(text, ctx, param_hint="--mqtt")
     if add and broker is not None:
-        raise click.UsageError("--mqtt is for a new file; write `mqtt` into this one yourself", ctx)
+        raise click.UsageError("--mqtt is for a new file; add the `mqtt` section manually", ctx)
     if not add and Path(file).exists():
-        fix = "add devices to it by --add, or name another file by --file"
-        raise click.UsageError(f"{file} is there already; {fix}", ctx)
+        fix = "use --add to add devices to it, or --file to choose another name"
+        raise click.UsageError(f"{file} already exists; {fix}", ctx)
     from heliograph.apps.gateway import load
     from heliograph.apps.gateway.config.new_file import entries, new_file
 
-    there = load(file).devices if add else {}
+    existing = load(file).devices if add else {}
     if not ids:
-        output.note("Looking for devices; all ids of a serial line may take a minute")
-    found = asyncio.run(entries(transports, ids, there))
+        output.note("Looking for devices; scanning a serial line may take a minute")
+    found = asyncio.run(entries(transports, ids, existing))
     if not add:
         Path(file).write_text(new_file(found, broker), encoding="utf-8")
     elif found.devices:
@@ -209,7 +207,7 @@ def init(
     for line in found.blanks if add else ():
         output.note(line)
     if found.blanks and not add:
-        output.note(f"{file} says in comments what could not be found out")
+        output.note(f"See the comments in {file} for what could not be detected")
     if found.unknown:
         ctx.exit(ExitCode.FINDINGS)
 
@@ -224,8 +222,8 @@ Examples:
 @click.argument("file", type=click.Path(dir_okay=False))
 @click.argument("device")
 @click.argument("values", metavar="NAME=VALUE...", nargs=-1, required=True)
-@click.option("--reason", default="", help="Why; it stands in the log event.")
-@click.option("--socket", type=click.Path(), help="The gateway's socket, if it is elsewhere.")
+@click.option("--reason", default="", help="A reason to record in the log event.")
+@click.option("--socket", type=click.Path(), help="Path to the gateway's command socket.")
 @json_option
 @click.pass_context
 def write(
@@ -237,10 +235,10 @@ def write(
     socket: str | None,
     output: Output,
 ) -> None:
-    """Let the running gateway of FILE write values to a device, within its rules.
+    """Write values to a device through the gateway that is running with FILE.
 
-    The rules are `writes` in FILE. The gateway's socket is beside FILE; that of a service is in its
-    state directory, as in /var/lib/heliograph/gateway.socket.
+    The write must be allowed by `writes` in FILE. The gateway's socket is next to FILE or, for a
+    service, in its state directory, such as /var/lib/heliograph/gateway.socket.
     """
     from heliograph.apps.gateway.command_socket import command, command_path
     from heliograph.cli.modbus.values import assignments
@@ -256,49 +254,49 @@ def write(
         "reason": reason,
     }
     try:
-        answer = command(path, message, _PATIENCE)
+        response = command(path, message, _WRITE_TIMEOUT_S)
     except (FileNotFoundError, ConnectionRefusedError):
-        text = f"no gateway answers at {path}; start it, or name its socket by --socket"
+        text = f"no gateway is listening at {path}; start it, or specify its socket with --socket"
         output.fail(ctx, ExitCode.UNREACHABLE, text)
-    if "error" in answer:
-        output.fail(ctx, ExitCode.FINDINGS, answer["error"])
+    if "error" in response:
+        output.fail(ctx, ExitCode.FINDINGS, response["error"])
     if output.json:
-        output.document({"device": device, **answer})
+        output.document({"device": device, **response})
         return
-    rows = [(name, answer["before"][name], text) for name, text in pairs]
+    rows = [(name, response["before"][name], text) for name, text in pairs]
     output.table(("name", "before", "written"), rows)
 
 
-def _checked(config: GatewayConfig, output: Output) -> None:
+def _validate_config(config: GatewayConfig, output: Output) -> None:
     from heliograph.apps.gateway import check_export
     from heliograph.apps.gateway.config.file_reader import warnings
     from heliograph.catalog import ConfigError
 
     check_export(config)
     if config.handlers is not None and config.handlers.lacking:
-        # A gateway starts without these, and reports them; a check is there to find them.
+        # A gateway would start without these handlers and log them, but --check must fail.
         raise ConfigError(config.handlers.lacking)
-    # What a SunSpec device has, only the device knows.
+    # A SunSpec device's mappings are only known once it has been read.
     known = [each.schema for each in config.devices.values() if each.place != "sunspec"]
     mappings = sum(len(each.mappings) for each in known)
-    told = warnings(config)
+    messages = warnings(config)
     if output.json:
-        found = {"devices": sorted(config.devices), "mappings": mappings, "warnings": told}
+        found = {"devices": sorted(config.devices), "mappings": mappings, "warnings": messages}
         output.document(found)
     else:
-        for each in told:
+        for each in messages:
             output.note(f"{config.path}: warning: {each}")
-        said = f"{plural(len(config.devices), 'device')} with {plural(mappings, 'mapping')}"
-        output.note(f"{config.path}: {said}; no faults")
+        summary = f"{plural(len(config.devices), 'device')} with {plural(mappings, 'mapping')}"
+        output.note(f"{config.path}: {summary}; no errors")
 
 
 def _run(config: GatewayConfig, output: Output) -> None:
-    """Run a gateway, on uvloop where it is installed."""
-    # Readings come and go by the thousand without circles; Python would look for some after 700.
+    """Run a gateway, using uvloop if it is installed."""
+    # Readings create thousands of short-lived acyclic objects, so collect less often than usual.
     gc.set_threshold(20_000)
-    # Only one thread runs Python at a time. A heap for each would take 2 MiB more.
+    # Only one thread runs Python at a time, and per-thread malloc arenas would cost 2 MiB more.
     if (set_option := getattr(ctypes.CDLL(None), "mallopt", None)) is not None:
-        set_option(_MOST_HEAPS, 1)
+        set_option(_M_ARENA_MAX, 1)
     factory = None
     if find_spec("uvloop") is not None:
         import uvloop
@@ -315,14 +313,14 @@ async def _session(config: GatewayConfig, output: Output) -> None:
     from heliograph.catalog import load
     from heliograph.handlers import LogLine
 
-    made = Gateway(config)
+    instance = Gateway(config)
     loop = asyncio.get_running_loop()
 
-    def act(number: int) -> None:
-        # A handler of Python's own runs between any two steps; the loop calls in its own time.
-        loop.call_soon_threadsafe(made.reload if number == HANG_UP else made.stop)
+    def on_signal(number: int) -> None:
+        # A signal handler can interrupt any code, so defer the action to the event loop.
+        loop.call_soon_threadsafe(instance.reload if number == HANG_UP else instance.stop)
 
-    SIGNALS.serve(act)
+    SIGNALS.serve(on_signal)
     catalog = load("gateway", "heliograph", "modboss", "partisan")
     lines = LogLine("heliograph.gateway.events", catalog=catalog)
     log_to(output, "gateway")
@@ -330,7 +328,7 @@ async def _session(config: GatewayConfig, output: Output) -> None:
     silences = SilenceFilter()
 
     def line(event: str, measurements: Any, metadata: Any, config: Any) -> None:
-        # The store logs a line about its folder, which tells people more.
+        # The disk buffer logs its own, more informative message about its directory.
         if output.json or not (
             metadata.get("part") == "store" or silences.take(event, metadata, time.monotonic())
         ):
@@ -342,24 +340,24 @@ async def _session(config: GatewayConfig, output: Output) -> None:
                 lines(*each)
             await asyncio.sleep(1)
 
-    catalog.attach("heliograph gateway", _TOLD, line, on_failure="keep")
+    catalog.attach("heliograph gateway", _LOGGED_EVENTS, line, on_failure="keep")
     writing = asyncio.create_task(write())
     try:
-        await made.run()
+        await instance.run()
     finally:
         writing.cancel()
         SIGNALS.end()
         heliograph.detach("heliograph gateway")
-        _summary(made, output)
+        _print_summary(instance, output)
 
 
-def _summary(made: Gateway, output: Output) -> None:
-    exports: dict[str, Any] = made.exports()
+def _print_summary(instance: Gateway, output: Output) -> None:
+    exports: dict[str, Any] = instance.exports()
     if output.json:
         whole = {"version": JSON_VERSION, "command": "gateway", "kind": "summary"}
-        output.line(json.dumps({**whole, "gateway": made.name, "export": exports}))
+        output.line(json.dumps({**whole, "gateway": instance.name, "export": exports}))
         return
     for signal_name, each in exports.items():
         lost = sum(each["dropped"].values())
-        kept = f", {each['queued']} wait on the disk" if each["queued"] else ""
-        output.note(f"{signal_name}: {each['exported']} exported, {lost} dropped{kept}")
+        buffered = f", {each['queued']} buffered on disk" if each["queued"] else ""
+        output.note(f"{signal_name}: {each['exported']} exported, {lost} dropped{buffered}")

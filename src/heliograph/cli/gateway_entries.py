@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Adds devices to a gateway's file, for the commands that find them."""
+"""Add discovered or imported devices to an existing gateway configuration file."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 def add_devices(
     ctx: click.Context, file: str, devices: Mapping[str, Sequence[str]], output: Output
 ) -> None:
-    """Add the entries of devices to a gateway's file, or end the command and say why not."""
+    """Add device entries to a gateway file. If that fails, print them and exit."""
     from heliograph.apps.gateway.config.added_devices import with_devices
 
     try:
         text = with_devices(Path(file).read_bytes().decode(), devices)
     except ValueError as error:
         lines = "\n".join(line for device in devices.values() for line in device)
-        text = f"{file} stays as it is: {error}. Write this below `devices` yourself:\n{lines}"
+        text = f"{file} was not changed: {error}. Add this under `devices` manually:\n{lines}"
         output.fail(ctx, ExitCode.FINDINGS, text)
     write_bytes(file, text.encode())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Groups that import a command when it is called."""
+"""Lazy loading for click groups: a subcommand is only imported when it is invoked."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class LazyCommand:
-    """The place of a command, and its line in the group's help, which needs no import."""
+    """A command's import path and the summary that the group's help shows without importing it."""
 
-    place: str
+    import_path: str
     """`package.module:attribute`."""
     brief: str
 
 
 class LazyGroup(click.Group):
-    """A group whose commands are named in a table."""
+    """A group whose subcommands are imported on demand."""
 
     def __init__(self, *args: Any, lazy: Mapping[str, LazyCommand], **kwargs: Any) -> None:
-        """Like `click.Group`, with the table of its commands."""
+        """Create a `click.Group` with the commands in `lazy`."""
         super().__init__(*args, **kwargs)
         self._lazy = lazy
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        """Return the names, in the order of the table."""
+        """Return the command names in the order of their definition."""
         return list(self._lazy)
 
     def get_command(
@@ -40,11 +40,11 @@ class LazyGroup(click.Group):
         ctx: click.Context,  # noqa: ARG002 - click's signature
         cmd_name: str,
     ) -> click.Command | None:
-        """Return the command, imported."""
+        """Import and return a command."""
         lazy = self._lazy.get(cmd_name)
         if lazy is None:
             return None
-        module, _, name = lazy.place.partition(":")
+        module, _, name = lazy.import_path.partition(":")
         command = getattr(importlib.import_module(module), name)
         assert isinstance(command, click.Command)
         return command
@@ -54,14 +54,14 @@ class LazyGroup(click.Group):
         ctx: click.Context,  # noqa: ARG002 - click's signature
         formatter: click.HelpFormatter,
     ) -> None:
-        """Return the commands' names and briefs, without importing one."""
+        """Write the commands' names and summaries without importing them."""
         with formatter.section("Commands"):
             formatter.write_dl([(name, lazy.brief) for name, lazy in self._lazy.items()])
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return the called command, or an error that suggests similar names."""
+        """Return the invoked command, or raise a usage error that suggests similar names."""
         name = args[0]
         if name in self._lazy or name.startswith("-"):
             return super().resolve_command(ctx, args)
@@ -69,6 +69,6 @@ class LazyGroup(click.Group):
         fix = (
             f"did you mean {' or '.join(map(repr, close))}?"
             if close
-            else f"there are {', '.join(self._lazy)}"
+            else f"choose from {', '.join(self._lazy)}"
         )
         raise click.UsageError(f"no command {name!r}; {fix}", ctx)

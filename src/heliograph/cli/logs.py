@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Logging of commands that run until they are stopped."""
+"""Logging setup for long-running commands."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def log_to(output: Output, command: str) -> None:
 
 
 class _TextFormatter(logging.Formatter):
-    """A line for people, its time in UTC."""
+    """Formats a record as a human-readable line with a UTC timestamp."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -35,7 +35,7 @@ class _TextFormatter(logging.Formatter):
 
 
 class _JsonFormatter(logging.Formatter):
-    """A line for programs."""
+    """Formats a record as one line of JSON."""
 
     def __init__(self, command: str) -> None:
         super().__init__()

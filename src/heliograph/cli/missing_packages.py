@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which extra to install when a command lacks a package."""
+"""Installation hints for missing optional dependencies (extras)."""
 
 from __future__ import annotations
 
 from typing import Final
 
-# Command -> the extra that brings all it needs; others need `cli` alone.
-_COMMANDS: Final = {
+# Commands that are not listed only need the `cli` extra.
+_EXTRA_BY_COMMAND: Final = {
     "beam": "beam",
     "buffer": "otel",
     "cluster": "cluster",
@@ -16,10 +16,10 @@ _COMMANDS: Final = {
     "modbus": "modbus",
 }
 # Packages that only an option needs.
-_OPTIONS: Final = {"grpc": "otel-grpc", "dns": "dns"}
+_EXTRA_BY_PACKAGE: Final = {"grpc": "otel-grpc", "dns": "dns"}
 
-# Imported module -> the name of its package.
-_NAMES: Final = {
+# Maps import names to distribution names.
+_DISTRIBUTIONS: Final = {
     "anyio": "anyio",
     "click": "click",
     "dns": "dnspython",
@@ -36,10 +36,10 @@ _NAMES: Final = {
 
 
 def hint(command: str, package: str) -> str | None:
-    """Return what to install for a missing package; None if it belongs to no extra."""
-    if package not in _NAMES:
+    """Return the installation hint for a missing package, or None if no extra provides it."""
+    if package not in _DISTRIBUTIONS:
         return None
-    extra = _OPTIONS.get(package) or _COMMANDS.get(command, "cli")
+    extra = _EXTRA_BY_PACKAGE.get(package) or _EXTRA_BY_COMMAND.get(command, "cli")
     if package == "click" and extra != "cli":
-        extra = "gateway"  # the one extra that brings the command line and all these parts
-    return f'this command needs {_NAMES[package]}: pip install "heliograph[{extra}]"'
+        extra = "gateway"  # the only extra that includes both the CLI and these dependencies
+    return f'this command needs {_DISTRIBUTIONS[package]}: pip install "heliograph[{extra}]"'

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The type of options that name a file to write."""
+"""A click parameter type for output files."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ import click
 
 
 class NewFile(click.Path):
-    """A file that a command writes when its work is done.
+    """The path of a file that a command writes when it finishes.
 
-    Its folder is made at once. Otherwise the work of an hour, such as a run of tests, could end
-    without its report.
+    The parent directory is created and checked up front, so that a long run, such as a test suite,
+    does not lose its report at the end.
     """
 
     def __init__(self, path_type: type[Any] | None = None, *, or_folder: bool = False) -> None:
@@ -27,7 +27,7 @@ class NewFile(click.Path):
         try:
             folder.mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            self.fail(f"cannot make the folder {folder}: {error.strerror}", param, ctx)
+            self.fail(f"cannot create the directory {folder}: {error.strerror}", param, ctx)
         if not os.access(folder, os.W_OK) and not os.path.exists(found):  # noqa: PTH110 - may be a string
-            self.fail(f"cannot write into the folder {folder}", param, ctx)
+            self.fail(f"cannot write to the directory {folder}", param, ctx)
         return found

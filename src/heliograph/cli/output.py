@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The output of commands: JSON for programs, tables for people, lines for pipes.
+"""Command output formatting: JSON, terminal tables and tab-separated lines.
 
-Data goes to standard output, messages to standard error. With `--json`, a failure is a document on
-standard output, too. On a terminal, or with `FORCE_COLOR`, data is a table in colour; `NO_COLOR`
-turns the colour off. In a pipe each row is one line, its cells are separated by tabs, and there is
-no header, for `cut` and `grep`.
+Data goes to standard output and messages go to standard error. With `--json`, errors are also
+written to standard output as JSON. On a terminal, or with `FORCE_COLOR`, data is printed as a
+colored table; `NO_COLOR` disables the color. In a pipe, each row is one tab-separated line and
+there is no header, which suits `cut` and `grep`.
 """
 
 from __future__ import annotations
@@ -25,28 +25,28 @@ if TYPE_CHECKING:
     from heliograph.cli.exit_codes import ExitCode
 
 JSON_VERSION: Final = 1
-"""The version that every JSON document states; raised when a key is removed or changes."""
+"""The version in every JSON document. It is incremented when a key is removed or changed."""
 
-_TAB: Final = str.maketrans({"\t": " ", "\n": " ", "\r": " "})
+_SEPARATORS_TO_SPACES: Final = str.maketrans({"\t": " ", "\n": " ", "\r": " "})
 
-# Text of a file must not control the terminal. Control characters are replaced by their pictures,
-# or by U+FFFD, one for one, so that styles stay in their places.
-_PICTURES: Final[dict[int, int]] = {
+# Untrusted text must not inject escape sequences into the terminal. Each control character is
+# replaced by one Unicode control picture or U+FFFD, which keeps style offsets valid.
+_CONTROL_PICTURES: Final[dict[int, int]] = {
     **{code: 0x2400 + code for code in range(0x20) if chr(code) not in "\t\n\r"},
     0x7F: 0x2421,
     **dict.fromkeys(range(0x80, 0xA0), 0xFFFD),
 }
 
-_OUTPUT: Final = "heliograph.output"
-"""Where the contexts of click keep the command's `Output`."""
+_OUTPUT_KEY: Final = "heliograph.output"
+"""The key of the command's `Output` in `click.Context.meta`."""
 
 
 def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the option `--json`; the command gets an `Output` as its argument `output`."""
+    """Add the `--json` option, which passes an `Output` as the command's `output` argument."""
 
     def make(ctx: click.Context, _parameter: click.Parameter, wanted: bool) -> Output:
-        output: Output = Output(_path(ctx), json=wanted)
-        ctx.meta[_OUTPUT] = output
+        output: Output = Output(_command_path(ctx), json=wanted)
+        ctx.meta[_OUTPUT_KEY] = output
         return output
 
     return click.option("--json", "output", is_flag=True, callback=make, help="Print JSON.")(
@@ -54,28 +54,28 @@ def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
     )
 
 
-def _path(ctx: click.Context) -> str:
-    """Return the command as it was called, without the program's name."""
+def _command_path(ctx: click.Context) -> str:
+    """Return the invoked command's path without the program name."""
     return ctx.command_path.partition(" ")[2]
 
 
 def prepare(ctx: click.Context, arguments: Sequence[str]) -> None:
-    """Store an `Output` for failures that come before the command has read its options."""
+    """Store an `Output` for errors that occur before the command has parsed its options."""
     called = next((each for each in arguments if not each.startswith("-")), "")
-    ctx.meta[_OUTPUT] = Output(called, json="--json" in arguments)
+    ctx.meta[_OUTPUT_KEY] = Output(called, json="--json" in arguments)
 
 
 def output_of(ctx: click.Context, failed: click.Context | None = None) -> Output:
-    """Return the `Output` of the command that was called.
+    """Return the `Output` of the invoked command.
 
-    `failed` is the context of a command that could not read its options, if there is one.
+    `failed` is the context of a command that could not parse its options, if any.
     """
-    output: Output = ctx.meta[_OUTPUT]
-    return output if failed is None else Output(_path(failed), json=output.json)
+    output: Output = ctx.meta[_OUTPUT_KEY]
+    return output if failed is None else Output(_command_path(failed), json=output.json)
 
 
 def plural(count: int, one: str, many: str | None = None) -> str:
-    """`1 event`, `2 events`."""
+    """Format a count with its noun, such as `1 event` or `2 events`."""
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
@@ -85,7 +85,7 @@ class Output:
     def __init__(self, command: str, *, json: bool) -> None:
         self._command = command
         self.json = json
-        self._printed = False  # whether the document is printed
+        self._printed = False  # whether the JSON document has been printed
 
     @property
     def rich(self) -> bool:
@@ -102,31 +102,36 @@ class Output:
         self._printed = True
 
     def line(self, text: str = "") -> None:
-        click.echo(text if self.json else text.translate(_PICTURES))
+        click.echo(text if self.json else text.translate(_CONTROL_PICTURES))
 
     def note(self, text: str) -> None:
-        """Print a message about the data."""
-        click.echo(text.translate(_PICTURES), err=True)
+        """Print a message to standard error."""
+        click.echo(text.translate(_CONTROL_PICTURES), err=True)
 
     def failure(self, code: int, messages: Sequence[str]) -> None:
-        """Print the document of a failure, if JSON is wanted, in one line as in a stream."""
+        """Print a one-line JSON error if `--json` is set and no document has been printed."""
         if self.json and not self._printed:
             about = {"version": JSON_VERSION, "command": self._command, "kind": "error"}
             whole = {**about, "exit_code": int(code), "errors": list(messages)}
             click.echo(_json.dumps(whole, ensure_ascii=False))
 
     def fail(self, ctx: click.Context, code: ExitCode, *messages: str) -> NoReturn:
-        """Print why the command fails, and end it."""
+        """Print error messages and exit with `code`."""
         for message in messages:
             self.note(f"heliograph: {message}")
         self.failure(code, messages)
         ctx.exit(code)
 
     def table(self, columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-        """Print rows: a table for people, tab-separated lines for pipes."""
+        """Print rows as a table on a terminal, or as tab-separated lines otherwise."""
         if not self.rich:
             for row in rows:
-                click.echo("\t".join(cell.translate(_TAB).translate(_PICTURES) for cell in row))
+                click.echo(
+                    "\t".join(
+                        cell.translate(_SEPARATORS_TO_SPACES).translate(_CONTROL_PICTURES)
+                        for cell in row
+                    )
+                )
             return
         from rich.box import SIMPLE_HEAD
         from rich.table import Table
@@ -141,20 +146,20 @@ class Output:
                 style="cyan" if number == 0 else None,
             )
         for row in rows:
-            table.add_row(*(Text(cell.translate(_PICTURES)) for cell in row))
+            table.add_row(*(Text(cell.translate(_CONTROL_PICTURES)) for cell in row))
         self.show(table)
 
     def show(self, *renderables: RenderableType) -> None:
-        """Print objects of rich.
+        """Print rich renderables.
 
-        The terminal wraps the text, so that it can be copied without line breaks.
+        Wrapping is left to the terminal, so that text can be copied without line breaks.
         """
         from rich.text import Text
 
         console = self._console()
         for renderable in renderables:
             if isinstance(renderable, Text):
-                renderable.plain = renderable.plain.translate(_PICTURES)
+                renderable.plain = renderable.plain.translate(_CONTROL_PICTURES)
             console.print(renderable, soft_wrap=isinstance(renderable, Text))
 
     def _console(self) -> Console:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Signals of a command that runs until a signal ends it.
+"""Signal handling for long-running commands: graceful shutdown and reload on SIGHUP.
 
-An event loop handles signals only while it runs. Before and after, a hang-up signal would kill the
-process, though it only means: read the file again.
+An event loop only handles signals while it runs. Before and after that, a SIGHUP would kill the
+process even though it only requests a configuration reload.
 """
 
 from __future__ import annotations
@@ -23,90 +23,90 @@ else:
 
 
 class Signals:
-    """Stores hang-up signals that come before the event loop runs, and ignores signals after it."""
+    """Queues SIGHUPs that arrive before the event loop starts, and ignores signals after it."""
 
     def __init__(self) -> None:
-        self._early: list[int] = []
-        self._act: Callable[[int], object] | None = None
-        self._before: dict[int, Any] = {}
+        self._pending: list[int] = []
+        self._callback: Callable[[int], object] | None = None
+        self._previous_handlers: dict[int, Any] = {}
         self._whole_process = False
 
     def hold(self) -> None:
-        """Store hang-up signals from now on. Only for a process that runs just this command."""
+        """Start queuing SIGHUPs. Only use this if the command is all that the process runs."""
         self._whole_process = True
-        self._take(HANG_UP)
+        self._install(HANG_UP)
 
-    def serve(self, act: Callable[[int], object]) -> None:
-        """Call a function with each `HANG_UP`, SIGINT and SIGTERM."""
-        self._take(HANG_UP, signal.SIGINT, signal.SIGTERM)
-        self._act = act
-        early, self._early = self._early, []
-        for number in early:
-            act(number)
+    def serve(self, callback: Callable[[int], object]) -> None:
+        """Call `callback` for each queued or future `HANG_UP`, SIGINT and SIGTERM."""
+        self._install(HANG_UP, signal.SIGINT, signal.SIGTERM)
+        self._callback = callback
+        pending, self._pending = self._pending, []
+        for signum in pending:
+            callback(signum)
 
     def end(self) -> None:
-        """Ignore signals while the process ends; restore the handlers if it continues."""
-        for number, before in self._before.items():
-            # At its end Python resets handlers, and the signal would kill the process.
-            signal.signal(number, signal.SIG_IGN if self._whole_process else before)
-        self._before, self._act = {}, None
+        """Ignore signals if the process is about to exit; otherwise restore their handlers."""
+        for signum, before in self._previous_handlers.items():
+            # Python resets its handlers at shutdown, after which a signal would kill the process.
+            signal.signal(signum, signal.SIG_IGN if self._whole_process else before)
+        self._previous_handlers, self._callback = {}, None
 
-    def _take(self, *numbers: signal.Signals) -> None:
-        for number in numbers:
-            if number not in self._before:
-                self._before[number] = signal.signal(number, self._arrived)
+    def _install(self, *signums: signal.Signals) -> None:
+        for signum in signums:
+            if signum not in self._previous_handlers:
+                self._previous_handlers[signum] = signal.signal(signum, self._handle)
 
-    def _arrived(self, number: int, _frame: object) -> None:
-        if self._act is None:
-            self._early.append(number)
+    def _handle(self, signum: int, _frame: object) -> None:
+        if self._callback is None:
+            self._pending.append(signum)
         else:
-            self._act(number)
+            self._callback(signum)
 
 
 SIGNALS: Final = Signals()
-"""The signals of this process."""
+"""The process-wide instance."""
 
 
 @contextmanager
 def ended_by_signals(end: Callable[[int], None]) -> Iterator[None]:
-    """Call `end` with the first interrupt or SIGTERM; a second one raises KeyboardInterrupt.
+    """Call `end` on the first SIGINT or SIGTERM, and raise KeyboardInterrupt on the second.
 
-    An exception in the middle of a batch would lose the rest of it.
+    Raising immediately could interrupt the processing of a batch and lose the rest of it.
     """
-    asked = False
+    signaled = False
 
-    def handle(number: int, _frame: object) -> None:
-        nonlocal asked
-        if asked:
+    def handle(signum: int, _frame: object) -> None:
+        nonlocal signaled
+        if signaled:
             raise KeyboardInterrupt
-        asked = True
-        end(number)
+        signaled = True
+        end(signum)
 
-    # Shells let background programs ignore interrupts.
-    numbers = [signal.SIGTERM]
+    # Shells start background jobs with SIGINT ignored, and it should stay that way.
+    signums = [signal.SIGTERM]
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
-        numbers.append(signal.SIGINT)
-    before = {number: signal.signal(number, handle) for number in numbers}
+        signums.append(signal.SIGINT)
+    before = {signum: signal.signal(signum, handle) for signum in signums}
     try:
         yield
     finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+        for signum, handler in before.items():
+            signal.signal(signum, handler)
 
 
 @contextmanager
 def interrupts() -> Iterator[asyncio.Event]:
-    """An event that is set when the command is to end; within a running loop."""
-    import asyncio  # not above: a gateway has to hold signals as soon as it starts
+    """Yield an event that is set on SIGINT or SIGTERM. Requires a running event loop."""
+    import asyncio  # imported late, because a gateway must install its handler right at startup
 
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
 
-    def end(_number: int, _frame: object) -> None:  # the loops of Windows take no handlers
+    def end(_signum: int, _frame: object) -> None:  # Windows has no `add_signal_handler`
         loop.call_soon_threadsafe(ended.set)
 
-    before = {number: signal.signal(number, end) for number in (signal.SIGINT, signal.SIGTERM)}
+    before = {signum: signal.signal(signum, end) for signum in (signal.SIGINT, signal.SIGTERM)}
     try:
         yield ended
     finally:
-        for number, handler in before.items():
-            signal.signal(number, handler)
+        for signum, handler in before.items():
+            signal.signal(signum, handler)

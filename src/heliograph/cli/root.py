@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The outermost command. A new subcommand is one line in the table here."""
+"""The root command group. To add a subcommand, add an entry to `_COMMANDS`."""
 
 from __future__ import annotations
 
@@ -8,41 +8,39 @@ from typing import Any, Final
 
 import click
 
-from heliograph.cli.exit_codes import ExitCode, known_failure, leave_the_pipe
+from heliograph.cli.exit_codes import ExitCode, handle_broken_pipe, known_failure
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 from heliograph.cli.output import output_of, prepare
 
 _COMMANDS: Final = {
     "beam": LazyCommand("heliograph.cli.beam:beam", "Observe running Erlang and Elixir nodes"),
-    "buffer": LazyCommand(
-        "heliograph.cli.buffer:buffer", "Show, export or send what waits for a collector"
-    ),
+    "buffer": LazyCommand("heliograph.cli.buffer:buffer", "Inspect, export or send a disk buffer"),
     "catalog": LazyCommand(
         "heliograph.cli.catalog:catalog", "Write, read, check and compare catalogs"
     ),
-    "cluster": LazyCommand("heliograph.cli.cluster:cluster", "Run nodes of a cluster"),
+    "cluster": LazyCommand("heliograph.cli.cluster:cluster", "Run or simulate cluster nodes"),
     "collect": LazyCommand(
-        "heliograph.cli.collect:collect", "Receive OpenTelemetry data and show it"
+        "heliograph.cli.collect:collect", "Receive OpenTelemetry data and print it"
     ),
     "completion": LazyCommand(
         "heliograph.cli.completion:completion", "Print the completion script for a shell"
     ),
-    "demo": LazyCommand("heliograph.cli.demo:demo", "See gateways at work for a minute"),
+    "demo": LazyCommand("heliograph.cli.demo:demo", "Run a one-minute gateway demo"),
     "doctor": LazyCommand(
         "heliograph.cli.doctor:doctor", "Check the installation and a gateway's connections"
     ),
     "gateway": LazyCommand(
-        "heliograph.cli.gateway:gateway", "Poll devices, share them with others, export it all"
+        "heliograph.cli.gateway:gateway", "Poll Modbus devices and export their readings"
     ),
     "modbus": LazyCommand(
         "heliograph.cli.modbus:modbus", "Read, write and simulate Modbus devices"
     ),
     "search": LazyCommand(
-        "heliograph.cli.search:search", "Find requests that a service's live page has kept"
+        "heliograph.cli.search:search", "Search the requests stored by a live page"
     ),
 }
 
-_CALLED: Final = "heliograph.cli.called"
+_COMMAND_NAME_KEY: Final = "heliograph.cli.called"
 
 _EPILOG: Final = """\b
 Examples:
@@ -53,13 +51,13 @@ Examples:
 
 
 class RootGroup(LazyGroup):
-    """The outermost group: it turns exceptions into one line and an exit code."""
+    """The root group, which converts known exceptions into a message and an exit code."""
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return the called command. Its name is stored, because the import may fail."""
-        ctx.meta[_CALLED] = args[0]
+        """Return the invoked command, first storing its name in case the import fails."""
+        ctx.meta[_COMMAND_NAME_KEY] = args[0]
         return super().resolve_command(ctx, args)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -78,11 +76,11 @@ class RootGroup(LazyGroup):
             output_of(ctx, failed).failure(error.exit_code, [error.format_message()])
             raise
         except BrokenPipeError:
-            ctx.exit(leave_the_pipe())
+            ctx.exit(handle_broken_pipe())
         except (KeyboardInterrupt, click.Abort):
             ctx.exit(ExitCode.INTERRUPTED)
         except Exception as error:
-            known = known_failure(error, ctx.meta.get(_CALLED, ""))
+            known = known_failure(error, ctx.meta.get(_COMMAND_NAME_KEY, ""))
             if known is None:
                 raise
             code, lines = known

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The type of options that take a time."""
+"""A click parameter type for durations in seconds."""
 
 from __future__ import annotations
 
@@ -8,41 +8,41 @@ from typing import Any, Final
 
 import click
 
-_MOST: Final = 1e9
+_MAX_SECONDS: Final = 1e9
 
 
 class Seconds(click.FloatRange):
-    """A number of seconds above a bound, or from it on, and perhaps below another one.
+    """A duration above `minimum` (or equal to it if `inclusive`), and optionally under `below`.
 
-    It refuses `nan`, which click's ranges accept, and says what to give instead.
+    Unlike click's ranges, it rejects `nan` and explains the valid range in its errors.
     """
 
     name = "seconds"
 
     def __init__(
-        self, least: float = 0.0, *, itself: bool = False, below: float | None = None
+        self, minimum: float = 0.0, *, inclusive: bool = False, below: float | None = None
     ) -> None:
-        most, open_end = (_MOST, False) if below is None else (below, True)
-        super().__init__(min=least, max=most, min_open=not itself, max_open=open_end)
+        maximum, open_end = (_MAX_SECONDS, False) if below is None else (below, True)
+        super().__init__(min=minimum, max=maximum, min_open=not inclusive, max_open=open_end)
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        least, most = float(self.min or 0), float(self.max or _MOST)
+        minimum, maximum = float(self.min or 0), float(self.max or _MAX_SECONDS)
         try:
             found = float(value)
         except ValueError:
             found = math.nan
         if math.isnan(found):
             self.fail(f"{value!r} is not a number of seconds; write one such as 5", param, ctx)
-        if found < least or (self.min_open and found == least):
+        if found < minimum or (self.min_open and found == minimum):
             bound = "more than" if self.min_open else "at least"
-            self.fail(f"{value} s is too short; give {bound} {least:g} s", param, ctx)
-        if found > most or (self.max_open and found == most):
+            self.fail(f"{value} s is too short; use {bound} {minimum:g} s", param, ctx)
+        if found > maximum or (self.max_open and found == maximum):
             bound = "less than" if self.max_open else "at most"
-            self.fail(f"{value} s is too long; give {bound} {most:g} s", param, ctx)
+            self.fail(f"{value} s is too long; use {bound} {maximum:g} s", param, ctx)
         return found
 
     def _describe_range(self) -> str:
-        """Return what the help says of the range: only what a user may run into."""
+        """Describe the range in `--help`, omitting bounds that users are unlikely to hit."""
         return f"at least {self.min:g}" if self.min else ""

@@ -179,7 +179,9 @@ def test_nothing_is_a_request_too(encoding: Encoding) -> None:
     ],
 )
 def test_what_is_no_request_is_refused(body: bytes, encoding: Encoding) -> None:
-    with pytest.raises(MalformedError, match=f"no ExportTraceServiceRequest in {encoding}: "):
+    with pytest.raises(
+        MalformedError, match=f"not a valid ExportTraceServiceRequest in {encoding}: "
+    ):
         decode("traces", body, encoding)
 
 

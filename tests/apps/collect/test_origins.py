@@ -53,7 +53,7 @@ def test_a_site_that_is_named_may() -> None:
 
 @pytest.mark.parametrize("given", ["shop.example", "https://", "https://shop.example/orders", ""])
 def test_what_is_no_origin_is_refused(given: str) -> None:
-    with pytest.raises(ValueError, match="write scheme and host, such as"):
+    with pytest.raises(ValueError, match="expected scheme and host, such as"):
         Origins([given])
 
 
@@ -88,5 +88,5 @@ def test_browsers_are_told_what_a_page_may_send() -> None:
         status, headers, body = asked(receiver, "OPTIONS", "https://other.example", **preflight)
 
     assert (status, headers["Access-Control-Allow-Origin"]) == (403, None)
-    assert b"allow them by --allow-origin https://other.example" in body
+    assert b"allow it with --allow-origin https://other.example" in body
     assert receiver.intake.refused == {403: 1}

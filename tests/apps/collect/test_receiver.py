@@ -231,7 +231,7 @@ def test_a_sender_whose_request_is_cut_off_has_lost_nothing(receiver: Receiver) 
 
 
 def test_there_are_only_so_many_connections(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("heliograph.apps.collect.http_server._CONNECTIONS", 1)
+    monkeypatch.setattr("heliograph.apps.collect.http_server._MAX_CONNECTIONS", 1)
     taking, taken = threading.Event(), threading.Event()
 
     def take(_batch: Batch) -> None:
@@ -414,7 +414,7 @@ def test_an_address_is_a_host_and_a_port(
 
 @pytest.mark.parametrize("text", ["a:b", "a:65536", "a:-1", "::1", "::1:80", "a:٣", "a:", "a,b:1"])
 def test_what_is_no_address_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="is no address; write "):
+    with pytest.raises(ValueError, match="invalid address "):
         Address.parse(text, 4318)
 
 

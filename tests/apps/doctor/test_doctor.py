@@ -127,8 +127,8 @@ class TestDevices:
         with virtual.inject(Silence()):
             found = look(devices=device(url), timeout=0.3)["device"]
 
-        assert (found.status, found.text) == ("failed", "no answer within 0.3 s")
-        assert "unit id" in found.mend
+        assert (found.status, found.text) == ("failed", "no response within 0.3 s")
+        assert "unit ID" in found.mend
 
     @pytest.mark.medium
     @pytest.mark.parametrize(("wrong", "right"), [("tcp", "rtu+tcp"), ("rtu+tcp", "tcp")])
@@ -140,7 +140,7 @@ class TestDevices:
             found = look(devices=device(f"{wrong}://{address}"), timeout=1)["device"]
 
         assert found.status == "failed"
-        assert found.text == f"answers as {right}://, and not as {wrong}://"
+        assert found.text == f"responds to {right}://, not to {wrong}://"
         assert found.mend == f"write its address as {right}://{address}"
         assert {request.function for request in boiler[0].requests} == {1}
 
@@ -185,7 +185,7 @@ class TestDevices:
                 "away": "failed",
             }
             assert "gets no values: " in findings[1].text
-            assert findings[0].text.endswith(f"other programs reach it at {at}")
+            assert findings[0].text.endswith(f"other clients reach it at {at}")
             assert len(fleet.plant["boiler"].requests) == 1  # the gateway's own
 
     def test_other_programs_reach_one_only_at_the_gateway_that_reads_it(self) -> None:
@@ -193,7 +193,7 @@ class TestDevices:
         boiler = cast(Any, SimpleNamespace(address="tcp://127.0.0.1:1502", serve=serve))
         states = {"own": {"gateway": "g1", "state": "ok"}, "other": {"gateway": "g2"}}
         own, other = gateway_checks.reported(dict.fromkeys(states, boiler), states)
-        assert own.text == "g1 is running and reads it; other programs reach it at 127.0.0.1:5020"
+        assert own.text == "g1 is running and reads it; other clients reach it at 127.0.0.1:5020"
         assert other.text == "g2 is running and reads it"
 
 
@@ -205,7 +205,7 @@ class TestCollector:
             found = look(otlp={"endpoint": f"http://{receiver.http}"})["collector"]
 
         assert found.status == "ok"
-        assert found.text.startswith("takes logs, in ")
+        assert found.text.startswith("accepted logs in ")
         assert [batch for batch in arrived if batch.spans or batch.metrics or batch.logs] == []
 
     @pytest.mark.medium
@@ -220,7 +220,7 @@ class TestCollector:
     @pytest.mark.parametrize(
         ("status", "text", "mend"),
         [
-            (401, "logs: HTTP status 401 Unauthorized", "give the credentials"),
+            (401, "logs: HTTP status 401 Unauthorized", "set credentials"),
             (200, "logs: the response is a web page", "correct otlp.endpoint"),
         ],
     )
@@ -293,7 +293,7 @@ class TestCluster:
         with closing(socket.create_server(("127.0.0.1", 0))) as peer:
             found = look(cluster=self.cluster(peer.getsockname()[1]), timeout=0.1)["peer"]
 
-        assert (found.status, found.text) == ("failed", "no answer within 0.1 s")
+        assert (found.status, found.text) == ("failed", "no response within 0.1 s")
         assert "what listens there" in found.mend
 
     @pytest.mark.medium
@@ -301,7 +301,7 @@ class TestCluster:
         found = look(health="192.0.2.1:80")["port"]
 
         assert found.status == "failed"
-        assert "name an address of this machine" in found.mend
+        assert "use an address of this machine" in found.mend
 
     @pytest.mark.medium
     def test_a_peer_of_another_authority(self, look: Look, tmp_path: Path) -> None:
@@ -327,7 +327,7 @@ class TestCluster:
             thread.join()
 
         assert found.status == "failed"
-        assert found.mend == "give both sides certificates of the same authority"
+        assert found.mend == "use certificates from the same CA on both sides"
 
     @pytest.mark.medium
     def test_certificates_that_are_not_there(self, look: Look, tmp_path: Path) -> None:
@@ -367,7 +367,7 @@ class TestStore:
         found = look(otlp=self.OTLP)["store"]
 
         assert (found.status, found.subject) == ("ok", str(tmp_path / "gateway.kept"))
-        assert " are free, it takes up to 2.0 GB" in found.text
+        assert " free, buffer limit 2.0 GB" in found.text
         assert not (tmp_path / "gateway.kept").exists(), "it would belong to who looks"
 
     @pytest.mark.medium
@@ -387,7 +387,7 @@ class TestStore:
         monkeypatch.setattr(gateway_checks, "check_room", full)
         found = look(otlp=self.OTLP)["store"]
 
-        assert (found.status, found.mend) == ("failed", "make room on the disk")
+        assert (found.status, found.mend) == ("failed", "free disk space")
         assert "No space left on device" in found.text
 
     @pytest.mark.medium
@@ -404,7 +404,7 @@ class TestStore:
         found = look(otlp=self.OTLP)["store"]
 
         assert found.status == "failed"
-        assert found.text.startswith("5,000 items of metrics wait for the collector, the oldest si")
+        assert found.text.startswith("5,000 items of metrics are buffered, the oldest si")
 
     @pytest.mark.medium
     def test_what_a_running_gateway_says(self, look: Look, tmp_path: Path) -> None:
@@ -441,7 +441,7 @@ class TestStore:
         assert {(each.subject, each.status) for each in found} == {("/var/lib/plant", "failed")}
         assert [each.text for each in found] == [
             "the running gateway cannot keep data: Read-only",
-            "7 items of metrics were dropped since the gateway began: store_full",
+            "7 items of metrics were dropped since the gateway started: store_full",
         ]
 
 
@@ -453,7 +453,7 @@ class TestCommand:
         result = call("doctor")
 
         assert result.exit_code == ExitCode.OK
-        assert result.stderr == "all is well\n"
+        assert result.stderr == "OK\n"
         assert "ok\textra\tcatalog\tcomplete" in result.stdout.splitlines()
         document = call_json("doctor")
         assert document["failed"] == 0
@@ -471,7 +471,7 @@ class TestCommand:
         result = call("doctor", "gateway.yaml")
 
         assert result.exit_code == ExitCode.FINDINGS
-        assert result.stderr == "1 fault\n"
+        assert result.stderr == "1 error\n"
         [line] = [line for line in result.stdout.splitlines() if line.startswith("FAILED")]
         assert "gateway.yaml:2:1: unknown key 'helth'" in line
         assert line.endswith("; correct the file")
@@ -482,4 +482,4 @@ class TestCommand:
         result = call("doctor", "nowhere.yaml")
 
         assert result.exit_code == ExitCode.UNREACHABLE
-        assert "there is no such file" in result.stdout
+        assert "no such file" in result.stdout

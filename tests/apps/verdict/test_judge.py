@@ -100,7 +100,7 @@ def test_what_is_right_is_no_finding(batch: Batch) -> None:
             "shop.tags",
             "convert it",
         ),
-        (counter("shop.orders", {}, value=1.5), "type_mismatch", "shop.orders", "", "whole"),
+        (counter("shop.orders", {}, value=1.5), "type_mismatch", "shop.orders", "", "integers"),
         (
             span("shop.checkout", ORDER | {"shop.method": "cash"}),
             "undefined_enum_variant",
@@ -122,7 +122,7 @@ def test_what_is_right_is_no_finding(batch: Batch) -> None:
             "missing_attribute",
             "shop.orders",
             "shop.order.id",
-            "each makes a series",
+            "remove it from the metric",
         ),
         (
             span("shop.checkout", ORDER | {"shop.customer": "Ada"}),
@@ -260,7 +260,7 @@ def test_names_with_numbers_are_one_finding() -> None:
 
     assert [(each.name, each.count, each.fix) for each in findings] == [
         ("order 17", 3, "put the number in its name into an attribute"),
-        ("other", 1, "declare it, or leave it out by --only"),
+        ("other", 1, "declare it, or exclude it with --only"),
     ]
 
 

@@ -34,7 +34,7 @@ def test_what_is_written_is_known_and_comments_are_not(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "problem"),
-    [(b"\xff\xfe\x00", "no text in UTF-8"), (b"x" * 1_000_001, "characters")],
+    [(b"\xff\xfe\x00", "not valid UTF-8"), (b"x" * 1_000_001, "characters")],
 )
 def test_another_file_is_refused(tmp_path: Path, content: bytes, problem: str) -> None:
     file = tmp_path / "known.txt"

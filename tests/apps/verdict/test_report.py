@@ -42,8 +42,8 @@ shop.order.made  1 log event of web, first trace {TRACE}, shop.yaml:15
 shop.checkout  2 spans of web, first trace {TRACE}, shop.yaml:17
   ✗ attribute `ordr.id` is not declared; did you mean `shop.order.id`?
   ✗ attribute `shop.coupon` is not declared; declare it, or remove it
-  ✗ attribute `shop.customer` is sensitive; remove it: it must not leave the process
-2 of 4 declared signals never came; run the code that emits them
+  ✗ attribute `shop.customer` is sensitive; remove it: it must not be exported
+2 of 4 declared signals were never received; run the code that emits them
   ✗ shop.order.placed  log event, shop.yaml:14
   ✗ shop.orders  metric, shop.yaml:22
 Telemetry failed: 6 findings in 2 spans, 0 metric points, 1 log record."""
@@ -60,10 +60,10 @@ def test_warnings_fail_only_a_strict_run() -> None:
 @pytest.mark.parametrize(
     ("batches", "words"),
     [
-        ((), "Nothing arrived; does the program start OpenTelemetry"),
+        ((), "Nothing arrived; does the application initialize OpenTelemetry"),
         (
             (span("GET /", origin=source(scope="@opentelemetry/instrumentation-http")),),
-            "Nothing to judge: 1 span",
+            "Nothing to validate: 1 span",
         ),
     ],
 )
@@ -105,7 +105,7 @@ def test_a_report_stays_below_1_mb() -> None:
 
 
 def test_junit_has_a_case_for_each_signal() -> None:
-    made = outcome(WRONG, span("a\x00b"), trouble=["`npm test` ended with status 1"])
+    made = outcome(WRONG, span("a\x00b"), trouble=["`npm test` exited with status 1"])
 
     suite = ElementTree.fromstring(junit(made))[0]
 

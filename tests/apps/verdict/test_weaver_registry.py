@@ -230,10 +230,10 @@ def test_a_packaged_registry_is_read(tmp_path: Path) -> None:
         ("file_format: definition/2\nmetrics:\n  - {unit: s}\n", "'name' is missing"),
         (
             "file_format: definition/2\nmetrics:\n  - {name: a, attributes: 3}\n",
-            "the metric 'a' is not as the format says",
+            "the metric 'a' does not match the registry format",
         ),
         (RESOLVED.replace("base: 1", "base: 7"), "bakery.loaves"),
-        ("file_format: definition/3\n", "is no registry"),
+        ("file_format: definition/3\n", "is not a Weaver registry"),
         ("file_format: [\n", ""),
     ],
 )

@@ -215,10 +215,10 @@ def test_what_it_prints_for_reading() -> None:
         assert process.returncode == 0
     assert out.splitlines()[0].startswith("py1@127.0.0.1\tself\t127.0.0.1:")
     assert "message\tsink\t<<1,2>>" in out.splitlines()
-    lost = "dropped\t1\todd\tpy1@127.0.0.1\tunknown_name\tshow what is for it by --inbox odd"
+    lost = "dropped\t1\todd\tpy1@127.0.0.1\tunknown_name\tto receive these, use --inbox odd"
     assert lost in out.splitlines()
     assert "py1@127.0.0.1 has left" in out.splitlines()
-    assert "no command 'nothing'" in said
+    assert "unknown command 'nothing'" in said
 
 
 @pytest.mark.thorough

@@ -143,7 +143,7 @@ def test_a_profile_for_another_model_is_doubted(call: Call) -> None:
         result = call("modbus", "read", server.url, "-s", "eastron/sdm630")
 
     assert "frequency\trefused" in result.stdout
-    assert "No device has such values: voltage_l1" in result.stderr
+    assert "Implausible values: voltage_l1" in result.stderr
     assert f"identify {server.url}" in result.stderr
 
 

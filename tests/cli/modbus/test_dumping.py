@@ -34,7 +34,7 @@ def test_a_schema_is_dumped_to_a_file(call: Call, url: str, folder: Path) -> Non
         "Boiler",
         {1: 555, 2: 153},
     )
-    assert (result.stdout, result.stderr) == ("", "8 values kept in boiler.json\n")
+    assert (result.stdout, result.stderr) == ("", "8 values saved to boiler.json\n")
 
 
 def test_ranges_are_dumped_to_standard_output(call: Call, url: str) -> None:
@@ -131,7 +131,7 @@ def test_units_that_answer_are_found(call: Call, call_json: Callable[..., Any]) 
 
     assert result.stdout == "1\tvalue [1]\n2\tillegal_data_address\n7\tvalue [7]\n"
     assert result.stderr == (
-        f"Trying 9 units at {server.url}, 0.5 s each at most.\n3 units answered\n"
+        f"Trying 9 units at {server.url}, 0.5 s each at most.\n3 units responded\n"
     )
     assert document["asked"] == 9
     assert document["units"][1] == {"unit": 2, "values": None, "error": "illegal_data_address"}

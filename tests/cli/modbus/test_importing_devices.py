@@ -72,7 +72,7 @@ def test_several_devices_need_a_folder(tmp_path, capsys):
     (tmp_path / "modbus.yaml").write_text(METERS)
     file = str(tmp_path / "device.yaml")
     assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", file]) == 2
-    assert "2 devices need a folder" in capsys.readouterr().err
+    assert "2 devices need a directory" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("name", ["registers.csv"])
@@ -135,7 +135,7 @@ def test_files_that_call_their_devices_alike_share_a_folder(tmp_path, capsys):
     elsewhere, more = TELEGRAF.replace("1502", "1503"), TELEGRAF.replace("power", "energy")
     assert [imported(tmp_path, each) for each in (TELEGRAF, elsewhere, more)] == [0, 0, 0]
     assert imported(tmp_path, elsewhere) == 2
-    assert "meter-2.yaml: there already" in capsys.readouterr().err
+    assert "meter-2.yaml: already imported" in capsys.readouterr().err
     found = load(tmp_path / "plant" / "gateway.yaml").devices
     assert [(name, each.transport.port, *each.schema.mappings) for name, each in found.items()] == [
         ("meter", 1502, "power"),
@@ -216,9 +216,9 @@ def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
         assert main([*command, "-o", str(tmp_path / "plant")]) == 0
 
     first, second, third = capsys.readouterr().err.splitlines()[-3:]
-    assert first.endswith("compared with others: 0 of 1. No value breaks a rule")
+    assert first.endswith("compared with others: 0 of 1. All values are plausible")
     assert "The values were not checked" in second
-    assert third.endswith("not checked: the configuration does not say its address; give URL")
+    assert third.endswith("not checked: the configuration has no address for it; pass URL")
     assert len(load(tmp_path / "plant" / "gateway.yaml").devices) == 2
 
 
@@ -241,7 +241,7 @@ def test_the_only_device_can_be_completed_as_its_comment_says(tmp_path, capsys):
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("[[inputs.cpu]]\n", "has no registers; name the file with"),
+        ("[[inputs.cpu]]\n", "has no registers; specify the file with"),
         ("[[inputs.modbus]]\nslave_id = 1\n", "Telegraf reads no Modbus values in this file"),
     ],
 )

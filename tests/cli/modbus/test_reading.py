@@ -143,7 +143,7 @@ def test_partially_read_a_value_without_meaning_does_not_hide_the_others(
         "state\tmissing: 555 is not a member of enum, which has 0, 1\t\tinput_register:1\n"
         "pressure\t1.53\tbar\tinput_register:2\n"
     )
-    assert partial.stderr == "1 value without meaning\n"
+    assert partial.stderr == "1 value could not be decoded\n"
     assert partial.exit_code == ExitCode.FINDINGS
     missing = (
         "state (input_register 1) cannot decode 555: 555 is not a member of enum, which has 0, 1"
@@ -254,7 +254,7 @@ def test_what_is_coarser_than_what_was_typed_is_shown(call: Call, url: str) -> N
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        (["read", "URL"], "say what to read: addresses such as holding:100:float32"),
+        (["read", "URL"], "specify what to read: addresses such as holding:100:float32"),
         (["read", "URL", "-s", "boiler:Boiler", "humidity"], "no mappings with these names"),
         (["read", "URL", "-s", "boiler:Boiler", "command"], "cannot read these mappings"),
         (["read", "URL", "register:1"], "'register' is not an object type"),
@@ -390,7 +390,7 @@ def test_a_converter_that_passes_bytes_on_is_named(call: Call) -> None:
         identify = call("modbus", "identify", address, "--unit", "1", "--timeout", "0.2", "--json")
 
     assert read.exit_code == ExitCode.TIMEOUT
-    assert f"speaks rtu+tcp: rtu+tcp://{address}" in read.stderr
+    assert f"may use rtu+tcp: rtu+tcp://{address}" in read.stderr
     assert f"heliograph modbus scan rtu+tcp://{address}" in scan.stderr
     assert json.loads(identify.stdout)["url"] == f"rtu+tcp://{address}"
 
@@ -402,7 +402,7 @@ def test_a_unit_that_a_line_lacks_is_looked_for(call: Call) -> None:
         read = call("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
 
     assert read.exit_code == ExitCode.TIMEOUT
-    assert f"`heliograph modbus scan {server.url}` finds the ids of a line" in read.stderr
+    assert f"`heliograph modbus scan {server.url}` finds the unit IDs on a line" in read.stderr
 
 
 def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(

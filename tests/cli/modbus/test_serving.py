@@ -69,9 +69,7 @@ def test_a_schema_is_served_with_values_and_faults() -> None:
             device.write({"setpoint": 21})
         printed, said = served.end()
 
-    assert (
-        served.said == f"Serving Boiler as unit 3 at {served.url}; an interrupt (Ctrl-C) ends it.\n"
-    )
+    assert served.said == f"Serving Boiler as unit 3 at {served.url}; press Ctrl-C to stop.\n"
     assert [line.partition("  ")[2] for line in printed.splitlines()] == [
         "#1 unit 3: read input registers 1",
         "#2 unit 3: read holding registers 20 to 23",
@@ -149,14 +147,14 @@ def test_it_ends_after_its_time(call: Call) -> None:
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        ([], "say what to simulate"),
+        ([], "specify what to simulate"),
         (["-s", "boiler:Boiler", "--set", "humidity=3"], "has no mapping 'humidity'"),
         (["-s", "boiler:Boiler", "--set", "humidity"], "is not an assignment"),
         (["-s", "boiler:Boiler", "--set", "setpoint=9999"], "setpoint (holding_register"),
         (["-s", "boiler:Boiler", "--fault", "silence for humidity"], "no mapping 'humidity'"),
         (["-s", "boiler:Boiler", "--fault", "silence times 0"], "times 0 is out of range"),
-        (["-s", "boiler:Boiler", "--over", "tls"], "TLS needs a certificate"),
-        (["-s", "boiler:Boiler", "--cert", "x.pem"], "TLS needs a certificate"),
+        (["-s", "boiler:Boiler", "--over", "tls"], "--over tls and --cert must be used together"),
+        (["-s", "boiler:Boiler", "--cert", "x.pem"], "--over tls and --cert must be used together"),
         (["-s", "boiler:Boiler", "--port", "65536"], "65536 is not in the range"),
         (["-s", "boiler:Boiler", "--duration", "0"], "0 s is too short"),
         (["-s", "boiler:Boiler", "--line", "/dev/x"], "a line is for 'rtu' and 'ascii'"),

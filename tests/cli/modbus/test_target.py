@@ -62,7 +62,7 @@ def test_all_units_of_a_line_can_be_written_and_not_read(call: Call) -> None:
         read = call("modbus", "read", f"rtu://{line.client}", "--unit", "0", "holding:1")
 
     assert written.exit_code == ExitCode.OK
-    assert "None of them confirms a write" in written.stderr
+    assert "no device confirms the write" in written.stderr
     assert "write without verify" in verified.stderr
     assert "0 is not a unit of a serial line" in read.stderr
 

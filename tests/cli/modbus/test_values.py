@@ -176,17 +176,17 @@ def test_when_a_fault_happens_is_written_behind_it() -> None:
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("explode", "'explode' is not a fault; there are refuse, silence"),
+        ("explode", "'explode' is not a fault; choose from refuse, silence"),
         ("refuse", "refuse needs a value"),
         ("refuse=0", "code 0 is out of range"),
         ("refuse=later", "'later' is not a number"),
         ("silence=1", "silence takes no value"),
-        ("garbage=xy", "'xy' is not made of hexadecimal digits"),
-        ("silence on holidays", "on holidays means nothing"),
-        ("silence sometimes", "'sometimes' means nothing"),
+        ("garbage=xy", "'xy' is not hexadecimal"),
+        ("silence on holidays", "invalid clause 'on holidays'"),
+        ("silence sometimes", "invalid clause 'sometimes'"),
         ("silence at noon", "'noon' is not a number"),
-        ("silence at 1-9999999", "are too many calls"),
-        ("silence at", "'at' means nothing"),
+        ("silence at 1-9999999", "is too large"),
+        ("silence at", "invalid clause 'at'"),
     ],
 )
 def test_a_fault_that_cannot_be_is_refused(text: str, complaint: str) -> None:

@@ -36,14 +36,14 @@ def test_changes_and_failures_are_lines(call: Call, url: str, device: VirtualDev
         "flow_temp\t55.0 Cel",
         "flow_temp\t55.5 Cel",
         "\tDeviceBusyError",
-        "\tanswers again",
+        "\tresponding again",
         "flow_temp\t56.0 Cel",
         "\tReplyTimeoutError",
-        "\tanswers again",
+        "\tresponding again",
         "flow_temp\t58.0 Cel",
     ]
     assert result.stderr == (
-        f"Watching 1 value of unit 1 at {url} every 0.05 s; an interrupt (Ctrl-C) ends it.\n"
+        f"Watching 1 value of unit 1 at {url} every 0.05 s; press Ctrl-C to stop.\n"
         "7 readings, 4 changes, 2 failures.\n"
     )
     assert result.exit_code == ExitCode.OK

@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An embedded receiver of OpenTelemetry's protocol, and views of what it receives.
+"""An embedded OTLP receiver, and terminal views of the data it receives.
 
-For people who have no collector yet, and for tests that want to see what a program sends:
+Use it as a local collector during development, or to assert on exported telemetry in tests:
 
     batches = []
     with Receiver(batches.append) as receiver:
         bridge = heliograph.otel.configure(endpoint=f"http://{receiver.http}")
         ...
 
-Needs the extra `otel`; for gRPC also `otel-grpc`.
+Requires the `otel` extra, and `otel-grpc` for gRPC.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bodies of HTTP requests: how long they may be, and what they are once inflated."""
+"""Read and decompress HTTP request bodies within a size limit."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ if TYPE_CHECKING:
     from heliograph.apps.asgi_server import Receive
 
 MAX_BODY: Final = 20 * 2**20
-"""Bytes of one request, compressed or not, that are taken: as the OpenTelemetry Collector does."""
+"""Maximum request size in bytes, compressed or not. The OpenTelemetry Collector uses the same."""
 
-# A gzip header, or that of zlib, which HTTP calls deflate.
+# These select a gzip header or a zlib header, which HTTP calls deflate.
 _WINDOW_BITS: Final = {"gzip": 31, "deflate": 15}
 
 
 class BodyError(ValueError):
-    """A body that can't be taken; `status` is what HTTP answers."""
+    """The request is rejected with the HTTP status `status`."""
 
     status: int
 
@@ -27,25 +27,25 @@ class BodyError(ValueError):
 
 
 class CutOffError(BodyError):
-    """The connection ended before the body did."""
+    """The connection closed before the body was complete."""
 
     def __init__(self) -> None:
         super().__init__(400, "the body ended early")
 
 
 async def read_body(receive: Receive, length: str | None, limit: int = MAX_BODY) -> bytes:
-    """Read the body of a request; `length` is its Content-Length."""
+    """Read a request body. `length` is the value of its Content-Length header."""
     if length is not None and int(length) > limit:
         raise BodyError(413, f"the body has {length} bytes; at most {limit} are accepted")
     parts: list[bytes] = []
-    room = limit
+    remaining = limit
     while True:
         message = await receive()
         if message["type"] == "http.disconnect":
             raise CutOffError
         part = message["body"]
-        room -= len(part)
-        if room < 0:
+        remaining -= len(part)
+        if remaining < 0:
             raise BodyError(413, f"the body has more than the {limit} bytes that are accepted")
         parts.append(part)
         if not message["more_body"]:
@@ -53,7 +53,7 @@ async def read_body(receive: Receive, length: str | None, limit: int = MAX_BODY)
 
 
 def inflated(body: bytes, encoding: str | None, limit: int = MAX_BODY) -> bytes:
-    """Inflate a body with this Content-Encoding, and never hold more than `limit` bytes."""
+    """Decompress a body according to its Content-Encoding, producing at most `limit` bytes."""
     name = (encoding or "identity").strip().lower()
     if name == "identity":
         return body
@@ -63,18 +63,18 @@ def inflated(body: bytes, encoding: str | None, limit: int = MAX_BODY) -> bytes:
         message = f"Content-Encoding {name[:40]!r} is unknown; {known} are known"
         raise BodyError(415, message)
     parts: list[bytes] = []
-    room = limit
+    remaining = limit
     try:
         while True:
             inflater = zlib.decompressobj(bits)
-            # One byte more than there is room for shows that there is more.
-            part = inflater.decompress(body, room + 1)
-            if len(part) > room:
+            # Request one extra byte to detect a body that exceeds the limit.
+            part = inflater.decompress(body, remaining + 1)
+            if len(part) > remaining:
                 message = f"inflated, the body has more than the {limit} bytes that are accepted"
                 raise BodyError(413, message)
             if not inflater.eof:
                 raise BodyError(400, f"the {name} body ended early")
-            room -= len(part)
+            remaining -= len(part)
             parts.append(part)
             body = inflater.unused_data
             if not body:

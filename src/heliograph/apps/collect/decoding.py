@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests of the OpenTelemetry protocol, as protocol buffers or as JSON, made into the model.
+"""Decode OTLP requests from protobuf or JSON into the receiver's data model.
 
-Source of the encodings: opentelemetry-proto, docs/specification.md; in JSON, other than protocol
-buffers have it, trace and span ids are hexadecimal digits.
+The encodings are defined in opentelemetry-proto, docs/specification.md. Unlike standard protobuf
+JSON, OTLP/JSON encodes trace and span IDs in hexadecimal.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
 
     from heliograph.apps.collect.model import MetricKind, Point, Signal, Temporality, Value
 
-    Made = TypeVar("Made")
-    Word = TypeVar("Word", bound=str)
+    Item = TypeVar("Item")
+    Name = TypeVar("Name", bound=str)
 
 Encoding: TypeAlias = Literal["protobuf", "json"]
 
@@ -67,7 +67,7 @@ _RESPONSES: Final = {
     "metrics": ExportMetricsServiceResponse,
     "logs": ExportLogsServiceResponse,
 }
-_IDS: Final = frozenset({"traceId", "spanId", "parentSpanId", "trace_id", "span_id"})
+_ID_KEYS: Final = frozenset({"traceId", "spanId", "parentSpanId", "trace_id", "span_id"})
 _KINDS: Final = ("unspecified", "internal", "server", "client", "producer", "consumer")
 _STATUSES: Final = ("unset", "ok", "error")
 _TEMPORALITIES: Final[tuple[Temporality, ...]] = ("unspecified", "delta", "cumulative")
@@ -81,40 +81,44 @@ def decode(signal: Signal, body: bytes, encoding: Encoding) -> Batch:
     """Decode a request.
 
     Args:
-        signal: What it brings.
-        body: The request, not compressed.
-        encoding: How it is written.
+        signal: The signal that the request carries.
+        body: The decompressed request body.
+        encoding: The encoding of the body.
 
     Raises:
-        MalformedError: It is no such request.
+        MalformedError: The body is not a valid export request for this signal.
     """
     request: Any = _REQUESTS[signal]()
     try:
         if encoding == "json":
-            json_format.ParseDict(_with_binary_ids(json.loads(body)), request, True)
+            json_format.ParseDict(_with_base64_ids(json.loads(body)), request, True)
         else:
             request.ParseFromString(body)
     except (DecodeError, json_format.ParseError, ValueError, RecursionError) as error:
-        msg = f"the body is no {type(request).__name__} in {encoding}: {error}"
+        msg = f"the body is not a valid {type(request).__name__} in {encoding}: {error}"
         raise MalformedError(msg) from error
     if signal == "traces":
-        return Batch(spans=tuple(_sent(request.resource_spans, "scope_spans", "spans", _span)))
+        return Batch(
+            spans=tuple(_convert_items(request.resource_spans, "scope_spans", "spans", _span))
+        )
     if signal == "metrics":
-        found = _sent(request.resource_metrics, "scope_metrics", "metrics", _metric)
+        found = _convert_items(request.resource_metrics, "scope_metrics", "metrics", _metric)
         return Batch(metrics=tuple(each for each in found if each is not None))
-    return Batch(logs=tuple(_sent(request.resource_logs, "scope_logs", "log_records", _log)))
+    return Batch(
+        logs=tuple(_convert_items(request.resource_logs, "scope_logs", "log_records", _log))
+    )
 
 
 def accepted(signal: Signal, encoding: Encoding) -> bytes:
-    """The response that says that everything was taken."""
+    """Return the body of a success response."""
     response = _RESPONSES[signal]()
     return b"{}" if encoding == "json" else response.SerializeToString()
 
 
-def _with_binary_ids(document: Any) -> dict[str, Any]:
-    """Make the ids what protocol buffers expect in JSON, in place."""
+def _with_base64_ids(document: Any) -> dict[str, Any]:
+    """Convert hexadecimal IDs in place to the base64 that protobuf's JSON parser expects."""
     if not isinstance(document, dict):
-        msg = "it is no object"
+        msg = "expected a JSON object"
         raise MalformedError(msg)
     rest: list[Any] = [document]
     while rest:
@@ -123,7 +127,7 @@ def _with_binary_ids(document: Any) -> dict[str, Any]:
             rest.extend(each)
         elif isinstance(each, dict):
             for key, value in each.items():
-                if key in _IDS and isinstance(value, str):
+                if key in _ID_KEYS and isinstance(value, str):
                     each[key] = base64.b64encode(bytes.fromhex(value)).decode()
                 else:
                     rest.append(value)
@@ -133,10 +137,10 @@ def _with_binary_ids(document: Any) -> dict[str, Any]:
 # -- Signals ---------------------------------------------------------------------------------------
 
 
-def _sent(
-    groups: Iterable[Any], parts: str, items: str, make: Callable[[Source, Any], Made]
-) -> Iterator[Made]:
-    """Make something of each item of a request: all signals have these three levels."""
+def _convert_items(
+    groups: Iterable[Any], parts: str, items: str, make: Callable[[Source, Any], Item]
+) -> Iterator[Item]:
+    """Convert each item of a request. All signals are nested as resource, scope and item."""
     for group in groups:
         resource = _attributes(group.resource.attributes)
         for part in getattr(group, parts):
@@ -152,10 +156,10 @@ def _span(source: Source, span: trace_pb2.Span) -> Span:
         span_id=span.span_id.hex(),
         parent_id=_id(span.parent_span_id),
         name=span.name,
-        kind=_word(_KINDS, span.kind),
+        kind=_enum_name(_KINDS, span.kind),
         start=span.start_time_unix_nano,
         end=span.end_time_unix_nano,
-        status=_word(_STATUSES, span.status.code),
+        status=_enum_name(_STATUSES, span.status.code),
         status_message=span.status.message,
         attributes=_attributes(span.attributes),
         events=tuple(
@@ -184,7 +188,7 @@ def _metric(source: Source, metric: metrics_pb2.Metric) -> Metric | None:
         kind=kind,
         temporality=None
         if kind in {"gauge", "summary"}
-        else _word(_TEMPORALITIES, data.aggregation_temporality),
+        else _enum_name(_TEMPORALITIES, data.aggregation_temporality),
         monotonic=data.is_monotonic if kind == "sum" else None,
         points=tuple(_point(kind, point) for point in data.data_points),
     )
@@ -234,7 +238,7 @@ def _log(source: Source, record: logs_pb2.LogRecord) -> Log:
     )
 
 
-# -- What they have in common ----------------------------------------------------------------------
+# -- Common types ----------------------------------------------------------------------------------
 
 
 def _source(
@@ -266,9 +270,9 @@ def _value(value: common_pb2.AnyValue) -> Value:
 
 
 def _id(octets: bytes) -> str | None:
-    """The id; None if there is none, for which some senders write zeros."""
+    """Return an ID in hexadecimal, or None if it is empty or all zeros."""
     return octets.hex() if any(octets) else None
 
 
-def _word(words: Sequence[Word], number: int) -> Word:
-    return words[number] if 0 <= number < len(words) else words[0]
+def _enum_name(names: Sequence[Name], number: int) -> Name:
+    return names[number] if 0 <= number < len(names) else names[0]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OTLP over gRPC, where grpcio is installed."""
+"""The OTLP/gRPC server. Requires grpcio."""
 
 from __future__ import annotations
 
@@ -24,36 +24,36 @@ _SERVICES: Final[dict[str, Signal]] = {
     f"{_PACKAGE}.metrics.v1.MetricsService": "metrics",
     f"{_PACKAGE}.logs.v1.LogsService": "logs",
 }
-# A call is decoded in its thread, which the interpreter's lock makes one at a time. The
-# others wait at their senders, since gRPC reads a request when its turn comes. It would refuse them
-# beyond a number, by a status that tells senders to drop their data.
-_THREADS: Final = 4
-# How many times the limit gRPC reads of a request: it refuses what is longer without a word to us,
-# and then nothing would count it.
-_READ: Final = 4
+# Decoding holds the GIL, so more threads would not help. Other calls wait at their senders, since
+# gRPC only reads a request when a thread is free. Concurrent calls are not capped, because gRPC
+# would reject the excess with a status that tells senders to drop their data.
+_WORKER_THREADS: Final = 4
+# gRPC rejects oversized messages without notifying us, so they would not be counted. Its limit is
+# therefore set to a multiple of ours.
+_GRPC_LIMIT_FACTOR: Final = 4
 
 
 class GrpcServer:
-    """Listens for OTLP over gRPC, from its making until it is closed."""
+    """An OTLP/gRPC server that listens from construction until it is closed."""
 
     port: int
-    """The port it listens at."""
+    """The bound port."""
 
     def __init__(self, intake: Intake, host: str, port: int) -> None:
-        self._threads = ThreadPoolExecutor(_THREADS, "heliograph-collect-grpc")
+        self._threads = ThreadPoolExecutor(_WORKER_THREADS, "heliograph-collect-grpc")
         self._server = grpc.server(
             self._threads,
             options=[
-                ("grpc.max_receive_message_length", _READ * intake.limit),
-                # Two receivers at one port would each get a part of the data.
+                ("grpc.max_receive_message_length", _GRPC_LIMIT_FACTOR * intake.limit),
+                # Two receivers sharing a port would each get only part of the data.
                 ("grpc.so_reuseport", 0),
             ],
         )
         for service, signal in _SERVICES.items():
-            # Take raw bytes and decode them here: then an error is reported as the sender's, not as
-            # the server's.
+            # Decode the raw bytes ourselves, so that a malformed request is reported as a client
+            # error rather than a server error.
             export: grpc.RpcMethodHandler[bytes, bytes] = grpc.unary_unary_rpc_method_handler(
-                _exporter(intake, signal)
+                _export_handler(intake, signal)
             )
             handler = grpc.method_handlers_generic_handler(service, {"Export": export})
             self._server.add_generic_rpc_handlers((handler,))
@@ -71,10 +71,12 @@ class GrpcServer:
         self._threads.shutdown()
 
 
-def _exporter(intake: Intake, signal: Signal) -> Callable[[bytes, grpc.ServicerContext], bytes]:
+def _export_handler(
+    intake: Intake, signal: Signal
+) -> Callable[[bytes, grpc.ServicerContext], bytes]:
     def export(request: bytes, context: grpc.ServicerContext) -> bytes:
         if len(request) > intake.limit:
-            message = f"the request is larger than the {intake.limit} bytes that are taken"
+            message = f"the request is larger than the limit of {intake.limit} bytes"
             intake.refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"gRPC {signal}", message)
             context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, message)
         try:

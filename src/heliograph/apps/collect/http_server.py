@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""OTLP over HTTP.
+"""The OTLP/HTTP server, with CORS support for browser exporters.
 
-Source of the answers: opentelemetry-proto, docs/specification.md, "OTLP/HTTP Response".
+Responses follow opentelemetry-proto, docs/specification.md, "OTLP/HTTP Response".
 """
 
 from __future__ import annotations
@@ -33,34 +33,33 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.intake import Intake
     from heliograph.apps.collect.model import Signal
 
-_REMEMBERED: Final = "600"
-"""Seconds for which a browser need not ask again; Chromium's limit is 7200."""
+_PREFLIGHT_MAX_AGE_S: Final = "600"
+"""How long a browser may cache a preflight response. Chromium's limit is 7200 seconds."""
 
 
 class Origins:
-    """The origins whose pages may send: those of this machine, and those named; `*` names all.
+    """The CORS allowlist: localhost and the given origins, where `*` allows all.
 
-    A browser asks before it sends what a page of another site has. Any page could else fill the
-    receiver with data of its own while its visitor looks at it.
+    Without it, any website that the user visits could fill the receiver with its own data.
 
     Source: the Fetch standard, "CORS protocol", https://fetch.spec.whatwg.org/#http-cors-protocol.
     """
 
     def __init__(self, named: Iterable[str] = ()) -> None:
-        self._named = {_checked(each) for each in named}
+        self._allowed = {_normalize_origin(each) for each in named}
 
     def allow(self, origin: str) -> bool:
-        if "*" in self._named or origin.lower() in self._named:
+        if "*" in self._allowed or origin.lower() in self._allowed:
             return True
         try:
             host = urlsplit(origin).hostname or ""
-        except ValueError:  # an address in brackets that is none
+        except ValueError:  # an invalid IPv6 address in brackets
             return False
         return is_loopback(host) or host.endswith(".localhost")
 
-    def headers(self, asked: Mapping[bytes, str]) -> dict[str, str]:
-        """What an answer says to the browser; nothing if no page that may send has asked."""
-        origin = asked.get(b"origin")
+    def headers(self, request_headers: Mapping[bytes, str]) -> dict[str, str]:
+        """Return the CORS response headers, or none if the origin is absent or not allowed."""
+        origin = request_headers.get(b"origin")
         if origin is None or not self.allow(origin):
             return {}
         found = {
@@ -69,20 +68,22 @@ class Origins:
             "Access-Control-Allow-Credentials": "true",
             "Vary": "Origin",
         }
-        if b"access-control-request-method" in asked:
+        if b"access-control-request-method" in request_headers:
             found |= {
                 "Access-Control-Allow-Methods": "POST",
-                "Access-Control-Allow-Headers": asked.get(b"access-control-request-headers", ""),
-                "Access-Control-Max-Age": _REMEMBERED,
+                "Access-Control-Allow-Headers": request_headers.get(
+                    b"access-control-request-headers", ""
+                ),
+                "Access-Control-Max-Age": _PREFLIGHT_MAX_AGE_S,
             }
         return found
 
 
-def _checked(origin: str) -> str:
+def _normalize_origin(origin: str) -> str:
     text = origin.rstrip("/").lower()
     scheme, separator, host = text.partition("://")
     if text != "*" and not (scheme and separator and host and not set(host) & set("/?#@ *")):
-        msg = f"{origin!r} is no origin; write scheme and host, such as https://shop.example"
+        msg = f"invalid origin {origin!r}: expected scheme and host, such as https://shop.example"
         raise ValueError(msg)
     return text
 
@@ -96,20 +97,20 @@ _ENCODINGS: Final[dict[str, Encoding]] = {
     "application/x-protobuf": "protobuf",
     "application/json": "json",
 }
-_TYPES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
+_CONTENT_TYPES: Final = {encoding: name for name, encoding in _ENCODINGS.items()}
 
-_CONNECTIONS: Final = 128
-"""More senders than one machine has."""
-_SMALL: Final = 8192
-"""Bytes of a request that is decoded in about a millisecond, less than a thread is worth."""
-_PART: Final = 65536
-_SHOWN: Final = 80
-_ASKS: Final = b"access-control-request-method"
-"""The header of a browser that asks whether a page may send."""
+_MAX_CONNECTIONS: Final = 128
+"""More than the number of senders expected on one machine."""
+_MAX_INLINE_BYTES: Final = 8192
+"""A request of this size decodes in about a millisecond, which is not worth a thread."""
+_PROXY_CHUNK_BYTES: Final = 65536
+_MAX_ORIGIN_CHARS: Final = 80
+_PREFLIGHT_HEADER: Final = b"access-control-request-method"
+"""The header that identifies a CORS preflight request."""
 
 
 class HttpServer:
-    """Listens for OTLP over HTTP, from its making until it is closed."""
+    """An OTLP/HTTP server that listens from construction until it is closed."""
 
     def __init__(
         self,
@@ -121,22 +122,22 @@ class HttpServer:
         origins: Origins | None = None,
         waits: bool = True,
     ) -> None:
-        """Listen.
+        """Start listening.
 
-        Connections that speak gRPC are passed on to the port `grpc` of this host. `waits` says
-        whether the intake may wait in what it does with the data.
+        gRPC connections are proxied to the port `grpc` on the same host. `waits` specifies whether
+        the intake's callback may block.
         """
         self._intake = intake
         self._origins = origins or Origins()
-        self._waits = waits
-        self._reached_at = reachable(host)
+        self._may_block = waits
+        self._connect_host = reachable(host)
         self._grpc = grpc
         self._server = _http.HttpServer(
-            self._answer,
+            self._handle_request,
             host,
             port,
-            connections=_CONNECTIONS,
-            http2=self._pass_on,
+            connections=_MAX_CONNECTIONS,
+            http2=self._proxy_grpc,
             refused=intake.refuse,
         )
         self._open = ExitStack()
@@ -148,20 +149,20 @@ class HttpServer:
             msg = f"can't listen for HTTP at {where}: {error.strerror}"
             raise OSError(error.errno, msg) from error
         self.port: int = self._server.port or 0
-        """The port it listens at."""
+        """The bound port."""
 
     def drain(self, seconds: float) -> bool:
-        """Wait until the senders have closed their connections, and all they sent is taken.
+        """Wait until all senders have disconnected and their requests have been processed.
 
-        Return whether they did so in time.
+        Return False if that takes longer than `seconds`.
         """
         return asyncio.run_coroutine_threadsafe(self._drained(seconds), self._loop).result()
 
     async def _drained(self, seconds: float) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                # Connections are accepted in their order: after this one, none waits any more.
-                reader, writer = await asyncio.open_connection(self._reached_at, self.port)
+                # Connections are accepted in order, so once this one is, the backlog is empty.
+                reader, writer = await asyncio.open_connection(self._connect_host, self.port)
                 try:
                     writer.write_eof()
                     await reader.read()
@@ -174,10 +175,10 @@ class HttpServer:
     def close(self) -> None:
         self._open.close()
 
-    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
+    async def _handle_request(self, scope: Scope, receive: Receive, send: Send) -> None:
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
         allowed = self._origins.headers(headers)
-        if allowed and _ASKS in headers:
+        if allowed and _PREFLIGHT_HEADER in headers:
             await _http.respond(send, HTTPStatus.NO_CONTENT, allowed, b"")
             return
         kind = headers.get(b"content-type", "").partition(";")[0].strip().lower()
@@ -185,24 +186,24 @@ class HttpServer:
         requested = f"{scope['method']} {scope['path'][:80]}"
         try:
             body = await read_body(receive, headers.get(b"content-length"), self._intake.limit)
-            if _ASKS in headers:
-                origin = headers.get(b"origin", "")[:_SHOWN]
-                fix = f"allow them by --allow-origin {origin}"
-                raise BodyError(HTTPStatus.FORBIDDEN, f"pages of {origin} may not send; {fix}")
+            if _PREFLIGHT_HEADER in headers:
+                origin = headers.get(b"origin", "")[:_MAX_ORIGIN_CHARS]
+                fix = f"allow it with --allow-origin {origin}"
+                raise BodyError(HTTPStatus.FORBIDDEN, f"origin {origin} is not allowed; {fix}")
             if scope["method"] != "POST":
                 raise BodyError(HTTPStatus.METHOD_NOT_ALLOWED, "only POST is accepted")
             signal = _PATHS.get(scope["path"].rstrip("/"))
             if signal is None:
                 raise BodyError(
-                    HTTPStatus.NOT_FOUND, f"unknown path; there are {', '.join(_PATHS)}"
+                    HTTPStatus.NOT_FOUND, f"unknown path; expected one of {', '.join(_PATHS)}"
                 )
             if encoding is None:
                 types = " or ".join(_ENCODINGS)
-                raise BodyError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"Content-Type may be {types}")
+                raise BodyError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"Content-Type must be {types}")
             coding = headers.get(b"content-encoding")
-            if self._waits or coding or len(body) > _SMALL:
-                # It takes a while, or the application waits: the other connections must not.
-                await asyncio.to_thread(self._take, signal, body, encoding, coding)
+            if self._may_block or coding or len(body) > _MAX_INLINE_BYTES:
+                # Use a thread so that slow or blocking work does not stall other connections.
+                await asyncio.to_thread(self._process_body, signal, body, encoding, coding)
             else:
                 self._intake.take(signal, body, encoding)
         except CutOffError as error:
@@ -215,45 +216,47 @@ class HttpServer:
         except BusyError:
             status, message = HTTPStatus.SERVICE_UNAVAILABLE, "busy; try again"
         else:
-            about = {"Content-Type": _TYPES[encoding], **allowed}
+            about = {"Content-Type": _CONTENT_TYPES[encoding], **allowed}
             await _http.respond(send, HTTPStatus.OK, about, accepted(signal, encoding))
             return
         self._intake.refuse(status, requested, message)
-        await _refuse(send, status, message, encoding, allowed)
+        await _send_error(send, status, message, encoding, allowed)
 
-    def _take(self, signal: Signal, body: bytes, encoding: Encoding, coding: str | None) -> None:
+    def _process_body(
+        self, signal: Signal, body: bytes, encoding: Encoding, coding: str | None
+    ) -> None:
         self._intake.take(signal, inflated(body, coding, self._intake.limit), encoding)
 
-    async def _pass_on(
-        self, begun: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    async def _proxy_grpc(
+        self, preface: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Let gRPC through to its own port.
+        """Proxy a gRPC connection to the gRPC port.
 
-        OpenTelemetry's variables name one endpoint for all exporters of a program, whichever
-        protocol each of them speaks.
+        OTEL_EXPORTER_OTLP_ENDPOINT sets one endpoint for all of an application's exporters,
+        regardless of the protocol that each of them uses.
         """
         if self._grpc is None:
             reason = 'it speaks gRPC, which needs pip install "heliograph[otel-grpc]" here'
             self._intake.refuse(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "a connection", reason)
             return
-        answers, server = await asyncio.open_connection(self._reached_at, self._grpc)
+        responses, server = await asyncio.open_connection(self._connect_host, self._grpc)
         try:
-            server.write(begun)
-            await asyncio.gather(_copy(reader, server), _copy(answers, writer))
+            server.write(preface)
+            await asyncio.gather(_copy(reader, server), _copy(responses, writer))
         finally:
             server.close()
 
 
 async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
-    with suppress(OSError):  # one of the two has gone
-        while part := await source.read(_PART):
+    with suppress(OSError):  # either side has disconnected
+        while part := await source.read(_PROXY_CHUNK_BYTES):
             target.write(part)
             await target.drain()
     with suppress(OSError):
         target.write_eof()
 
 
-async def _refuse(
+async def _send_error(
     send: Send, status: int, message: str, encoding: Encoding | None, allowed: Mapping[str, str]
 ) -> None:
     code = UNAVAILABLE if status == HTTPStatus.SERVICE_UNAVAILABLE else INVALID_ARGUMENT
@@ -263,7 +266,7 @@ async def _refuse(
         body = json.dumps({"code": code, "message": message}).encode()
     else:
         body = f"{message}\n".encode()
-    about = _TYPES[encoding] if encoding else "text/plain; charset=utf-8"
+    about = _CONTENT_TYPES[encoding] if encoding else "text/plain; charset=utf-8"
     headers = {"Content-Type": about, **allowed}
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         headers["Retry-After"] = "1"

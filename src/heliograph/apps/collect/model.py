@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Received spans, metrics and log events, as plain values.
+"""The data model of received spans, metrics and log records.
 
-Names are those of the protocol, ids are lower-case hexadecimal digits, times are nanoseconds since
-1970. What was not sent is None, where that differs from an empty value.
+Names follow OTLP. IDs are lowercase hexadecimal strings, and timestamps are nanoseconds since the
+Unix epoch. An absent field is None wherever that differs from an empty value.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from typing import Literal, TypeAlias
 
 Signal: TypeAlias = Literal["traces", "metrics", "logs"]
 Value: TypeAlias = "str | bool | int | float | bytes | list[Value] | dict[str, Value] | None"
-"""What an attribute, or the body of a log record, may hold."""
+"""The value of an attribute or the body of a log record."""
 MetricKind: TypeAlias = Literal["gauge", "sum", "histogram", "exponential_histogram", "summary"]
 Temporality: TypeAlias = Literal["unspecified", "delta", "cumulative"]
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """The library that made a span, metric or log event.
+    """The instrumentation scope: the library that produced a span, metric or log record.
 
     Attributes:
-        name: The library's or the catalog's name; empty if unknown.
-        version: Its version.
-        schema_url: Which schema its attributes follow.
-        attributes: What else is known of it.
+        name: The name of the library or catalog, or empty if unknown.
+        version: The version of the library or catalog.
+        schema_url: The schema URL of the scope's telemetry.
+        attributes: The scope's attributes.
     """
 
     name: str
@@ -37,12 +37,12 @@ class Scope:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where something comes from.
+    """The resource and instrumentation scope that produced an item.
 
     Attributes:
-        resource: Attributes of the process.
-        resource_schema_url: Which schema these follow.
-        scope: The part of the process.
+        resource: The resource attributes, which describe the process.
+        resource_schema_url: The schema URL of the resource attributes.
+        scope: The instrumentation scope.
     """
 
     resource: Mapping[str, Value]
@@ -51,14 +51,14 @@ class Source:
 
     @property
     def service(self) -> str:
-        """The service's name; empty if it has none."""
+        """The `service.name` resource attribute, or an empty string."""
         name = self.resource.get("service.name", "")
         return name if isinstance(name, str) else str(name)
 
 
 @dataclass(frozen=True, slots=True)
 class SpanEvent:
-    """Something that happened at a time of a span."""
+    """A timestamped event within a span."""
 
     time: int
     name: str
@@ -67,7 +67,7 @@ class SpanEvent:
 
 @dataclass(frozen=True, slots=True)
 class SpanLink:
-    """Another span that this one has to do with."""
+    """A link to a related span."""
 
     trace_id: str
     span_id: str
@@ -76,24 +76,24 @@ class SpanLink:
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """One operation.
+    """A received span.
 
     Attributes:
-        source: Where it comes from.
-        trace_id: The trace it is part of.
-        span_id: Itself.
-        parent_id: The span it is part of; None for the first of its trace.
-        name: What was done.
+        source: The resource and scope.
+        trace_id: The trace ID.
+        span_id: The span ID.
+        parent_id: The parent's span ID, or None for a root span.
+        name: The name of the operation.
         kind: `unspecified`, `internal`, `server`, `client`, `producer` or `consumer`.
-        start: When it began.
-        end: When it ended.
+        start: The start timestamp.
+        end: The end timestamp.
         status: `unset`, `ok` or `error`.
-        status_message: What is said of an error.
-        attributes: What is known of it.
-        events: What happened meanwhile.
-        links: Spans it has to do with.
-        trace_state: What vendors hand on with a trace.
-        flags: The trace's flags, 1 meaning sampled.
+        status_message: The description of an error status.
+        attributes: The span's attributes.
+        events: The span's events.
+        links: Links to related spans.
+        trace_state: The W3C `tracestate` value.
+        flags: The span flags, of which bit 0 means sampled.
     """
 
     source: Source
@@ -114,13 +114,13 @@ class Span:
 
     @property
     def duration(self) -> int:
-        """Nanoseconds from its start to its end; negative if a clock went back."""
+        """The duration in nanoseconds, which is negative if the clock went backward."""
         return self.end - self.start
 
 
 @dataclass(frozen=True, slots=True)
 class NumberPoint:
-    """A value at a time, of a gauge or a sum."""
+    """A data point of a gauge or a sum."""
 
     attributes: Mapping[str, Value]
     start: int
@@ -130,18 +130,18 @@ class NumberPoint:
 
 @dataclass(frozen=True, slots=True)
 class HistogramPoint:
-    """How many observations fell between which bounds.
+    """A data point of a histogram with explicit buckets.
 
     Attributes:
-        attributes: Which series it is of.
-        start: Since when was counted; 0 if unknown.
-        time: Until when.
-        count: All observations.
-        sum: Their sum.
-        min: The least of them.
-        max: The greatest of them.
-        bounds: Upper bounds, each belonging to its bucket; the last bucket has none.
-        bucket_counts: Observations of each bucket, one more than there are bounds; or nothing.
+        attributes: The attributes that identify the series.
+        start: The start of the aggregation interval, or 0 if unknown.
+        time: The end of the aggregation interval.
+        count: The number of observations.
+        sum: The sum of the observations.
+        min: The smallest observation.
+        max: The largest observation.
+        bounds: The inclusive upper bounds of the buckets. The last bucket is unbounded.
+        bucket_counts: The count per bucket. It is either empty or one longer than `bounds`.
     """
 
     attributes: Mapping[str, Value]
@@ -157,22 +157,22 @@ class HistogramPoint:
 
 @dataclass(frozen=True, slots=True)
 class ExponentialPoint:
-    """How many observations fell into buckets that grow by the factor `2 ** 2 ** -scale`.
+    """A data point of an exponential histogram, whose base is `2 ** 2 ** -scale`.
 
     Attributes:
-        attributes: Which series it is of.
-        start: Since when was counted; 0 if unknown.
-        time: Until when.
-        count: All observations.
-        sum: Their sum.
-        min: The least of them.
-        max: The greatest of them.
-        scale: How fine the buckets are.
-        zero_count: Observations too close to zero for a bucket.
-        positive_offset: Index of the first bucket of positive values.
-        positive: Observations of each.
-        negative_offset: Index of the first bucket of negative values.
-        negative: Observations of each.
+        attributes: The attributes that identify the series.
+        start: The start of the aggregation interval, or 0 if unknown.
+        time: The end of the aggregation interval.
+        count: The number of observations.
+        sum: The sum of the observations.
+        min: The smallest observation.
+        max: The largest observation.
+        scale: The resolution of the buckets.
+        zero_count: The number of observations in the zero bucket.
+        positive_offset: The index of the first positive bucket.
+        positive: The counts of the positive buckets.
+        negative_offset: The index of the first negative bucket.
+        negative: The counts of the negative buckets.
     """
 
     attributes: Mapping[str, Value]
@@ -192,7 +192,7 @@ class ExponentialPoint:
 
 @dataclass(frozen=True, slots=True)
 class SummaryPoint:
-    """Quantiles that the sender worked out."""
+    """A data point of a summary, with quantiles calculated by the sender."""
 
     attributes: Mapping[str, Value]
     start: int
@@ -207,18 +207,18 @@ Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint | SummaryPoin
 
 @dataclass(frozen=True, slots=True)
 class Metric:
-    """Points of one instrument.
+    """The data points of one instrument.
 
     Attributes:
-        source: Where it comes from.
+        source: The resource and scope.
         name: The instrument's name.
-        unit: In UCUM; empty if none was given.
-        description: What it is about.
-        kind: What its points are.
-        temporality: Whether points cover the time since the previous one (`delta`) or the whole
-            time (`cumulative`); None for gauges and summaries.
-        monotonic: Whether a sum only grows; None for all else.
-        points: One for each series.
+        unit: The UCUM unit, or an empty string.
+        description: The instrument's description.
+        kind: The type of the data points.
+        temporality: Whether points cover the time since the previous export (`delta`) or since the
+            start (`cumulative`). None for gauges and summaries.
+        monotonic: Whether a sum only increases. None for other kinds.
+        points: One data point per series.
     """
 
     source: Source
@@ -233,19 +233,19 @@ class Metric:
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """One log record; a log event if it has a name.
+    """A log record, which is a log event if it has an event name.
 
     Attributes:
-        source: Where it comes from.
-        event_name: What happened; empty for other records.
-        time: When it happened; 0 if unknown.
-        observed: When it was collected.
-        severity: From 1 (trace) to 24 (fatal); 0 if unknown.
-        severity_text: The severity in the sender's words.
+        source: The resource and scope.
+        event_name: The event name, or empty for an ordinary record.
+        time: The timestamp, or 0 if unknown.
+        observed: The time at which the record was collected.
+        severity: The severity number from 1 (trace) to 24 (fatal), or 0 if unknown.
+        severity_text: The sender's name for the severity.
         body: The message.
-        attributes: What is known of it.
-        trace_id: The trace it happened in, or None.
-        span_id: The span it happened in, or None.
+        attributes: The record's attributes.
+        trace_id: The ID of the enclosing trace, or None.
+        span_id: The ID of the enclosing span, or None.
     """
 
     source: Source
@@ -262,7 +262,7 @@ class Log:
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """The data of one request; all of it of one signal."""
+    """The data of one export request, which carries a single signal."""
 
     spans: tuple[Span, ...] = ()
     metrics: tuple[Metric, ...] = ()

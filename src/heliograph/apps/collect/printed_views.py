@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What `heliograph collect` shows of received data, and when: lines and tables, or JSON objects.
+"""Turn received batches into the lines, tables and JSON objects that `collect` prints.
 
-Times are arguments. The reference of the command lists the keys of the objects.
+The caller passes in the current time. The JSON keys are documented in the CLI reference.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ _SECRETS: Final = Secrets()
 
 @dataclass(frozen=True, slots=True)
 class Lines:
-    """Lines that belong together."""
+    """A block of lines that is printed as a unit."""
 
     lines: tuple[Line, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Rows:
-    """Rows of the table of metrics, with the service they are of."""
+    """The metrics table of one service."""
 
     service: str
     rows: tuple[tuple[str, ...], ...]
@@ -45,7 +45,7 @@ View: TypeAlias = "Lines | Rows"
 
 
 class Viewer:
-    """Makes views of what arrives: log records at once, the rest when it seems complete."""
+    """Renders log records immediately, and buffers traces and metrics until they seem complete."""
 
     def __init__(self, moments: Moments | None = None, capacity: int = 20_000) -> None:
         self._moments = moments or Moments()
@@ -55,7 +55,7 @@ class Viewer:
         self._first = self._last = 0.0
 
     def add(self, batch: Batch, now: float) -> list[View]:
-        """Take what arrived; return what is to be shown of it at once."""
+        """Add a batch and return the views to print immediately."""
         batch = redact_batch(batch, _SECRETS)
         for span in batch.spans:
             self._traces.add(span, now)
@@ -109,7 +109,7 @@ def _series(metric: Metric, point: Point) -> tuple[str, ...]:
 
 
 def objects(batch: Batch) -> Iterator[dict[str, Any]]:
-    """One object for each span, each point of a metric, and each log record."""
+    """Yield one JSON object per span, metric point and log record."""
     batch = redact_batch(batch, _SECRETS)
     for span in batch.spans:
         yield {"kind": "span", **_fields(span), **_source(span.source)}
@@ -123,10 +123,10 @@ def objects(batch: Batch) -> Iterator[dict[str, Any]]:
 def _fields(data: Any) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name in data.__slots__:
-        if name == "kind":  # `kind` says which object it is
+        if name == "kind":  # the key `kind` is reserved for the object's type
             found[f"{type(data).__name__.lower()}_kind"] = data.kind
         elif name not in {"source", "points"}:
-            found[name] = _plain(getattr(data, name))
+            found[name] = _to_json(getattr(data, name))
         if name == "end":
             found["duration"] = data.duration
     return found
@@ -145,17 +145,19 @@ def _point(point: Point) -> dict[str, Any]:
 
 
 def _source(source: Source) -> dict[str, Any]:
-    return {"resource": _plain(source.resource), "scope": _fields(source.scope)}
+    return {"resource": _to_json(source.resource), "scope": _fields(source.scope)}
 
 
-def _plain(value: Any) -> Any:
-    """A value as JSON has it: octets as hexadecimal digits, what is no number as its name."""
+def _to_json(value: Any) -> Any:
+    """Convert a value for JSON: bytes become hex strings, and non-finite floats their names."""
     if isinstance(value, bytes):
         return value.hex()
     if isinstance(value, float) and not math.isfinite(value):
         return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
     if isinstance(value, list | tuple):
-        return [_plain(each) for each in value]
+        return [_to_json(each) for each in value]
     if isinstance(value, SpanEvent | SpanLink):
         return _fields(value)
-    return {key: _plain(each) for key, each in value.items()} if isinstance(value, dict) else value
+    return (
+        {key: _to_json(each) for key, each in value.items()} if isinstance(value, dict) else value
+    )

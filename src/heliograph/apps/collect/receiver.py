@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An OTLP receiver: takes spans, metrics and log events over HTTP and gRPC, and hands them on."""
+"""An OTLP receiver that accepts HTTP and gRPC requests and passes batches to a callback."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.model import Batch
 
 HTTP_PORT: Final = 4318
-"""Where OTLP over HTTP is expected."""
+"""The default OTLP/HTTP port."""
 GRPC_PORT: Final = 4317
-"""Where OTLP over gRPC is expected."""
+"""The default OTLP/gRPC port."""
 
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """A host and a port to listen at.
+    """A listen address.
 
     Attributes:
-        host: A name or an IP address.
-        port: The port; 0 for any free one.
+        host: A host name or IP address.
+        port: The port, or 0 for any free port.
     """
 
     host: str
@@ -37,14 +37,14 @@ class Address:
 
     @classmethod
     def parse(cls, text: str, port: int) -> Self:
-        """The address in `host:port`, `host`, `:port`, `port` or `[address]:port`.
+        """Parse `host:port`, `host`, `:port`, `port` or `[address]:port`.
 
         Args:
-            text: The text.
-            port: The port if it names none.
+            text: The address to parse.
+            port: The default port.
 
         Raises:
-            ValueError: It is no address.
+            ValueError: The address is invalid.
         """
         host, colon, digits = text.rpartition(":")
         if not text.isdigit() and (not colon or digits.endswith("]")):
@@ -52,17 +52,17 @@ class Address:
         if host.startswith("[") and host.endswith("]"):
             host = host[1:-1]
         elif ":" in host:
-            msg = f"{text!r} is no address; write an IPv6 address in brackets: [::1]:{port}"
+            msg = f"invalid address {text!r}: put an IPv6 address in brackets: [::1]:{port}"
             raise ValueError(msg)
         usable = not host or is_host(host)
         if not (usable and digits.isascii() and digits.isdigit() and int(digits) < 2**16):
-            msg = f"{text!r} is no address; write host:port, such as 127.0.0.1:{port}"
+            msg = f"invalid address {text!r}: expected host:port, such as 127.0.0.1:{port}"
             raise ValueError(msg)
         return cls(host or "127.0.0.1", int(digits))
 
     @property
     def loopback(self) -> bool:
-        """Whether only this machine can reach it."""
+        """Whether this is a loopback address."""
         return is_loopback(self.host)
 
     def __str__(self) -> str:
@@ -70,12 +70,12 @@ class Address:
 
 
 class Receiver:
-    """Takes OTLP, from its making until it is closed.
+    """An OTLP receiver that listens from construction until it is closed.
 
     Attributes:
-        http: Where it listens for HTTP; None if it does not.
-        grpc: Where it listens for gRPC; None if it does not.
-        intake: What was refused.
+        http: The bound HTTP address, or None if HTTP is disabled.
+        grpc: The bound gRPC address, or None if gRPC is disabled.
+        intake: The request processor, which records rejected requests.
     """
 
     http: Address | None
@@ -92,24 +92,24 @@ class Receiver:
         origins: Iterable[str] = (),
         waits: bool = True,
     ) -> None:
-        """Listen.
+        """Start listening.
 
         Args:
-            hand_on: Called with each batch, in several threads of the receiver. It may raise
-                `BusyError`; the receiver then tells the sender to retry.
-            http: Where to listen for HTTP. If gRPC is wanted on the same host, this port takes it,
-                too.
-            grpc: Where to listen for gRPC, which needs the package grpcio.
-            limit: Bytes of one request that are taken, inflated.
-            origins: Web sites whose pages may send, such as `https://shop.example`; `*` for all.
-                Pages of this machine always may.
-            waits: Whether `hand_on` may wait, for a lock or a disk. If it never does, small
-                requests are taken without a thread, which costs a quarter less processor time.
+            hand_on: Called with each batch, possibly from several threads at once. If it raises
+                `BusyError`, the sender is told to retry.
+            http: The HTTP listen address. If gRPC is enabled on the same host, this port accepts
+                gRPC too.
+            grpc: The gRPC listen address. Requires grpcio.
+            limit: Maximum size of a decompressed request, in bytes.
+            origins: Allowed CORS origins, such as `https://shop.example`, or `*` for all.
+                Localhost is always allowed.
+            waits: Whether `hand_on` may block, for example on a lock or on disk I/O. If not, small
+                requests are processed without a thread, which uses about 25% less CPU time.
 
         Raises:
-            ValueError: One of `origins` is none.
-            OSError: It can't listen there.
-            ImportError: grpcio is wanted and not installed.
+            ValueError: An origin is invalid.
+            OSError: An address can't be bound.
+            ImportError: `grpc` is set, but grpcio is not installed.
         """
         allowed = Origins(origins)
         self.intake = Intake(hand_on, limit)
@@ -123,11 +123,11 @@ class Receiver:
                 self._grpc = GrpcServer(self.intake, grpc.host, grpc.port)
                 self.grpc = Address(grpc.host, self._grpc.port)
             if http is not None:
-                # Only on the same host is the other port surely reached.
-                beside = self.grpc if self.grpc and self.grpc.host == http.host else None
-                other = beside.port if beside is not None else None
+                # The gRPC port is only certain to be reachable if both use the same host.
+                local_grpc = self.grpc if self.grpc and self.grpc.host == http.host else None
+                grpc_port = local_grpc.port if local_grpc is not None else None
                 self._http = HttpServer(
-                    self.intake, http.host, http.port, other, origins=allowed, waits=waits
+                    self.intake, http.host, http.port, grpc_port, origins=allowed, waits=waits
                 )
                 self.http = Address(http.host, self._http.port)
         except BaseException:
@@ -135,15 +135,15 @@ class Receiver:
             raise
 
     def drain(self, seconds: float) -> bool:
-        """Wait until no sender is connected at the port of HTTP any more; what they sent is taken.
+        """Wait until all senders have disconnected from the HTTP port and their data is processed.
 
         Returns:
-            Whether that was so in time.
+            False if that took longer than `seconds`.
         """
         return self._http is None or self._http.drain(seconds)
 
     def close(self) -> None:
-        """Stop listening and close the connections; nothing is handed on afterwards."""
+        """Stop listening and close all connections. The callback is not called afterward."""
         if self._grpc is not None:
             self._grpc.close()
         if self._http is not None:

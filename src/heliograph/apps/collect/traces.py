@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Put spans together to traces. They may arrive in any order, in parts, or never.
+"""Trace assembly from spans that may arrive out of order, in several batches, or not at all.
 
-A trace is shown when its first span is there and the rest of it has had a moment to arrive, or
-when nothing more of it came for longer. What comes later shows the trace again. All of it is
-bounded; time is handed in, as seconds of whatever clock.
+A trace is shown after a short quiet period once its root span has arrived, or after a longer one
+if it has not. A late span causes the trace to be shown again. Memory use is bounded. The caller
+passes in the current time, in seconds of any clock.
 """
 
 from __future__ import annotations
@@ -18,123 +18,123 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.model import Span
 
 
-_DEEPEST: Final = 3 * 32
-"""Characters by which a span is indented at most. A chain of jobs may have thousands of levels."""
+_MAX_INDENT_CHARS: Final = 3 * 32
+"""Limits the indentation, because a chain of jobs may be thousands of levels deep."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moments:
-    """How long to wait for more before showing what is there."""
+    """How long to wait for more data before showing what has arrived."""
 
     quiet: float = 0.25
-    """Seconds without anything new, where what is there seems to be all."""
+    """Idle time in seconds if the data seems complete."""
     patience: float = 2.0
-    """Seconds without anything new, where something is known to be missing."""
+    """Idle time in seconds if the root span is missing."""
     longest: float = 5.0
-    """Seconds since the first of it, whatever keeps coming."""
+    """Maximum delay in seconds, even if data keeps arriving."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """A trace as far as it is known."""
+    """The spans of a trace received so far."""
 
     trace_id: str
     spans: tuple[Span, ...]
     late: frozenset[str] = frozenset()
-    """Ids of those that came after the trace was shown; empty the first time."""
+    """The IDs of spans that arrived after the trace was last shown. Empty the first time."""
 
 
 @dataclass(slots=True)
-class _KnownTrace:
+class _TraceState:
     spans: dict[str, Span] = field(default_factory=dict)
-    fresh: set[str] = field(default_factory=set)
+    unshown: set[str] = field(default_factory=set)
     shown: bool = False
-    rooted: bool = False
+    has_root: bool = False
     first: float = 0.0
     last: float = 0.0
 
 
 class Traces:
-    """Collects spans, and decides which traces are to be shown when.
+    """Groups spans by trace and decides when to show each trace.
 
-    It holds `capacity` spans, shown or not, so that later ones find their trace.
+    It retains up to `capacity` spans, even after showing them, so late spans can join their trace.
     """
 
     def __init__(self, moments: Moments | None = None, capacity: int = 20_000) -> None:
         self._moments = moments or Moments()
         self._capacity = capacity
         self._count = 0
-        self._known: OrderedDict[str, _KnownTrace] = OrderedDict()
-        self._fresh: dict[str, _KnownTrace] = {}
-        self._pushed_out: list[Trace] = []
+        self._known: OrderedDict[str, _TraceState] = OrderedDict()
+        self._pending: dict[str, _TraceState] = {}
+        self._evicted: list[Trace] = []
 
     def add(self, span: Span, now: float) -> None:
         trace_id = span.trace_id
-        known = self._known.setdefault(trace_id, _KnownTrace())
+        known = self._known.setdefault(trace_id, _TraceState())
         self._known.move_to_end(trace_id)
-        if not known.fresh:
+        if not known.unshown:
             known.first = now
-            self._fresh[trace_id] = known
+            self._pending[trace_id] = known
         self._count += span.span_id not in known.spans
         known.spans[span.span_id] = span
-        known.fresh.add(span.span_id)
+        known.unshown.add(span.span_id)
         known.last = now
-        known.rooted = known.rooted or span.parent_id is None
+        known.has_root = known.has_root or span.parent_id is None
         while self._count > self._capacity:
             oldest_id, oldest = self._known.popitem(last=False)
             self._count -= len(oldest.spans)
-            if self._fresh.pop(oldest_id, None) is not None:
-                self._pushed_out.append(_show(oldest_id, oldest))
+            if self._pending.pop(oldest_id, None) is not None:
+                self._evicted.append(_mark_shown(oldest_id, oldest))
 
     def due(self, now: float) -> list[Trace]:
-        ready, self._pushed_out = self._pushed_out, []
-        for trace_id, known in list(self._fresh.items()):
+        ready, self._evicted = self._evicted, []
+        for trace_id, known in list(self._pending.items()):
             if self._deadline(known) <= now:
-                del self._fresh[trace_id]
-                ready.append(_show(trace_id, known))
+                del self._pending[trace_id]
+                ready.append(_mark_shown(trace_id, known))
         return ready
 
     def rest(self) -> list[Trace]:
-        """All that were not shown yet."""
-        ready, self._pushed_out = self._pushed_out, []
-        ready += [_show(trace_id, known) for trace_id, known in self._fresh.items()]
-        self._fresh.clear()
+        """Return all traces that have not been shown yet, regardless of their deadline."""
+        ready, self._evicted = self._evicted, []
+        ready += [_mark_shown(trace_id, known) for trace_id, known in self._pending.items()]
+        self._pending.clear()
         return ready
 
     def next_due(self) -> float | None:
-        """When there will be something to show; None as long as nothing more arrives."""
-        if self._pushed_out:
+        """Return when the next trace is due, or None if none is pending."""
+        if self._evicted:
             return float("-inf")
-        return min(map(self._deadline, self._fresh.values()), default=None)
+        return min(map(self._deadline, self._pending.values()), default=None)
 
-    def _deadline(self, known: _KnownTrace) -> float:
+    def _deadline(self, known: _TraceState) -> float:
         moments = self._moments
-        wait = moments.quiet if known.rooted else moments.patience
+        wait = moments.quiet if known.has_root else moments.patience
         return min(known.last + wait, known.first + moments.longest)
 
 
-def _show(trace_id: str, known: _KnownTrace) -> Trace:
-    late = frozenset(known.fresh) if known.shown else frozenset()
-    known.fresh.clear()
+def _mark_shown(trace_id: str, known: _TraceState) -> Trace:
+    late = frozenset(known.unshown) if known.shown else frozenset()
+    known.unshown.clear()
     known.shown = True
     return Trace(trace_id, tuple(known.spans.values()), late)
 
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """A span in its tree."""
+    """A span's row in the trace tree."""
 
     span: Span
     guide: str
-    """The lines to draw before it."""
+    """The tree-drawing characters that precede the span's name."""
     stray: bool
-    """Whether it has a parent that is not there."""
+    """Whether the span's parent is missing."""
 
 
 def branches(spans: Iterable[Span]) -> list[Branch]:
-    """The spans of a trace as a tree: parents before their children, these in order of their start.
+    """Arrange spans as a tree in depth-first order, with siblings sorted by start time.
 
-    Whatever parents they claim, each is there once: of a circle, the earliest is taken as first.
+    Each span appears exactly once. If parent IDs form a cycle, its earliest span becomes a root.
     """
     known = {span.span_id: span for span in spans}
     ordered = sorted(known.values(), key=lambda span: (span.start, -span.end))
@@ -146,23 +146,23 @@ def branches(spans: Iterable[Span]) -> list[Branch]:
         else:
             roots.append(span)
     seen: set[str] = set()
-    found = list(_grow(roots, children, seen))
+    found = list(_walk(roots, children, seen))
     for span in ordered:
         if span.span_id not in seen:
-            found.extend(_grow([span], children, seen))
+            found.extend(_walk([span], children, seen))
     return found
 
 
-def _grow(
+def _walk(
     roots: Iterable[Span], children: Mapping[str, Sequence[Span]], seen: set[str]
 ) -> Iterator[Branch]:
     for root in roots:
-        # A stack of its own: a trace may be deeper than functions can call each other.
+        # Use an explicit stack, because a trace may be deeper than the recursion limit.
         stack = [(root, "", "")]
         seen.add(root.span_id)
         while stack:
             span, guide, below = stack.pop()
-            # A span at the top that names a parent lacks it, or is part of a circle.
+            # A top-level span with a parent ID is an orphan or part of a cycle.
             yield Branch(span, guide, stray=not guide and span.parent_id is not None)
             following = [
                 each for each in children.get(span.span_id, ()) if each.span_id not in seen
@@ -170,6 +170,6 @@ def _grow(
             seen.update(each.span_id for each in following)
             for number, child in enumerate(reversed(following)):
                 here, further = ("└─ ", "   ") if number == 0 else ("├─ ", "│  ")
-                if len(below) >= _DEEPEST:
-                    here, further = "└┄ ", ""  # the child of the line above, or of one before
+                if len(below) >= _MAX_INDENT_CHARS:
+                    here, further = "└┄ ", ""  # marks a child that is not indented any further
                 stack.append((child, below + here, below + further))

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Looks for what is missing: versions, extras, and what a gateway has to reach.
+"""Diagnostics for the installation and for a gateway's connectivity.
 
     for finding in examine("gateway.yaml"):
         print(finding.status, finding.text, finding.mend)
 
-`heliograph doctor` prints it. Extras are looked for with the standard library alone; a gateway's
-file needs what the gateway needs.
+`heliograph doctor` prints these findings. The installation checks only need the standard library;
+checking a gateway configuration requires the `gateway` extra.
 """
 
 from __future__ import annotations

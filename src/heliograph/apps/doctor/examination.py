@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The whole examination, from the installation to what a gateway has to reach."""
+"""Run all diagnostic checks in order, from the installation to a gateway's connectivity."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ if TYPE_CHECKING:
 
     from heliograph.apps.gateway import GatewayConfig
 
-TIMEOUT: Final = 5.0
-"""Seconds after which something counts as not reached."""
+DEFAULT_TIMEOUT_S: Final = 5.0
+"""The default timeout of each connectivity check, in seconds."""
 
 
 def examine(
-    file: str | os.PathLike[str] | None = None, *, timeout: float = TIMEOUT
+    file: str | os.PathLike[str] | None = None, *, timeout: float = DEFAULT_TIMEOUT_S
 ) -> Iterator[Finding]:
-    """Look at everything, and give what is found, in order.
+    """Run all checks and yield their findings.
 
     Args:
-        file: A gateway's file. Its collector, devices and peers are asked whether they are there: a
-            device is asked for one value.
-        timeout: Seconds after which one of them counts as not reached.
+        file: A gateway configuration file. If given, its collector, devices and peers are
+            contacted. Devices are read, but never written to.
+        timeout: Seconds to wait for each of them.
     """
     yield from versions()
     yield from extras()
-    yield from _libraries()
+    yield from _check_libraries()
     if file is not None:
-        yield from _gateway(os.fspath(file), timeout)
+        yield from _check_gateway(os.fspath(file), timeout)
 
 
-def _libraries() -> Iterator[Finding]:
-    """Of each library that `otel.configure(everything=True)` could observe, what it lacks."""
+def _check_libraries() -> Iterator[Finding]:
+    """Report installed libraries whose auto-instrumentation package is missing."""
     try:
         from heliograph.otel.libraries import missing_instrumentations
     except ImportError:  # without the extra, nothing is exported
@@ -49,17 +49,17 @@ def _libraries() -> Iterator[Finding]:
         )
 
 
-def _gateway(file: str, timeout: float) -> Iterator[Finding]:
+def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
     try:
         from heliograph.apps.gateway import check_export, load
         from heliograph.catalog import ConfigError
     except ImportError as error:
         fix = 'pip install "heliograph[gateway]"'
-        yield Finding("file", file, "failed", f"cannot be looked at: {one_line(error)}", fix)
+        yield Finding("file", file, "failed", f"cannot be checked: {one_line(error)}", fix)
         return
     if not Path(file).is_file():
-        fix = "name another, or begin with heliograph gateway --print-default"
-        yield Finding("file", file, "failed", "there is no such file", fix)
+        fix = "correct the path, or create one with heliograph gateway --print-default"
+        yield Finding("file", file, "failed", "no such file", fix)
         return
     try:
         config = load(file)
@@ -70,7 +70,7 @@ def _gateway(file: str, timeout: float) -> Iterator[Finding]:
         return
     count = len(config.devices)
     yield Finding("file", file, "ok", f"{count} device{'s' if count != 1 else ''}")
-    yield from _state(config)
+    yield from _check_state_file(config)
     from heliograph.apps.doctor.gateway_checks import collector, reach, store
 
     yield from collector(config, timeout)
@@ -78,13 +78,13 @@ def _gateway(file: str, timeout: float) -> Iterator[Finding]:
     yield from asyncio.run(reach(config, timeout))
 
 
-def _state(config: GatewayConfig) -> Iterator[Finding]:
-    """Whether the membership can be kept."""
+def _check_state_file(config: GatewayConfig) -> Iterator[Finding]:
+    """Check that the cluster's state file can be written."""
     state = None if config.cluster is None else config.cluster.state
     if state is None:
         return
     if state.parent.is_dir() and os.access(state.parent, os.W_OK):
         yield Finding("state", str(state), "ok", "can be written")
     else:
-        fix = f"make the folder {state.parent}, and let the gateway's user write there"
+        fix = f"create the directory {state.parent} and make it writable for the gateway's user"
         yield Finding("state", str(state), "failed", "cannot be written", fix)

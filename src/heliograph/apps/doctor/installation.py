@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the doctor finds, and what of the installation: versions and extras.
+"""The `Finding` type, and installation checks for package versions and extras.
 
-This needs the standard library alone.
+This module only needs the standard library.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from importlib.metadata import PackageNotFoundError, metadata, requires, version
 from typing import Any, Final, Literal, TypeAlias
 
 Status: TypeAlias = Literal["ok", "absent", "failed"]
-"""`absent` is what may be missing: an extra that may not be needed."""
+"""`absent` marks something optional that is missing, such as an extra."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was looked at.
+    """The result of one check.
 
     Attributes:
-        topic: What it belongs to: `python`, `package`, `extra`, `library`, `file`, `state`,
+        topic: The category: `python`, `package`, `extra`, `library`, `file`, `state`,
             `collector`, `store`, `broker`, `home assistant`, `certificate`, `device`, `peer` or
             `port`.
-        subject: What it is.
-        status: How it is.
-        text: What was found, in a line.
-        mend: How you fix it; empty if the doctor has found no problem.
+        subject: The item that was checked.
+        status: The outcome of the check.
+        text: A one-line description of the result.
+        mend: The suggested fix, or empty if there is no problem.
     """
 
     topic: str
@@ -40,21 +40,21 @@ class Finding:
     mend: str = ""
 
     def document(self) -> dict[str, Any]:
-        """It as plain data."""
+        """Return the finding as a JSON-serializable dict."""
         return asdict(self)
 
 
 def one_line(error: BaseException) -> str:
-    """The text of an exception, in one line."""
+    """Return an exception's message on one line."""
     if isinstance(error, OSError) and error.strerror:
         return error.strerror
-    said = " ".join(str(error).split())
-    return said or type(error).__name__
+    message = " ".join(str(error).split())
+    return message or type(error).__name__
 
 
-_NAME: Final = "heliograph"
-_OLDEST: Final = (3, 11)
-# `opentelemetry-sdk<2,>=1.45; extra == 'otel'`, as wheels have it.
+_DISTRIBUTION: Final = "heliograph"
+_MIN_PYTHON: Final = (3, 11)
+# Parses wheel metadata such as `opentelemetry-sdk<2,>=1.45; extra == 'otel'`.
 _REQUIREMENT: Final = re.compile(
     r"(?P<name>[A-Za-z0-9._-]+)\s*(?:\[(?P<extras>[^\]]*)\])?\s*(?P<bounds>[^;]*)"
 )
@@ -63,32 +63,33 @@ _BOUND: Final = re.compile(r"(?P<how>>=|<)\s*(?P<version>[0-9.]+)")
 
 
 def versions() -> Iterator[Finding]:
-    """Of Python, of this package, and of the machine."""
+    """Report the versions of Python, heliograph and its installed dependencies."""
     found = f"{platform.python_implementation()} {platform.python_version()}"
     text = f"{found} on {platform.system()} {platform.machine()}"
-    if sys.version_info[:2] >= _OLDEST:
+    if sys.version_info[:2] >= _MIN_PYTHON:
         yield Finding("python", sys.executable, "ok", text)
-    else:  # pragma: no cover - nothing of this could be imported
-        oldest = ".".join(map(str, _OLDEST))
+    else:  # pragma: no cover - an older Python could not import this package
+        oldest = ".".join(map(str, _MIN_PYTHON))
         yield Finding("python", sys.executable, "failed", text, f"use Python {oldest} or newer")
-    yield Finding("package", _NAME, "ok", version(_NAME))
+    yield Finding("package", _DISTRIBUTION, "ok", version(_DISTRIBUTION))
     known = _requirements()
-    wanted = {requirement for extra in known for requirement in _flat(known, extra)}
+    wanted = {requirement for extra in known for requirement in _expand_extra(known, extra)}
     for name in sorted({_parse(requirement)["name"].lower() for requirement in wanted}):
         with suppress(PackageNotFoundError):
-            if unfit := _unfit(name):
-                fix = f'name all packages of OpenTelemetry in one pip install "{_NAME}[otel]" ...'
-                text = f"{version(name)} needs {unfit[0]} {unfit[1]}, not {version(unfit[0])}"
+            if pin := _violated_pin(name):
+                command = f'pip install "{_DISTRIBUTION}[otel]" ...'
+                fix = f"list all OpenTelemetry packages in one {command}"
+                text = f"{version(name)} needs {pin[0]} {pin[1]}, not {version(pin[0])}"
                 yield Finding("package", name, "failed", text, fix)
             else:
                 yield Finding("package", name, "ok", version(name))
 
 
-def _unfit(name: str) -> tuple[str, str] | None:
-    """A package that an installed one needs in another version than it has, and that version.
+def _violated_pin(name: str) -> tuple[str, str] | None:
+    """Return the name and required version of a package's first violated `==` pin, if any.
 
-    OpenTelemetry's SDK needs exactly one version of its API. pip leaves the SDK as it is when it
-    later installs an instrumentation with an older API.
+    The OpenTelemetry SDK pins its API version exactly. pip leaves the SDK unchanged when it later
+    downgrades the API to install an instrumentation.
     """
     for requirement in requires(name) or ():
         exact = re.fullmatch(r"([\w.-]+)==([\w.]+)", requirement)
@@ -98,42 +99,44 @@ def _unfit(name: str) -> tuple[str, str] | None:
 
 
 def extras(requires: Mapping[str, list[str]] | None = None) -> Iterator[Finding]:
-    """Of each extra, whether everything it needs is installed.
+    """Report whether the requirements of each extra are installed.
 
     Args:
-        requires: Extra -> requirements; those of the installed package if None.
+        requires: The requirements of each extra. Defaults to those of the installed package.
     """
     known = _requirements() if requires is None else requires
     for extra in known:
-        missing = [lack for each in _flat(known, extra) if (lack := _lack(each)) is not None]
+        missing = [
+            lack for each in _expand_extra(known, extra) if (lack := _unsatisfied(each)) is not None
+        ]
         if missing:
-            fix = f'pip install "{_NAME}[{extra}]"'
+            fix = f'pip install "{_DISTRIBUTION}[{extra}]"'
             yield Finding("extra", extra, "absent", f"lacks {', '.join(missing)}", fix)
         else:
             yield Finding("extra", extra, "ok", "complete")
 
 
 def _requirements() -> dict[str, list[str]]:
-    """Extra -> the packages that it requires, by the installed metadata."""
-    about = metadata(_NAME)
+    """Return the requirements of each extra from the installed metadata."""
+    about = metadata(_DISTRIBUTION)
     known: dict[str, list[str]] = {extra: [] for extra in about.get_all("Provides-Extra") or ()}
     known.pop("instruments", None)  # only exists for `opentelemetry-instrument`
     for line in about.get_all("Requires-Dist") or ():
         marker = line.partition(";")[2]
         wanted = _EXTRA.search(marker)
-        # The only other condition is that uvloop is not for Windows: `sys_platform != 'win32'`.
+        # The only other marker in use is uvloop's `sys_platform != 'win32'`.
         if wanted is not None and wanted["extra"] in known and sys.platform not in marker:
             known[wanted["extra"]].append(line.partition(";")[0].strip())
     return known
 
 
-def _flat(known: Mapping[str, list[str]], extra: str) -> list[str]:
-    """What an extra requires, other extras of this package written out."""
+def _expand_extra(known: Mapping[str, list[str]], extra: str) -> list[str]:
+    """Return an extra's requirements, expanding references to heliograph's other extras."""
     pending, seen, found = [extra], {extra}, dict[str, None]()
     while pending:
         for requirement in known.get(pending.pop(0), ()):
             parsed = _parse(requirement)
-            if parsed["name"] == _NAME:
+            if parsed["name"] == _DISTRIBUTION:
                 more = [each.strip() for each in (parsed["extras"] or "").split(",")]
                 pending += [each for each in more if each not in seen]
                 seen.update(more)
@@ -148,23 +151,23 @@ def _parse(requirement: str) -> re.Match[str]:
     return parsed
 
 
-def _lack(requirement: str) -> str | None:
-    """What of a requirement is missing, or of the wrong version; None if nothing is."""
+def _unsatisfied(requirement: str) -> str | None:
+    """Describe a missing or incompatible requirement, or return None if it is satisfied."""
     parsed = _parse(requirement)
     name = parsed["name"]
     try:
-        has = version(name)
+        installed = version(name)
     except PackageNotFoundError:
         return name
     for bound in _BOUND.finditer(parsed["bounds"]):
-        enough = _numbers(has) >= _numbers(bound["version"])
+        enough = _version_tuple(installed) >= _version_tuple(bound["version"])
         if enough is (bound["how"] == "<"):
-            return f"{name}{bound['how']}{bound['version']} ({has} is installed)"
+            return f"{name}{bound['how']}{bound['version']} ({installed} is installed)"
     return None
 
 
-def _numbers(text: str) -> tuple[int, ...]:
-    """The numbers that a version begins with."""
+def _version_tuple(text: str) -> tuple[int, ...]:
+    """Return a version's leading numeric components, without trailing zeros."""
     leading = re.match(r"[0-9]+(\.[0-9]+)*", text)
     numbers = [int(part) for part in leading[0].split(".")] if leading else []
     while numbers and not numbers[-1]:

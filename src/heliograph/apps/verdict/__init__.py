@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whether received telemetry is as its catalogs declare it: `heliograph collect --catalog`."""
+"""Validation of received telemetry against catalogs, for `heliograph collect --catalog`."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Run a command that sends its telemetry here, and wait for all that it has started."""
+"""Run a subprocess that exports to the local receiver, and wait for it and its descendants."""
 
 from __future__ import annotations
 
@@ -25,60 +25,60 @@ if TYPE_CHECKING:
 
     from heliograph.apps.collect import Address, Receiver
 
-# What a signal has of its own would win over the endpoint for all; the credentials are another's.
-_DROPPED: Final = ("ENDPOINT", "HEADERS", "CERTIFICATE", "CLIENT_KEY", "INSECURE")
-_KINDS: Final = ("TRACES", "METRICS", "LOGS")
-_ADOPT_ORPHANS: Final = 36  # PR_SET_CHILD_SUBREAPER of Linux
-_PATIENCE: Final = 10.0
+# Per-signal endpoints would override ours, and the credentials are meant for another collector.
+_REMOVED_SUFFIXES: Final = ("ENDPOINT", "HEADERS", "CERTIFICATE", "CLIENT_KEY", "INSECURE")
+_SIGNAL_NAMES: Final = ("TRACES", "METRICS", "LOGS")
+_PR_SET_CHILD_SUBREAPER: Final = 36  # from <linux/prctl.h>
+_KILL_TIMEOUT_S: Final = 10.0
 
-# Milliseconds between two exports of a started program. Its user waits for the first trace; the
-# SDKs' own 5 seconds suit a collector.
-_SOON: Final = "500"
+# The SDKs' default of 5 seconds is too slow for a user who is waiting to see the first trace.
+_SCHEDULE_DELAY_MS: Final = "500"
 
-# What a run waits for, besides signals.
+# The notifications that `Run` receives in addition to signal numbers.
 DATA: Final = "data"
 _ENDED: Final = "ended"
-_LEFT: Final = "left"
+_DESCENDANTS_REMAIN: Final = "left"
 
-# Our choice: longer than the 5 seconds for which OpenTelemetry's SDKs collect spans.
-_QUIET: Final = 7.0
-_DRAINING: Final = 10.0
-# A command that has got the signal itself may need this long to send its last data.
-_PASS_ON: Final = 10.0
+# Longer than the 5 seconds for which OpenTelemetry SDKs batch spans.
+_DEFAULT_IDLE_S: Final = 7.0
+_DRAIN_TIMEOUT_S: Final = 10.0
+# A command that received the signal directly may need this long to flush its data.
+_SIGNAL_FORWARD_DELAY_S: Final = 10.0
 
 
 def environment(given: Mapping[str, str], address: Address, *, grpc: bool) -> dict[str, str]:
-    """Return the variables that make OpenTelemetry's SDKs, and heliograph, send to a receiver.
+    """Return `given` with the environment variables that direct OTLP exporters to a receiver.
 
-    The protocols that `given` names stay. `grpc` says that the receiver takes gRPC alone.
-    OpenTelemetry's configuration file names another collector, so the command does not get it.
+    A protocol set in `given` is preserved. `grpc` means that the receiver only accepts gRPC.
+    OTEL_CONFIG_FILE is removed, because that file would point to another collector.
     """
     prefix = "OTEL_EXPORTER_OTLP_"
-    made = {
+    variables = {
         name: value
         for name, value in given.items()
-        if not (name.startswith(prefix) and name.endswith(_DROPPED)) and name != "OTEL_CONFIG_FILE"
+        if not (name.startswith(prefix) and name.endswith(_REMOVED_SUFFIXES))
+        and name != "OTEL_CONFIG_FILE"
     }
     host = reachable(address.host)
-    made[f"{prefix}ENDPOINT"] = f"http://{type(address)(host, address.port)}"
-    made.setdefault(f"{prefix}PROTOCOL", "grpc" if grpc else "http/protobuf")
-    for kind in _KINDS:
-        made.setdefault(f"OTEL_{kind}_EXPORTER", "otlp")
-    # A proxy would be asked for this machine's own address.
+    variables[f"{prefix}ENDPOINT"] = f"http://{type(address)(host, address.port)}"
+    variables.setdefault(f"{prefix}PROTOCOL", "grpc" if grpc else "http/protobuf")
+    for kind in _SIGNAL_NAMES:
+        variables.setdefault(f"OTEL_{kind}_EXPORTER", "otlp")
+    # Don't send requests for the local receiver through an HTTP proxy.
     for name in ("no_proxy", "NO_PROXY"):
-        made[name] = ",".join(filter(None, [given.get(name), host]))
-    return made
+        variables[name] = ",".join(filter(None, [given.get(name), host]))
+    return variables
 
 
 def exporting(given: Mapping[str, str], reasons: Path) -> dict[str, str]:
-    """Return the variables that make web services in Python export, without a changed line.
+    """Return `given` with the environment variables that auto-instrument Python web services.
 
-    Each process that gets a request writes into the folder `reasons` why nothing may arrive of it.
+    Each process that handles a request reports in the directory `reasons` why it may send no spans.
     """
     paths = [str(Path(sitecustomize.__file__).parent), given.get("PYTHONPATH", "")]
     return {
-        "OTEL_BSP_SCHEDULE_DELAY": _SOON,
-        "OTEL_BLRP_SCHEDULE_DELAY": _SOON,
+        "OTEL_BSP_SCHEDULE_DELAY": _SCHEDULE_DELAY_MS,
+        "OTEL_BLRP_SCHEDULE_DELAY": _SCHEDULE_DELAY_MS,
         **given,
         "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         sitecustomize.REASONS: str(reasons),
@@ -87,7 +87,7 @@ def exporting(given: Mapping[str, str], reasons: Path) -> dict[str, str]:
 
 
 def _requirement() -> str:
-    """What makes pip install heliograph again from where it was installed from here."""
+    """Return a pip requirement that installs heliograph from the same source as this copy."""
     sources = [
         each.read_text("direct_url.json") for each in metadata.distributions(name="heliograph")
     ]
@@ -100,12 +100,12 @@ def _requirement() -> str:
 
 
 def hiding(variables: Mapping[str, str]) -> list[str]:
-    """Those variables of a command that keep telemetry from being sent here, with their values."""
+    """Return the environment variables that suppress telemetry, as `NAME=value` strings."""
     hides: dict[str, Callable[[str], bool]] = {
         "OTEL_SDK_DISABLED": lambda value: value == "true",
         "OTEL_TRACES_SAMPLER": lambda value: value.endswith("always_off"),
         **dict.fromkeys(
-            [f"OTEL_{kind}_EXPORTER" for kind in _KINDS],
+            [f"OTEL_{kind}_EXPORTER" for kind in _SIGNAL_NAMES],
             lambda value: bool(value) and "otlp" not in value,
         ),
     }
@@ -114,10 +114,10 @@ def hiding(variables: Mapping[str, str]) -> list[str]:
 
 
 class Command:
-    """A running command. Its `status` is negative if a signal ended it.
+    """A running subprocess. Its `status` is negative if it was killed by a signal.
 
-    It adopts and reaps all processes that descend from this one. So this one must have no other
-    children.
+    On Linux, the current process becomes a subreaper and reaps all of its descendants, so it must
+    not have other children.
     """
 
     text: str
@@ -131,11 +131,11 @@ class Command:
         *,
         quiet: bool = False,
     ) -> None:
-        """Start it.
+        """Start the command.
 
-        Another thread calls `ended` when the command has ended, with whether processes that it has
-        started still run; and again when these have ended, too. If `quiet`, its standard output
-        goes to standard error.
+        When the command exits, a background thread calls `ended` with whether any of its
+        descendants are still running, and if so, again once they have exited. If `quiet` is set,
+        the command's standard output is redirected to standard error.
         """
         self.text = shlex.join(arguments)
         self.status = None
@@ -151,53 +151,53 @@ class Command:
 
     @property
     def failure(self) -> str:
-        """How it failed; empty if it did not."""
+        """A description of the failure, or an empty string if the command has not failed."""
         if not self.status:
             return ""
         if self.status > 0:
-            return f"`{self}` ended with status {self.status}"
-        return f"`{self}` was ended by {signal.Signals(-self.status).name}"
+            return f"`{self}` exited with status {self.status}"
+        return f"`{self}` was killed by {signal.Signals(-self.status).name}"
 
     def signal(self, number: int) -> None:
-        """Pass a signal on, unless the terminal has sent it to the command itself."""
+        """Forward a signal, unless the terminal has already sent it to the command."""
         if number == signal.SIGINT and _in_foreground():
             return
         self._process.send_signal(number)
 
     def end(self) -> None:
-        """End it, if it still runs; kill it if it does not obey."""
+        """Terminate the command if it is still running, and kill it after a grace period."""
         if self._process.poll() is None:
             self._process.terminate()
             try:
-                self._process.wait(_PATIENCE)
+                self._process.wait(_KILL_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 self._process.kill()
 
     def _wait(self) -> None:
         self.status = self._process.wait()
-        if sys.platform == "linux" and self._adopts and not _all_ended(os.WNOHANG):
+        if sys.platform == "linux" and self._adopts and not _reap_children(os.WNOHANG):
             self._ended(True)
-            _all_ended(0)
+            _reap_children(0)
         self._ended(False)
 
 
 class Run:
-    """Waits until all has arrived. `happened` takes `DATA` for each batch, and signals' numbers."""
+    """Waits for a validation run to finish. Call `happened` with `DATA` or a signal number."""
 
     def __init__(
         self, note: Callable[[str], None], duration: float | None, until_idle: float | None
     ) -> None:
-        self._waiting: queue.SimpleQueue[str | int] = queue.SimpleQueue()
-        self.happened: Callable[[str | int], None] = self._waiting.put
+        self._notifications: queue.SimpleQueue[str | int] = queue.SimpleQueue()
+        self.happened: Callable[[str | int], None] = self._notifications.put
         self._note = note
         self._duration = duration
         self._until_idle = until_idle
         self.interrupted: bool = False
 
     def wait(self, receiver: Receiver, command: Command | None = None) -> bool:
-        """Wait for the end; return whether it came in time, or no time was set."""
+        """Wait until the run finishes. Return False if its maximum duration expired first."""
         end = None if self._duration is None else time.monotonic() + self._duration
-        until_idle, idle, passed_on = self._until_idle, None, None
+        until_idle, idle, forward_at = self._until_idle, None, None
         number = 0
         while True:
             now = time.monotonic()
@@ -205,40 +205,42 @@ class Run:
                 return True
             if end is not None and end <= now:
                 return False
-            if passed_on is not None and passed_on <= now and command is not None:
+            if forward_at is not None and forward_at <= now and command is not None:
                 command.signal(number)
-                passed_on = None
-            moments = [each for each in (end, idle, passed_on) if each is not None]
+                forward_at = None
+            deadlines = [each for each in (end, idle, forward_at) if each is not None]
             try:
-                what = self._waiting.get(timeout=max(0.0, min([*moments, now + 3600.0]) - now))
+                notification = self._notifications.get(
+                    timeout=max(0.0, min([*deadlines, now + 3600.0]) - now)
+                )
             except queue.Empty:
                 continue
-            if isinstance(what, int):
+            if isinstance(notification, int):
                 self.interrupted = True
                 if command is None or command.status is not None:
                     return True
-                # Terminals, and some others, send the signal to the command as well.
-                number, passed_on = what, time.monotonic() + _PASS_ON
-            elif what == _ENDED:
-                # What the last program sent before it ended may still be read.
-                receiver.drain(_DRAINING)
+                # The command may have received the signal too, so delay forwarding it.
+                number, forward_at = notification, time.monotonic() + _SIGNAL_FORWARD_DELAY_S
+            elif notification == _ENDED:
+                # Requests sent just before the exit may not have been read yet.
+                receiver.drain(_DRAIN_TIMEOUT_S)
                 return True
-            elif what == _LEFT:
-                until_idle = until_idle or _QUIET
+            elif notification == _DESCENDANTS_REMAIN:
+                until_idle = until_idle or _DEFAULT_IDLE_S
                 self._note(
-                    f"`{command}` has ended, but processes that it started still run. "
+                    f"`{command}` has exited, but its child processes are still running. "
                     f"Waiting until nothing arrives for {until_idle:g} s."
                 )
                 idle = time.monotonic() + until_idle
             elif until_idle is not None and (command is None or command.status is not None):
                 idle = time.monotonic() + until_idle
 
-    def ended(self, left: bool) -> None:
-        """Take note that a command has ended; see `Command`."""
-        self.happened(_LEFT if left else _ENDED)
+    def ended(self, descendants_remain: bool) -> None:
+        """Record that the command exited. This is the `ended` callback of `Command`."""
+        self.happened(_DESCENDANTS_REMAIN if descendants_remain else _ENDED)
 
     def command(self, receiver: Receiver, command: Command) -> list[str]:
-        """Wait for a command, end it, and return why it fails the run."""
+        """Wait for a command, stop it, and return the reasons why it fails the run."""
         try:
             in_time = self.wait(receiver, command)
         finally:
@@ -246,19 +248,19 @@ class Run:
         if self.interrupted:
             return [f"`{command}` was interrupted"]
         if not in_time:
-            return [f"`{command}` did not end within {self._duration:g} s"]
+            return [f"`{command}` did not exit within {self._duration:g} s"]
         return [command.failure] if command.failure else []
 
 
 def _adopt_orphans() -> bool:
-    """Make processes whose parent has ended children of this one, where the system can do that."""
+    """Become the subreaper of orphaned descendants. Return False if that is not supported."""
     if not sys.platform.startswith("linux"):
         return False
-    return bool(ctypes.CDLL(None).prctl(_ADOPT_ORPHANS, 1, 0, 0, 0) == 0)
+    return bool(ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0)
 
 
-def _all_ended(options: int) -> bool:
-    """Return whether no child runs any more; wait for that unless `options` say otherwise."""
+def _reap_children(options: int) -> bool:
+    """Reap children and return whether none remain. Blocks unless `options` is `WNOHANG`."""
     try:
         while os.waitpid(-1, options)[0]:
             pass
@@ -269,7 +271,7 @@ def _all_ended(options: int) -> bool:
 
 def _in_foreground() -> bool:
     if sys.platform == "win32":
-        return True  # its consoles send an interrupt to all their programs
+        return True  # Windows sends Ctrl-C to every process attached to the console
     try:  # not standard input, which may be a file
         terminal = os.open(os.ctermid(), os.O_RDONLY | os.O_NOCTTY)
     except OSError:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What catalogs declare, in the form in which a receiver meets it.
+"""The expected spans, metrics and log events, indexed by their exported names.
 
-`heliograph.catalog.exported` decides which spans, log events and metrics follow from a
-catalog. This module only sorts them by the names that they have on the wire.
+`heliograph.catalog.exported` defines which telemetry a catalog produces. This module arranges it
+for lookup during validation.
 """
 
 from __future__ import annotations
@@ -45,18 +45,18 @@ if TYPE_CHECKING:
 SignalKind: TypeAlias = Literal["span", "metric", "event"]
 
 Class: TypeAlias = type[object]
-"""A class of Python; `type` has another meaning where an attribute is described."""
+"""A Python class. The alias is needed because `type` is a field of `KnownAttribute`."""
 
 TYPES: Final[Mapping[str, frozenset[Class]]] = MappingProxyType(
     {
         "string": frozenset({str}),
         "int": frozenset({int}),
-        # JavaScript has one type of numbers: its SDK sends 3.0 as the integer 3.
+        # JavaScript has a single number type, so its SDK sends 3.0 as the integer 3.
         "double": frozenset({float, int}),
         "boolean": frozenset({bool}),
     }
 )
-"""What a received value may be, by the type that its attribute declares."""
+"""The Python types that are valid for each declared attribute type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +65,14 @@ class KnownAttribute:
 
     name: str
     type: str
-    """In OpenTelemetry's words, such as `string[]`; `any` if all will do."""
+    """The OpenTelemetry type, such as `string[]`, or `any`."""
     required: bool = False
     values: frozenset[object] = frozenset()
     deprecated: str | None = None
-    """What to use instead, as a clause."""
+    """If deprecated, the suggested fix."""
     python: frozenset[Class] = field(init=False)
     plain: bool = field(init=False)
-    """Whether `python` says all there is to check."""
+    """Whether checking the value's type against `python` is sufficient."""
 
     def __post_init__(self) -> None:
         array = self.type.endswith("[]")
@@ -84,37 +84,37 @@ class KnownAttribute:
 
 @dataclass(slots=True, kw_only=True)
 class Expected:
-    """A declared span, metric or log event, and how many came."""
+    """A declared span, metric or log event, and the number of times it was received."""
 
     signal: SignalKind
     name: str
     received_as: str
-    """Its name on the wire."""
+    """The exported name."""
     attributes: dict[str, KnownAttribute]
     required: frozenset[str] = field(init=False)
     withheld: frozenset[str] = frozenset()
     varied: frozenset[str] = frozenset()
-    """Attributes that the catalog knows, but with too many values for a metric."""
+    """Declared attributes whose cardinality is too high for a metric."""
     templates: Mapping[str, KnownAttribute] = field(default_factory=dict)
-    """Attributes whose last segment the program chooses, by what comes before it."""
+    """Template attributes, whose last segment is chosen by the application, by prefix."""
     where: Where | None = None
     deprecated: str | None = None
     rare: bool = False
-    """Whether a good run may lack it, as the report of an exception."""
+    """Whether it may be absent from a successful run, like an exception event."""
     kind: str = ""
     prose: bool = False
-    """Whether a span's name is only described, as in most registries."""
+    """Whether the span's name is only described in prose, as in most registries."""
     pattern: SpanNamePattern | None = None
-    """The names that a span has, if they are made of its attributes."""
+    """The pattern of the span's name, if the name is built from attributes."""
     scope: tuple[str, str] = ("", "")
-    """Name and version of the catalog, which heliograph exports with its spans."""
+    """The catalog's name and version, which heliograph exports as the instrumentation scope."""
     severity: str = ""
-    """Severity of a log event; empty if any will do."""
+    """The severity of a log event, or empty to accept any."""
     unit: str = ""
     instrument: str = ""
     whole: bool = False
     limit: int = CARDINALITY_LIMIT
-    """How many series of a metric are expected at most."""
+    """The metric's cardinality limit."""
     count: int = 0
 
     def __post_init__(self) -> None:
@@ -123,24 +123,24 @@ class Expected:
 
 @dataclass(frozen=True, slots=True)
 class Expectations:
-    """All that is declared, by the names on the wire."""
+    """All declared telemetry, by exported name."""
 
     spans: dict[str, Expected] = field(default_factory=dict)
     metrics: dict[str, Expected] = field(default_factory=dict)
     events: dict[str, Expected] = field(default_factory=dict)
     sensitive: dict[str, str] = field(default_factory=dict)
-    """Names that attributes must not have, each with the field that is sensitive."""
+    """Maps attribute names that must not be exported to their sensitive field."""
     instead: dict[str, str] = field(default_factory=dict)
-    """What to use instead of each attribute that was renamed or withdrawn, as a clause."""
+    """The suggested fix for each renamed or removed attribute."""
     namespaces: set[str] = field(default_factory=set)
-    """First segments of spans' names in heliograph's catalogs, which say exactly what they are."""
+    """The span namespaces of heliograph catalogs, in which every span name is declared."""
 
     def __iter__(self) -> Iterator[Expected]:
         for group in (self.spans, self.events, self.metrics):
             yield from group.values()
 
     def add(self, other: Expectations) -> None:
-        """Take what others declare, too. Of two that declare a name, the first counts."""
+        """Merge in other expectations. For duplicate names, the existing entry wins."""
         for signal in ("span", "metric", "event"):
             group = self.of(signal)
             for name, expected in other.of(signal).items():
@@ -155,21 +155,23 @@ class Expectations:
 
 
 def of_documents(documents: Iterable[Document]) -> Expectations:
-    """Return what follows from heliograph's catalogs."""
+    """Build the expectations for heliograph catalogs."""
     found = Expectations()
     documents = tuple(documents)
     for document in documents:
-        _add(document, found)
-    # What a program binds to a context is on the spans and log events of all its libraries.
+        _add_document(document, found)
+    # Fields bound to a context appear on the spans and log events of every catalog.
     for document in documents:
-        bound = _known(tuple(context_attributes(document.fields.values())), found.instead)
+        bound = _known_attributes(
+            tuple(context_attributes(document.fields.values())), found.instead
+        )
         for expected in (*found.spans.values(), *found.events.values()):
             for name, known in bound.items():
                 expected.attributes.setdefault(name, known)
     return found
 
 
-def _add(document: Document, found: Expectations) -> None:
+def _add_document(document: Document, found: Expectations) -> None:
     found.namespaces.update(name.partition(".")[0] for name in (document.name, *document.spans))
     renamed, withdrawn = _deprecated(document)
     found.instead.update(renamed)
@@ -198,10 +200,7 @@ def _add(document: Document, found: Expectations) -> None:
 
 
 def _deprecated(document: Document) -> tuple[dict[str, str], dict[str, str]]:
-    """Return what to use instead of the attributes that only deprecated fields have.
-
-    First those with a new name, then the others.
-    """
+    """Return the fixes for attributes of deprecated fields, as (renamed, removed)."""
     fields = document.fields
     present = {field.attribute for field in fields.values() if field.deprecated is None}
     renamed: dict[str, str] = {}
@@ -209,21 +208,21 @@ def _deprecated(document: Document) -> tuple[dict[str, str], dict[str, str]]:
     for spec in fields.values():
         if spec.deprecated is None or spec.attribute is None or spec.attribute in present:
             continue
-        heir = fields.get(spec.deprecated.renamed_to or "")
-        if heir is not None and heir.attribute is not None:
-            renamed[spec.attribute] = f"use `{heir.attribute}`"
+        successor = fields.get(spec.deprecated.renamed_to or "")
+        if successor is not None and successor.attribute is not None:
+            renamed[spec.attribute] = f"use `{successor.attribute}`"
         else:
             withdrawn[spec.attribute] = spec.deprecated.note or "remove it"
     return renamed, withdrawn
 
 
 def _withheld(event: EventSpec) -> frozenset[str]:
-    """Return what an exception's class does not say, if only that may leave the process."""
+    """Return the exception attributes that are forbidden if only the class may be exported."""
     return frozenset({EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE} if event.class_only else ())
 
 
 def _span(span: SpanSpec, instead: Mapping[str, str]) -> Expected:
-    attributes = _known(span_attributes(span), instead)
+    attributes = _known_attributes(span_attributes(span), instead)
     template = template_of_attributes(span)
     return Expected(
         signal="span",
@@ -233,13 +232,13 @@ def _span(span: SpanSpec, instead: Mapping[str, str]) -> Expected:
         attributes=attributes,
         withheld=_withheld(span.exception),
         where=span.where,
-        deprecated=_instead(span.deprecated),
+        deprecated=_deprecation_fix(span.deprecated),
         kind=span.kind,
     )
 
 
 def pattern(template: str, attributes: Mapping[str, KnownAttribute]) -> SpanNamePattern:
-    """Return the names that a template makes of a span's attributes."""
+    """Return the pattern that matches the span names produced by a template."""
     return SpanNamePattern(template, {name: each.values for name, each in attributes.items()})
 
 
@@ -248,10 +247,10 @@ def _event(event: EventSpec, present: EventSpec, instead: Mapping[str, str]) -> 
         signal="event",
         name=event.name,
         received_as=event.name,
-        attributes=_known(log_attributes(present), instead),
+        attributes=_known_attributes(log_attributes(present), instead),
         withheld=_withheld(present),
         where=event.where,
-        deprecated=_instead(event.deprecated),
+        deprecated=_deprecation_fix(event.deprecated),
         rare=event.kind == "exception",
         severity=present.severity,
     )
@@ -264,10 +263,10 @@ def _metric(
         signal="metric",
         name=metric.name,
         received_as=metric.name,
-        attributes=_known(metric_attributes(metric, document), instead),
+        attributes=_known_attributes(metric_attributes(metric, document), instead),
         varied=varied,
         where=metric.where,
-        deprecated=_instead(metric.deprecated),
+        deprecated=_deprecation_fix(metric.deprecated),
         scope=(document.name, document.version),
         unit=metric.unit,
         instrument=otel_instrument(metric),
@@ -276,10 +275,10 @@ def _metric(
     )
 
 
-def _known(
+def _known_attributes(
     attributes: Sequence[Attribute], instead: Mapping[str, str]
 ) -> dict[str, KnownAttribute]:
-    # What carries the old attribute and the new one lets its readers move.
+    # Sending both the old and the new attribute lets consumers migrate, so it is not reported.
     carried = {f"use `{each.name}`" for each in attributes}
     return {
         each.name: KnownAttribute(
@@ -293,7 +292,7 @@ def _known(
     }
 
 
-def _instead(deprecation: Deprecation | None) -> str | None:
+def _deprecation_fix(deprecation: Deprecation | None) -> str | None:
     if deprecation is None:
         return None
     if deprecation.renamed_to is not None:
@@ -301,39 +300,39 @@ def _instead(deprecation: Deprecation | None) -> str | None:
     return deprecation.note or "remove it"
 
 
-_COMPARED: Final = 2000
-_LONGEST: Final = 100
-# Our choice: `custommer` is near to `customer`, `coupon` is not near to `count`.
-_NEAR: Final = 0.8
-_SLIP: Final = 0.75
+_MAX_CANDIDATES: Final = 2000
+_MAX_COMPARED_CHARS: Final = 100
+# With these thresholds, `custommer` matches `customer`, but `coupon` does not match `count`.
+_MIN_NAME_SIMILARITY: Final = 0.8
+_MIN_SEGMENT_SIMILARITY: Final = 0.75
 
 _SEPARATORS: Final = str.maketrans("", "", "._- ")
 
 
 def nearest(name: str, candidates: Iterable[str]) -> str | None:
-    """Return the candidate that differs by a slip, in spelling or first segment; or None.
+    """Return the candidate that `name` probably misspells, or None.
 
-    `orderId` and `order_id` mean `shop.order.id`.
+    Case, separators and the namespace are ignored, so `orderId` matches `shop.order.id`.
     """
-    wanted = squeezed(name[:_LONGEST])
+    wanted = _normalize(name[:_MAX_COMPARED_CHARS])
     tails: dict[str, str] = {}
-    for each in islice(candidates, _COMPARED):
+    for each in islice(candidates, _MAX_CANDIDATES):
         if each != name:
-            tails.setdefault(squeezed(each), each)
-            # A namespace that all names share would make every two of them similar.
-            tails.setdefault(squeezed(each.partition(".")[2]) or squeezed(each), each)
+            tails.setdefault(_normalize(each), each)
+            # Also compare without the namespace, which would make all names look similar.
+            tails.setdefault(_normalize(each.partition(".")[2]) or _normalize(each), each)
     if wanted in tails:
         return tails[wanted]
-    own = squeezed(name[:_LONGEST].partition(".")[2])
+    own = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
     for word in (own, wanted):
-        for near in get_close_matches(word, tails, cutoff=_NEAR) if word else ():
-            if _slip(name, tails[near]):
+        for near in get_close_matches(word, tails, cutoff=_MIN_NAME_SIMILARITY) if word else ():
+            if _is_typo(name, tails[near]):
                 return tails[near]
     return None
 
 
-def _slip(name: str, meant: str) -> bool:
-    """Whether the parts in which two names differ are similar: `paid` does not mean `placed`."""
+def _is_typo(name: str, meant: str) -> bool:
+    """Return whether the differing segments are similar. `paid` is not a typo of `placed`."""
     one, other = name.split("."), meant.split(".")
     if len(one) < len(other):  # the namespace is missing
         del other[0]
@@ -341,9 +340,9 @@ def _slip(name: str, meant: str) -> bool:
         while one and other and one[end] == other[end]:
             del one[end], other[end]
     ratio = SequenceMatcher(None, "".join(one), "".join(other)).ratio()
-    return not (one and other) or ratio > _SLIP
+    return not (one and other) or ratio > _MIN_SEGMENT_SIMILARITY
 
 
-def squeezed(name: str) -> str:
-    """Return a name without what languages write differently: case and separators."""
+def _normalize(name: str) -> str:
+    """Normalize case and separators, which differ between languages' naming conventions."""
     return name.translate(_SEPARATORS).casefold()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which differences from a catalog are errors, and which are only warnings.
+"""The validation rules and their severity levels.
 
-The ids are those of OpenTelemetry Weaver's `registry live-check` where they mean the same.
+Rule IDs match those of OpenTelemetry Weaver's `registry live-check` where the meaning is the same.
 """
 
 from __future__ import annotations
@@ -19,21 +19,27 @@ RULES: Final[Mapping[str, tuple[Level, str]]] = MappingProxyType(
         "missing_span": ("error", "No catalog declares this span."),
         "missing_metric": ("error", "No catalog declares this metric."),
         "missing_event": ("error", "No catalog declares this log event."),
-        "missing_attribute": ("error", "The span, metric or log event does not declare it."),
+        "missing_attribute": (
+            "error",
+            "The span, metric or log event does not declare this attribute.",
+        ),
         "required_attribute_not_present": ("error", "A required attribute is absent."),
-        "type_mismatch": ("error", "An attribute or a metric has a value of another type."),
+        "type_mismatch": ("error", "An attribute or a metric has a value of the wrong type."),
         "undefined_enum_variant": ("error", "An attribute has a value that is not listed."),
-        "unit_mismatch": ("error", "A metric has another unit."),
-        "unexpected_instrument": ("error", "A metric is of another type, such as a gauge."),
+        "unit_mismatch": ("error", "A metric has the wrong unit."),
+        "unexpected_instrument": (
+            "error",
+            "A metric has the wrong instrument type, such as a gauge.",
+        ),
         "sensitive": (
             "error",
-            "The catalog calls an attribute sensitive, or its name does, such as `password`.",
+            "An attribute is declared sensitive or has a name like `password`.",
         ),
         "too_varied": ("error", "A process sends more series of a metric than its limit."),
-        "never_came": ("error", "With `--coverage`: nothing arrived of a declared signal."),
-        "span_kind": ("warning", "A span is of another kind."),
-        "severity": ("warning", "A log event has another severity."),
+        "never_came": ("error", "With `--coverage`: a declared signal was never received."),
+        "span_kind": ("warning", "A span has the wrong kind."),
+        "severity": ("warning", "A log event has the wrong severity."),
         "deprecated": ("warning", "A deprecated name or attribute is in use."),
     }
 )
-"""The level and the meaning of each finding, by its id."""
+"""The level and description of each rule, by ID."""

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What differs from the catalogs: one finding for each kind, signal, name and detail.
+"""Validation findings, deduplicated by rule, signal, name and attribute, and their baseline file.
 
-A fault that a program repeats 100,000 times is one finding with a count.
+A violation that occurs 100,000 times is a single finding with a count.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
     from heliograph.apps.verdict.finding_levels import Level
 
 LIMIT: Final = 500
-"""So many different findings are kept. It keeps a report below 1 MB."""
-_SERVICES: Final = 5
-_NAME: Final = 200
+"""The maximum number of distinct findings, which keeps a report below 1 MB."""
+_MAX_SERVICES: Final = 5
+_MAX_NAME_CHARS: Final = 200
 
 
 @dataclass(slots=True)
 class VerdictFinding:
-    """One difference, however often it came."""
+    """A violation and the number of times it occurred."""
 
     rule: str
     signal: SignalKind
     name: str
     detail: str
-    """The attribute, if it is about one."""
+    """The attribute name, if the finding concerns an attribute."""
     problem: str
-    """What is wrong, in a clause that follows the name."""
+    """A description of the problem, worded to follow the name."""
     fix: str
     count: int = 0
     services: list[str] = field(default_factory=list)
@@ -46,17 +46,17 @@ class VerdictFinding:
 
     @property
     def level(self) -> Level:
-        """Whether it always fails a run, or with `--strict` only."""
+        """The severity. An error always fails the run, and a warning only with `--strict`."""
         return RULES[self.rule][0]
 
     @property
     def key(self) -> str:
-        """What stands for it in a file of known findings."""
+        """The finding's line in a baseline file."""
         return " ".join(f"{self.rule} {self.signal} {self.name} {self.detail}".split())
 
 
 class Findings:
-    """Collects findings; `left_out` counts those that were not kept, beyond `LIMIT`."""
+    """Collects findings. `left_out` counts the occurrences dropped after `LIMIT` was reached."""
 
     left_out: int
 
@@ -70,17 +70,17 @@ class Findings:
         signal: SignalKind,
         name: str,
         detail: str,
-        words: Callable[[], tuple[str, str]],
+        describe: Callable[[], tuple[str, str]],
         *,
         service: str,
         trace: str | None = None,
         declared: str = "",
     ) -> VerdictFinding | None:
-        """Count one occurrence; `words` makes the problem and the fix when it is the first.
+        """Count an occurrence. `describe` returns the problem and fix, and is only called once.
 
-        Return the finding; None if there are too many.
+        Return the finding, or None if the limit has been reached.
         """
-        name, detail = shorten(name, _NAME), shorten(detail, _NAME)
+        name, detail = shorten(name, _MAX_NAME_CHARS), shorten(detail, _MAX_NAME_CHARS)
         key = (rule, signal, name, detail)
         found = self._found.get(key)
         if found is None:
@@ -88,44 +88,49 @@ class Findings:
                 self.left_out += 1
                 return None
             found = VerdictFinding(
-                rule, signal, name, detail, *words(), trace=trace, declared=declared
+                rule, signal, name, detail, *describe(), trace=trace, declared=declared
             )
             self._found[key] = found
         found.count += 1
-        if len(found.services) < _SERVICES and shorten(service) not in found.services:
+        if len(found.services) < _MAX_SERVICES and shorten(service) not in found.services:
             found.services.append(shorten(service))
         return found
 
     def all(self) -> list[VerdictFinding]:
-        """Return the findings by signal; in each, the most frequent ones come first."""
+        """Return the findings sorted by signal and name, then by descending count."""
         return sorted(
             self._found.values(),
             key=lambda each: (each.signal, each.name, -each.count, each.trace or "", each.level),
         )
 
 
-_KNOWN_HEAD: Final = (
-    "# Known findings of `heliograph collect`. Remove a line when its fault is fixed.\n"
+_BASELINE_HEADER: Final = (
+    "# Known findings of `heliograph collect`. Remove a line once its problem is fixed.\n"
 )
-_KNOWN_MOST: Final = 1_000_000
+_MAX_BASELINE_CHARS: Final = 1_000_000
 
 
 def read_known(path: Path) -> frozenset[str] | None:
-    """Read a file of known findings; None if there is none.
+    """Read a baseline of known findings, or return None if the file does not exist.
 
-    With it, a team can begin with what it has and fail for new findings only. Each line is the key
-    of a finding. Lines that begin with `#` are comments. Other files are a ValueError.
+    A baseline lets a team accept existing findings and fail only on new ones. Each line is a
+    finding's key, and lines that start with `#` are comments.
+
+    Raises:
+        ValueError: The file is too large or is not UTF-8.
     """
     try:
         with path.open(encoding="utf-8-sig") as file:
-            text = file.read(_KNOWN_MOST + 1)
+            text = file.read(_MAX_BASELINE_CHARS + 1)
     except FileNotFoundError:
         return None
     except UnicodeDecodeError as error:
-        msg = f"{path} is no text in UTF-8: {error.reason}"
+        msg = f"{path} is not valid UTF-8: {error.reason}"
         raise ValueError(msg) from error
-    if len(text) > _KNOWN_MOST:
-        msg = f"{path} has more than {_KNOWN_MOST:,} characters; it is no file of known findings"
+    if len(text) > _MAX_BASELINE_CHARS:
+        msg = (
+            f"{path} has more than {_MAX_BASELINE_CHARS:,} characters, too many for known findings"
+        )
         raise ValueError(msg)
     lines = (line.strip() for line in text.splitlines())
     return frozenset(line for line in lines if line and not line.startswith("#"))
@@ -134,4 +139,4 @@ def read_known(path: Path) -> frozenset[str] | None:
 def write_known(path: Path, findings: Iterable[VerdictFinding]) -> None:
     """Write a file of known findings."""
     keys = sorted({finding.key for finding in findings})
-    write_bytes(path, (_KNOWN_HEAD + "".join(f"{key}\n" for key in keys)).encode())
+    write_bytes(path, (_BASELINE_HEADER + "".join(f"{key}\n" for key in keys)).encode())

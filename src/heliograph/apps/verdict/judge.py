@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compares what arrives with what is declared.
+"""Validate received spans, metrics and log records against their declarations.
 
-Most telemetry is right, so that case is a few look-ups for each attribute. Everything else is in
-`_doubtful` and `_undeclared`.
+Most telemetry is valid, so the fast path is a few lookups per attribute. The slow paths are
+`_check_attribute` and `_report_undeclared`.
 
-Cumulative metrics are sent again and again. So series are compared and counted, not points; and by
-process, because one program's series say nothing about another's.
+Cumulative metrics are resent on every export, so series rather than points are validated and
+counted. Series are tracked per process, because cardinality limits apply per process.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.model import Batch, Log, Metric, Point, Source, Span, Value
     from heliograph.apps.verdict.expected import Expectations, Expected, KnownAttribute, SignalKind
 
-# SDKs and agents add these to spans and log events by themselves.
-_AMBIENT: Final = ("code.", "exception.", "log.", "otel.", "telemetry.", "thread.")
-_MARKS: Final = frozenset({"error.type", "event.name", TRUNCATED, ORPHAN})
+# SDKs and agents add these attributes to spans and log events automatically.
+_SDK_ATTRIBUTE_PREFIXES: Final = ("code.", "exception.", "log.", "otel.", "telemetry.", "thread.")
+_IMPLICIT_ATTRIBUTES: Final = frozenset({"error.type", "event.name", TRUNCATED, ORPHAN})
 
 _INSTRUMENTS: Final = {
     ("sum", True): "counter",
@@ -47,19 +47,19 @@ _INSTRUMENTS: Final = {
 }
 _SEVERITIES: Final = get_args(Severity)
 _OVERFLOW: Final = "otel.metric.overflow"
-"""OpenTelemetry's SDKs set it where a metric has more series than they keep."""
+"""The attribute that OpenTelemetry SDKs set when a metric exceeds its cardinality limit."""
 
-# Most series, of all metrics and processes together. What comes after is not looked at.
-_SERIES: Final = 500_000
-_ITEMS: Final = 100
-_COMPARED: Final = 1000
+# Applies across all metrics and processes. Further series are not validated.
+_MAX_SERIES: Final = 500_000
+_MAX_CHECKED_ITEMS: Final = 100
+_MAX_TYPO_LOOKUPS: Final = 1000
 _NUMBER: Final = re.compile(r"[0-9a-f]{8}[0-9a-f-]*|[0-9]+")
 
 
 class Judge:
-    """Takes batches, in several threads, and collects findings.
+    """A thread-safe validator that collects findings from batches.
 
-    `unidentified` counts spans that may be one of those whose name is only described.
+    `unidentified` counts spans that could not be matched to a span whose name is only described.
     """
 
     expected: Expectations
@@ -75,9 +75,9 @@ class Judge:
         only: Collection[str] = (),
         libraries: Collection[str] = (),
     ) -> None:
-        """Make a judge of the names that match `only`, or of all if it is empty.
+        """Create a validator for the names that match `only`, or for all names if it is empty.
 
-        `libraries` are scopes whose undeclared telemetry is none of the program's doing.
+        `libraries` lists third-party scopes, whose undeclared telemetry is not reported.
         """
         self.expected = expected
         self.findings = Findings()
@@ -90,142 +90,144 @@ class Judge:
         self._service = ""
         self._process = ""
         self._library = False
-        self._slip = lru_cache(_COMPARED)(self._is_slip)
-        self._identify = lru_cache(10_000)(self._identified)
-        self._means = lru_cache(10_000)(lambda name, meant: nearest(name, [meant]) is not None)
+        self._is_typo_cached = lru_cache(_MAX_TYPO_LOOKUPS)(self._is_typo)
+        self._candidates_cached = lru_cache(10_000)(self._candidates)
+        self._misspells = lru_cache(10_000)(lambda name, meant: nearest(name, [meant]) is not None)
         self._shapes: dict[tuple[SignalKind, str], str] = {}
         self._series: dict[tuple[str, str], set[int]] = {}
         self._series_count = 0
-        # Names repeat, so that each is looked at once; the limit is for programs that make them up.
-        self._secret = lru_cache(10_000)(self._is_secret)
+        # Names repeat, so cache the result. The size limit guards against generated names.
+        self._is_secret_cached = lru_cache(10_000)(self._is_secret)
         if self._only:
             for signal in ("span", "metric", "event"):
                 group = expected.of(signal)
-                for name in [name for name, each in group.items() if not self._wanted(each.name)]:
+                for name in [
+                    name for name, each in group.items() if not self._is_selected(each.name)
+                ]:
                     del group[name]
         spans = expected.spans.values()
         self._described = tuple(each for each in spans if each.prose)
-        self._made = tuple((each, each.pattern) for each in spans if each.pattern is not None)
+        self._templated = tuple((each, each.pattern) for each in spans if each.pattern is not None)
 
     def add(self, batch: Batch) -> None:
-        """Compare the data of one request."""
+        """Validate one batch."""
         with self._lock:
             self._source = None
             for span in batch.spans:
-                self._span(span)
+                self._check_span(span)
             for metric in batch.metrics:
-                self._metric(metric)
+                self._check_metric(metric)
             for log in batch.logs:
-                self._log(log)
+                self._check_log(log)
             self.received["spans"] += len(batch.spans)
             self.received["points"] += sum(len(metric.points) for metric in batch.metrics)
             self.received["logs"] += len(batch.logs)
 
-    def _enter(self, source: Source) -> None:
+    def _set_source(self, source: Source) -> None:
         self._source = source
         self._service = source.service
         self._process = f"{source.service} {source.resource.get('service.instance.id')!r}"
         scope = source.scope.name
         self._library = "opentelemetry" in scope.casefold() or scope in self._libraries
 
-    def _wanted(self, name: str) -> bool:
+    def _is_selected(self, name: str) -> bool:
         return not self._only or any(each.fullmatch(f"{name}.") for each in self._only)
 
     # -- Signals ----------------------------------------------------------------------------------
 
-    def _span(self, span: Span) -> None:
+    def _check_span(self, span: Span) -> None:
         if span.source is not self._source:
-            self._enter(span.source)
+            self._set_source(span.source)
         expected = self.expected.spans.get(span.name)
-        if expected is None and self._made:
-            expected = self._named(span)
+        if expected is None and self._templated:
+            expected = self._match_template(span)
         if expected is None and self._described and not self._is_own(span.name):
-            fitting = self._identify(span.kind, frozenset(span.attributes))
-            if len(fitting) == 1:
-                expected = fitting[0]
-            elif fitting or not (self.expected.namespaces or self._slip(span.name)):
-                self._secrets(("span", span.name), span.attributes, span.trace_id)
+            candidates = self._candidates_cached(span.kind, frozenset(span.attributes))
+            if len(candidates) == 1:
+                expected = candidates[0]
+            elif candidates or not (self.expected.namespaces or self._is_typo_cached(span.name)):
+                self._check_secrets(("span", span.name), span.attributes, span.trace_id)
                 self.unidentified += 1
                 return
         if expected is None:
-            self._undeclared("span", span.name, span.attributes, span.trace_id)
+            self._report_undeclared("span", span.name, span.attributes, span.trace_id)
             return
-        self._came(expected, span.trace_id)
-        # OTLP lets receivers take an unspecified kind for internal.
+        self._record_received(expected, span.trace_id)
+        # OTLP allows receivers to treat an unspecified kind as internal.
         kind = "internal" if span.kind == "unspecified" else span.kind
         if expected.kind not in {kind, ""}:
-            self._find(
+            self._report(
                 expected,
                 "span_kind",
                 f"is of kind {kind}, not {expected.kind}",
                 f"start it with the kind {expected.kind}",
                 span.trace_id,
             )
-        self._attributes(expected, span.attributes, span.trace_id)
+        self._check_attributes(expected, span.attributes, span.trace_id)
         for event in span.events:
             declared = self.expected.events.get(event.name)
-            if declared is not None:  # many programs still attach events to spans
-                self._came(declared, span.trace_id)
-                self._attributes(declared, event.attributes, span.trace_id)
+            if declared is not None:  # many applications still attach events to spans
+                self._record_received(declared, span.trace_id)
+                self._check_attributes(declared, event.attributes, span.trace_id)
             else:
-                self._secrets(expected, event.attributes, span.trace_id)
+                self._check_secrets(expected, event.attributes, span.trace_id)
 
     def _is_own(self, name: str) -> bool:
-        """Return whether a heliograph catalog says which spans there are of this namespace."""
+        """Return whether the name's namespace belongs to a heliograph catalog."""
         namespace, dot, _ = name.partition(".")
         return bool(dot) and namespace in self.expected.namespaces
 
-    def _named(self, span: Span) -> Expected | None:
-        """Return the span whose name, which is made of attributes, this one has."""
-        best, most = None, (False, False, 0)
+    def _match_template(self, span: Span) -> Expected | None:
+        """Return the declared span whose name template best matches this span."""
+        best, best_rank = None, (False, False, 0)
         scope = span.source.scope
-        for each, pattern in self._made:
+        for each, pattern in self._templated:
             exact = pattern.makes(span.name, span.attributes)
             complete = each.required <= span.attributes.keys()
-            # heliograph exports no others, so the program itself has renamed this one.
+            # heliograph only exports declared spans in this scope, so the application renamed it.
             renamed = complete and each.scope == (scope.name, scope.version)
             if not (exact or renamed or pattern.fits(span.name)):
                 continue
             if self._library and not complete:
                 continue  # many libraries name spans `GET /`
             rank = (exact, each.kind == span.kind, pattern.length)
-            if best is None or rank > most:
-                best, most = each, rank
+            if best is None or rank > best_rank:
+                best, best_rank = each, rank
         return best
 
-    def _identified(self, kind: str, attributes: frozenset[str]) -> tuple[Expected, ...]:
-        """Return the spans that one may be, by the attributes that they require."""
-        fitting = [
+    def _candidates(self, kind: str, attributes: frozenset[str]) -> tuple[Expected, ...]:
+        """Return the best candidates for a span, based on its kind and required attributes."""
+        candidates = [
             each
             for each in self._described
             if each.required and each.kind == kind and each.required <= attributes
         ]
-        most = max((len(each.required) for each in fitting), default=0)
-        return tuple(each for each in fitting if len(each.required) == most)
+        best_rank = max((len(each.required) for each in candidates), default=0)
+        return tuple(each for each in candidates if len(each.required) == best_rank)
 
-    def _log(self, log: Log) -> None:
+    def _check_log(self, log: Log) -> None:
         if log.source is not self._source:
-            self._enter(log.source)
+            self._set_source(log.source)
         # Older SDKs send the name as an attribute.
         older = log.attributes.get("event.name")
         name = log.event_name or (older if isinstance(older, str) else "")
         expected = self.expected.events.get(name)
         if expected is not None:
-            self._came(expected, log.trace_id)
-            self._severity(expected, log)
-            self._attributes(expected, log.attributes, log.trace_id)
+            self._record_received(expected, log.trace_id)
+            self._check_severity(expected, log)
+            self._check_attributes(expected, log.attributes, log.trace_id)
         elif name:
-            self._undeclared("event", name, log.attributes, log.trace_id)
-        else:  # a line of text, which no catalog declares
-            self._secrets(("event", "log record"), log.attributes, log.trace_id)
+            self._report_undeclared("event", name, log.attributes, log.trace_id)
+        else:  # a plain log line, which catalogs don't declare
+            self._check_secrets(("event", "log record"), log.attributes, log.trace_id)
 
-    def _severity(self, expected: Expected, log: Log) -> None:
-        # How grave an exception is depends on what the program does with it.
+    def _check_severity(self, expected: Expected, log: Log) -> None:
+        # An exception's severity depends on how the application handles it.
         if expected.rare or not (expected.severity and log.severity):
             return
         severity = _SEVERITIES[min(log.severity - 1, 23) // 4]
         if severity != expected.severity:
-            self._find(
+            self._report(
                 expected,
                 "severity",
                 f"has the severity {severity}, not {expected.severity}",
@@ -233,39 +235,39 @@ class Judge:
                 log.trace_id,
             )
 
-    def _metric(self, metric: Metric) -> None:
+    def _check_metric(self, metric: Metric) -> None:
         if metric.source is not self._source:
-            self._enter(metric.source)
+            self._set_source(metric.source)
         expected = self.expected.metrics.get(metric.name)
         limit = expected.limit if expected is not None else CARDINALITY_LIMIT
         seen = self._series.setdefault((metric.name, self._process), set())
         for point in metric.points:
             if expected is not None and expected.whole:
-                self._whole(expected, point)
+                self._check_integer(expected, point)
             series = _series(point.attributes)
-            if series in seen or len(seen) > limit or self._series_count >= _SERIES:
+            if series in seen or len(seen) > limit or self._series_count >= _MAX_SERIES:
                 continue
             seen.add(series)
             self._series_count += 1
             if expected is None:
-                self._undeclared("metric", metric.name, point.attributes, None)
+                self._report_undeclared("metric", metric.name, point.attributes, None)
                 continue
-            self._came(expected, None)
-            overflowed = _OVERFLOW in point.attributes  # and has no others then
+            self._record_received(expected, None)
+            overflowed = _OVERFLOW in point.attributes  # such a point has no other attributes
             if not overflowed:
-                self._attributes(expected, point.attributes, None)
-            self._instrument(expected, metric)
+                self._check_attributes(expected, point.attributes, None)
+            self._check_instrument(expected, metric)
             if overflowed or len(seen) > limit:
-                self._find(
+                self._report(
                     expected,
                     "too_varied",
                     f"has more than {limit:,} series",
-                    f"remove {_widest(metric.points)}, which has the most values",
+                    f"remove {_highest_cardinality(metric.points)}, which has the most values",
                 )
 
-    def _instrument(self, expected: Expected, metric: Metric) -> None:
+    def _check_instrument(self, expected: Expected, metric: Metric) -> None:
         if metric.unit != expected.unit:
-            self._find(
+            self._report(
                 expected,
                 "unit_mismatch",
                 f"has the unit `{metric.unit}`, not `{expected.unit}`"
@@ -275,40 +277,40 @@ class Judge:
             )
         instrument = _INSTRUMENTS.get((metric.kind, metric.monotonic), metric.kind)
         if instrument != expected.instrument:
-            self._find(
+            self._report(
                 expected,
                 "unexpected_instrument",
                 f"is of type {instrument}, not {expected.instrument}",
                 f"create a {expected.instrument}",
             )
 
-    def _whole(self, expected: Expected, point: Point) -> None:
+    def _check_integer(self, expected: Expected, point: Point) -> None:
         value = point.value if isinstance(point, NumberPoint) else None
         # JavaScript's SDK sends the count 3 as 3.0.
         if type(value) is float and not value.is_integer():
-            self._find(
+            self._report(
                 expected,
                 "type_mismatch",
                 "has fractions, but is declared as int",
-                "send whole numbers",
+                "send integers",
             )
 
-    # -- What differs -----------------------------------------------------------------------------
+    # -- Findings ---------------------------------------------------------------------------------
 
-    def _came(self, expected: Expected, trace: str | None) -> None:
+    def _record_received(self, expected: Expected, trace: str | None) -> None:
         expected.count += 1
         self.judged += 1
         if expected.deprecated is not None and not self._exported_by_catalog(expected):
-            self._find(expected, "deprecated", "is deprecated", expected.deprecated, trace)
+            self._report(expected, "deprecated", "is deprecated", expected.deprecated, trace)
 
     def _exported_by_catalog(self, expected: Expected) -> bool:
-        """Return whether a metric is there because its catalog has it, and not by the program."""
+        """Return whether heliograph derived the metric from its catalog."""
         scope = self._source.scope if self._source is not None else None
         return expected.signal == "metric" and (
             scope is not None and (scope.name, scope.version) == expected.scope
         )
 
-    def _find(
+    def _report(
         self,
         expected: Expected,
         rule: str,
@@ -328,7 +330,7 @@ class Judge:
             declared=place(expected),
         )
 
-    def _attributes(
+    def _check_attributes(
         self, expected: Expected, attributes: Mapping[str, Value], trace: str | None
     ) -> None:
         known = expected.attributes
@@ -339,17 +341,17 @@ class Judge:
                 or not (declared.plain and type(value) in declared.python)
                 or name in expected.withheld
             ):
-                self._doubtful(expected, declared, name, value, trace)
+                self._check_attribute(expected, declared, name, value, trace)
         if not expected.required <= attributes.keys():
             unknown = attributes.keys() - known.keys()
             for name in sorted(expected.required - attributes.keys()):
-                if any(self._means(each, name) for each in unknown):
-                    continue  # which is reported as misspelt
+                if any(self._misspells(each, name) for each in unknown):
+                    continue  # already reported as a misspelling
                 fix = "set it, or mark it with `?` in the catalog"
                 rule, problem = "required_attribute_not_present", f"attribute `{name}` is absent"
-                self._find(expected, rule, problem, fix, trace, name)
+                self._report(expected, rule, problem, fix, trace, name)
 
-    def _doubtful(
+    def _check_attribute(
         self,
         expected: Expected,
         declared: KnownAttribute | None,
@@ -357,38 +359,40 @@ class Judge:
         value: Value,
         trace: str | None,
     ) -> None:
-        """Look closely at an attribute that is not simply right."""
-        if name in expected.withheld or (declared is None and self._secret(name)):
-            self._secrets(expected, {name: value}, trace)
+        """Validate an attribute that did not pass the fast path."""
+        if name in expected.withheld or (declared is None and self._is_secret_cached(name)):
+            self._check_secrets(expected, {name: value}, trace)
             return
         declared = declared or expected.templates.get(name.rpartition(".")[0])
         if declared is None:
             if name in self.expected.instead:
-                self._deprecated(expected, name, self.expected.instead[name], trace)
-            elif name not in _MARKS and not name.startswith(_AMBIENT):
-                self._extra(expected, name, trace)
-        elif not _fits(declared, value):
-            problem = f"attribute `{name}` is {_kind(value)}, not {declared.type}"
+                self._report_deprecated(expected, name, self.expected.instead[name], trace)
+            elif name not in _IMPLICIT_ATTRIBUTES and not name.startswith(_SDK_ATTRIBUTE_PREFIXES):
+                self._report_unknown_attribute(expected, name, trace)
+        elif not _has_declared_type(declared, value):
+            problem = f"attribute `{name}` is {_type_name(value)}, not {declared.type}"
             fix = "convert it"
-            self._find(expected, "type_mismatch", problem, fix, trace, name)
+            self._report(expected, "type_mismatch", problem, fix, trace, name)
         elif declared.values and not declared.values.issuperset(_items(value)):
             values = listing(sorted(f"`{each}`" for each in declared.values))
             problem = f"attribute `{name}` has a value that is not declared"
             fix = f"send one of {values}"
-            self._find(expected, "undefined_enum_variant", problem, fix, trace, name)
+            self._report(expected, "undefined_enum_variant", problem, fix, trace, name)
         if declared is not None and declared.deprecated is not None:
-            self._deprecated(expected, name, declared.deprecated, trace)
+            self._report_deprecated(expected, name, declared.deprecated, trace)
 
-    def _deprecated(self, expected: Expected, name: str, instead: str, trace: str | None) -> None:
+    def _report_deprecated(
+        self, expected: Expected, name: str, instead: str, trace: str | None
+    ) -> None:
         problem = f"attribute `{name}` is deprecated"
-        self._find(expected, "deprecated", problem, instead, trace, name)
+        self._report(expected, "deprecated", problem, instead, trace, name)
 
-    def _extra(self, expected: Expected, name: str, trace: str | None) -> None:
+    def _report_unknown_attribute(self, expected: Expected, name: str, trace: str | None) -> None:
         """Report an attribute that its span, metric or log event does not declare."""
 
-        def words() -> tuple[str, str]:
+        def describe() -> tuple[str, str]:
             if name in expected.varied:
-                return f"attribute `{name}` has countless values", "remove it: each makes a series"
+                return f"attribute `{name}` has high cardinality", "remove it from the metric"
             near = nearest(name, expected.attributes)
             fix = f"did you mean `{near}`?" if near else "declare it, or remove it"
             return f"attribute `{name}` is not declared", fix
@@ -398,44 +402,44 @@ class Judge:
             expected.signal,
             expected.received_as,
             name,
-            words,
+            describe,
             service=self._service,
             trace=trace,
             declared=place(expected),
         )
 
-    def _undeclared(
+    def _report_undeclared(
         self, signal: SignalKind, name: str, attributes: Mapping[str, Value], trace: str | None
     ) -> None:
-        self._secrets((signal, name), attributes, trace)
-        if self._library or not self._wanted(name):
+        self._check_secrets((signal, name), attributes, trace)
+        if self._library or not self._is_selected(name):
             return
         self.judged += 1
 
-        # Names with numbers in them are one mistake, not thousands.
+        # Names that differ only in embedded numbers or IDs are reported as one finding.
         shape = _NUMBER.sub("*", name)
         first = self._shapes.get((signal, shape), name)
         if len(self._shapes) < LIMIT:
             self._shapes[signal, shape] = first
 
-        def words() -> tuple[str, str]:
+        def describe() -> tuple[str, str]:
             near = nearest(name, self.expected.of(signal))
-            fix = f"did you mean `{near}`?" if near else "declare it, or leave it out by --only"
+            fix = f"did you mean `{near}`?" if near else "declare it, or exclude it with --only"
             return "is not declared", fix
 
         found = self.findings.add(
-            f"missing_{signal}", signal, first, "", words, service=self._service, trace=trace
+            f"missing_{signal}", signal, first, "", describe, service=self._service, trace=trace
         )
         if found is not None and first != name:
             found.fix = "put the number in its name into an attribute"
 
-    def _is_slip(self, name: str) -> bool:
-        """Return whether an unknown span is probably a misspelt one."""
-        if self._slip.cache_info().misses > _COMPARED:
+    def _is_typo(self, name: str) -> bool:
+        """Return whether an unknown span name is probably a misspelling of a declared one."""
+        if self._is_typo_cached.cache_info().misses > _MAX_TYPO_LOOKUPS:
             return False
         return nearest(name, self.expected.spans) is not None
 
-    def _secrets(
+    def _check_secrets(
         self,
         of: Expected | tuple[SignalKind, str],
         attributes: Mapping[str, Value],
@@ -444,7 +448,9 @@ class Judge:
         """Report attributes that are sensitive by the catalog or by their name."""
         withheld = frozenset() if isinstance(of, tuple) else of.withheld
         for key in attributes:
-            if (self._secret(key) or key in withheld) and not _is_redacted(attributes[key]):
+            if (self._is_secret_cached(key) or key in withheld) and not _is_redacted(
+                attributes[key]
+            ):
                 signal, name = of if isinstance(of, tuple) else (of.signal, of.received_as)
                 self.findings.add(
                     "sensitive",
@@ -469,17 +475,17 @@ def _is_redacted(value: Value) -> bool:
 
 
 def _sensitive(name: str) -> tuple[str, str]:
-    return f"attribute `{name}` is sensitive", "remove it: it must not leave the process"
+    return f"attribute `{name}` is sensitive", "remove it: it must not be exported"
 
 
 def place(expected: Expected) -> str:
-    """Return where a signal is declared, as `shop.yaml:12`; empty if that is not known."""
+    """Return where a signal is declared, such as `shop.yaml:12`, or an empty string."""
     where = expected.where
     return f"{where.file}:{where.line}" if where is not None else ""
 
 
-def _widest(points: Iterable[Point]) -> str:
-    """Return the attribute with the most values in a request."""
+def _highest_cardinality(points: Iterable[Point]) -> str:
+    """Return the attribute with the highest cardinality among the points."""
     values: dict[str, set[str]] = {}
     for point in points:
         for name, value in point.attributes.items():
@@ -496,10 +502,10 @@ def _series(attributes: Mapping[str, Value]) -> int:
 
 
 def _items(value: Value) -> Iterable[Any]:
-    return value[:_ITEMS] if isinstance(value, list) else (value,)
+    return value[:_MAX_CHECKED_ITEMS] if isinstance(value, list) else (value,)
 
 
-def _fits(declared: KnownAttribute, value: Value) -> bool:
+def _has_declared_type(declared: KnownAttribute, value: Value) -> bool:
     if not declared.python:
         return True
     if type(value) not in declared.python:
@@ -507,13 +513,13 @@ def _fits(declared: KnownAttribute, value: Value) -> bool:
     if not isinstance(value, list):
         return True
     types = TYPES.get(declared.type.removesuffix("[]"), frozenset())
-    return all(type(each) in types for each in value[:_ITEMS])
+    return all(type(each) in types for each in value[:_MAX_CHECKED_ITEMS])
 
 
-def _kind(value: Value) -> str:
-    """Return a value's type in OpenTelemetry's words."""
+def _type_name(value: Value) -> str:
+    """Return the OpenTelemetry name of a value's type."""
     if isinstance(value, list):
-        return f"{_kind(value[0])}[]" if value else "an empty array"
+        return f"{_type_name(value[0])}[]" if value else "an empty array"
     if value is None:
         return "empty"
     names = {str: "string", bool: "boolean", int: "int", float: "double", bytes: "bytes"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names of spans that are made of attributes, such as `pay by {shop.payment}`."""
+"""Match span names against templates such as `pay by {shop.payment}`."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ _ANY: Final = ".*?"
 
 
 class SpanNamePattern:
-    """Recognises the names that a template makes."""
+    """Recognizes the span names that a template can produce."""
 
     length: int
-    """How much of each name is fixed. Of several patterns that fit, the longest one counts."""
+    """The length of the template's literal text. If several patterns match, the longest wins."""
 
     def __init__(self, template: str, values: Mapping[str, Collection[object]]) -> None:
-        """`values` has those of each attribute whose values are a closed set."""
+        """Compile a template. `values` holds the allowed values of enumerated attributes."""
         self._template = template
         fixed = _ATTRIBUTE.sub("", template)
         self.length = len(fixed)
         known: dict[str, str] = {}
         if not re.search(r"\w", fixed):
-            # `{method} {route}` has no word of its own. Only a known method tells `GET /` from the
-            # names of other spans.
+            # `{method} {route}` has no literal text, so only the known methods distinguish `GET /`
+            # from the names of other spans.
             named = _ATTRIBUTE.findall(template)
             known = {
                 name: f"(?:{'|'.join(re.escape(str(each)) for each in values[name])})"
@@ -40,11 +40,11 @@ class SpanNamePattern:
         self._names = re.compile("".join(words)) if known or re.search(r"\w", fixed) else None
 
     def fits(self, name: str) -> bool:
-        """Return whether a name is one of this pattern, whatever attributes its span has."""
+        """Return whether a name matches the pattern, regardless of the span's attributes."""
         return self._names is not None and self._names.fullmatch(f" {name}") is not None
 
     def makes(self, name: str, attributes: Mapping[str, object]) -> bool:
-        """Return whether the attributes of a span make this name."""
+        """Return whether rendering the template with these attributes produces the name."""
 
         def value(found: re.Match[str]) -> str:
             given = attributes.get(found[1])
@@ -54,7 +54,7 @@ class SpanNamePattern:
 
 
 def _word(word: str, known: Mapping[str, str]) -> str:
-    """Return what one word of a template may look like, with the space before it."""
+    """Return the regular expression for one word of a template, including the leading space."""
     first, *rest = _ATTRIBUTE.split(word)
     pattern = re.escape(first)
     for name, fixed in zip(rest[::2], rest[1::2], strict=True):

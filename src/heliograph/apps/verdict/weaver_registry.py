@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Registries of OpenTelemetry Weaver as expectations.
+"""Load OpenTelemetry Weaver semantic convention registries as expectations.
 
-Three formats are read: `definition/2`, which people and `heliograph catalog weaver` write, the
-older one with `groups`, and `resolved/2.0`, which `weaver registry package` writes. A registry that
-imports signals of others has to be packaged first.
+Three formats are supported: `definition/2`, which is written by hand or by `heliograph catalog
+weaver`; the older format with `groups`; and `resolved/2.0`, which `weaver registry package`
+writes. A registry that imports signals from other registries must be packaged first.
 
-A registry states the names of spans in prose. So a span is recognised by its type, by its name if
-that is no prose, or by its kind and the attributes that only it requires.
+Registries describe span names in prose. A span is therefore matched by its type, by its name if
+that is a literal, or by its kind and required attributes.
 """
 
 from __future__ import annotations
@@ -33,26 +33,26 @@ _SIGNALS: Final[tuple[tuple[str, SignalKind, str], ...]] = (
     ("metrics", "metric", "name"),
     ("events", "event", "name"),
 )
-_MARK: Final = re.compile(rb"^(file_format|groups)\s*:", re.MULTILINE)
-_PACKAGE: Final = "run `weaver registry package`, and name the file that it writes"
-# A name as programs write it; anything else is a description.
+_REGISTRY_MARKER: Final = re.compile(rb"^(file_format|groups)\s*:", re.MULTILINE)
+_PACKAGE_HINT: Final = "run `weaver registry package` and pass the file that it writes"
+# Matches a literal span name. Anything else is a prose description.
 _LITERAL: Final = re.compile(r"[\w.:/-]+")
-_HEAD: Final = 2**16
+_SNIFF_BYTES: Final = 2**16
 
 
 def is_registry(given: str) -> bool:
-    """Return whether a path leads to a registry, not to a catalog of heliograph."""
+    """Return whether a path refers to a Weaver registry rather than a heliograph catalog."""
     path = Path(given)
     if path.is_dir():
         return True
     if not is_path(given) or not path.is_file():
         return False
     with path.open("rb") as file:
-        return _MARK.search(file.read(_HEAD)) is not None
+        return _REGISTRY_MARKER.search(file.read(_SNIFF_BYTES)) is not None
 
 
 def read_registry(given: str) -> Expectations:
-    """Return what a registry declares, given its folder or one file."""
+    """Load a registry from a directory or a single file."""
     path = Path(given)
     files = sorted(path.rglob("*.y*ml")) if path.is_dir() else [path]
     problems = FileProblems()
@@ -61,11 +61,11 @@ def read_registry(given: str) -> Expectations:
         tree = read(file, problems)
         if tree is not None:
             registry.add(str(file), tree)
-        if problems:  # the other files are likely to have the same
+        if problems:  # the other files probably have the same problems
             break
     if not registry.files and not problems:
-        fix = f"name a folder with a file whose file_format is {' or '.join(_FORMATS)}"
-        problems.append(FileProblem("is no registry", Where(given, 0, 0, ""), fix))
+        fix = f"specify a directory with a file whose file_format is {' or '.join(_FORMATS)}"
+        problems.append(FileProblem("is not a Weaver registry", Where(given, 0, 0, ""), fix))
     if problems:
         raise CatalogError(problems)
     found = registry.expectations()
@@ -80,7 +80,7 @@ class _Registry:
         self._problems = problems
         self._attributes: dict[str, Mapping[str, Any]] = {}
         self._groups: dict[str, list[Any]] = {}
-        self._catalog: list[dict[str, Any]] = []  # that of `resolved/2.0`, which refers by number
+        self._catalog: list[dict[str, Any]] = []  # `resolved/2.0` refers to these by index
         self._entries: dict[SignalKind, dict[str, tuple[dict[str, Any], Where]]] = {
             "span": {},
             "metric": {},
@@ -91,22 +91,22 @@ class _Registry:
         if "imports" in tree.members:
             where = Where(file, tree.members["imports"].line, 1, "")
             problem = "a registry with 'imports' has to be packaged"
-            self._problems.append(FileProblem(problem, where, _PACKAGE))
+            self._problems.append(FileProblem(problem, where, _PACKAGE_HINT))
             return
         if "groups" in tree.members:
             self.files += 1
-            for entry, where in _list(file, tree, "groups"):
+            for entry, where in _section_entries(file, tree, "groups"):
                 self._group(entry, where)
             return
         found = tree.members.get("file_format")
         if found is None or plain(found.node) not in _FORMATS:
             return  # a manifest
         self.files += 1
-        for entry, where in _list(file, tree, "attributes"):
-            self._named(self._attributes, entry, "key", where)
-        for entry, _ in _list(file, tree, "attribute_groups"):
+        for entry, where in _section_entries(file, tree, "attributes"):
+            self._add_by_key(self._attributes, entry, "key", where)
+        for entry, _ in _section_entries(file, tree, "attribute_groups"):
             self._groups[str(entry.get("id"))] = entry.get("attributes") or []
-        self._catalog += [entry for entry, _ in _list(file, tree, "attribute_catalog")]
+        self._catalog += [entry for entry, _ in _section_entries(file, tree, "attribute_catalog")]
         resolved = tree.members.get("registry")
         whole = resolved.node if resolved is not None else tree
         if isinstance(whole, Table):
@@ -114,7 +114,7 @@ class _Registry:
         self._refine(file, tree)
 
     def _group(self, entry: dict[str, Any], where: Where) -> None:
-        """Take a group of the older format, which may define attributes where it uses them."""
+        """Add a group in the older format, which may define attributes inline."""
         refs: list[Any] = []
         for each in entry.get("attributes") or []:
             name = each.get("id") or each.get("ref")
@@ -132,7 +132,7 @@ class _Registry:
             self._entries["span"][name] = ({**made, "kind": entry.get("span_kind")}, where)
         elif kind == "metric":
             found: dict[str, Any] = {}
-            self._named(found, made, "metric_name", where)
+            self._add_by_key(found, made, "metric_name", where)
             self._entries["metric"].update(dict.fromkeys(found, (made, where)))
         elif kind == "event":
             name = str(entry.get("name") or identity.removeprefix("event."))
@@ -140,23 +140,25 @@ class _Registry:
 
     def _signals(self, file: str, tree: Table) -> None:
         for section, signal, key in _SIGNALS:
-            for entry, where in _list(file, tree, section):
+            for entry, where in _section_entries(file, tree, section):
                 taken: dict[str, Any] = {}
-                self._named(taken, entry, key, where)
+                self._add_by_key(taken, entry, key, where)
                 for name in taken:
                     self._entries[signal][name] = (entry, where)
 
     def _refine(self, file: str, tree: Table) -> None:
-        """Let signals carry what their refinements add."""
+        """Add the attributes of refinements to their base signals as opt-in attributes."""
         for _, signal, _ in _SIGNALS:
-            for entry, _ in _list(file, tree, f"{signal}_refinements"):
+            for entry, _ in _section_entries(file, tree, f"{signal}_refinements"):
                 base = self._entries[signal].get(str(entry.get("ref")))
                 if base is not None:
                     own, more = base[0].get("attributes") or [], entry.get("attributes") or []
                     optional = [{**ref, "requirement_level": "opt_in"} for ref in more]
                     base[0]["attributes"] = [*optional, *own]
 
-    def _named(self, group: dict[str, Any], entry: dict[str, Any], key: str, where: Where) -> None:
+    def _add_by_key(
+        self, group: dict[str, Any], entry: dict[str, Any], key: str, where: Where
+    ) -> None:
         name = entry.get(key)
         if isinstance(name, str):
             group[name] = entry
@@ -166,14 +168,14 @@ class _Registry:
     def expectations(self) -> Expectations:
         found = Expectations()
         for name, attribute in self._attributes.items():
-            if (instead := _instead(attribute.get("deprecated"))) is not None:
+            if (instead := _deprecation_fix(attribute.get("deprecated"))) is not None:
                 found.instead[name] = instead
         for signal, entries in self._entries.items():
             for name, (entry, where) in entries.items():
                 try:
                     expected = self._expected(signal, name, entry, where)
                 except (AttributeError, LookupError, TypeError, ValueError):
-                    problem = f"the {signal} {name!r} is not as the format says"
+                    problem = f"the {signal} {name!r} does not match the registry format"
                     fix = "run `weaver registry check`"
                     self._problems.append(FileProblem(problem, where, fix))
                     continue
@@ -183,8 +185,8 @@ class _Registry:
     def _expected(
         self, signal: SignalKind, name: str, entry: dict[str, Any], where: Where
     ) -> Expected:
-        known, templates = self._known(entry.get("attributes") or [])
-        notes = _notes(entry)
+        known, templates = self._resolve_attributes(entry.get("attributes") or [])
+        notes = _annotations(entry)
         expected = Expected(
             signal=signal,
             name=name,
@@ -192,7 +194,7 @@ class _Registry:
             attributes=known,
             templates=templates,
             where=where,
-            deprecated=_instead(entry.get("deprecated")),
+            deprecated=_deprecation_fix(entry.get("deprecated")),
             rare=name.endswith(".exception"),
         )
         if signal == "span":
@@ -213,11 +215,11 @@ class _Registry:
             expected.limit = int(notes.get("cardinality_limit") or expected.limit)
         return expected
 
-    def _known(
+    def _resolve_attributes(
         self, refs: Iterable[Any]
     ) -> tuple[dict[str, KnownAttribute], dict[str, KnownAttribute]]:
         merged: dict[str, dict[str, Any]] = {}
-        for ref in self._flat(refs, ()):
+        for ref in self._expand_refs(refs, ()):
             name = str(ref.get("ref") or ref.get("key"))
             merged[name] = {**merged.get(name, {}), **ref}
         known: dict[str, KnownAttribute] = {}
@@ -232,13 +234,15 @@ class _Registry:
                 else kind,
                 required=ref.get("requirement_level") == "required",
                 values=values,
-                deprecated=_instead(whole.get("deprecated")),
+                deprecated=_deprecation_fix(whole.get("deprecated")),
             )
             (templates if kind.startswith("template[") else known)[name] = found
         return known, templates
 
-    def _flat(self, refs: Iterable[Any], within: tuple[str, ...]) -> Iterator[dict[str, Any]]:
-        """References, after those of the groups that they name, so that the own ones count."""
+    def _expand_refs(
+        self, refs: Iterable[Any], within: tuple[str, ...]
+    ) -> Iterator[dict[str, Any]]:
+        """Expand group references. Direct references come last, so they take precedence."""
         for ref in sorted(refs, key=lambda ref: "ref_group" not in ref):
             group = ref.get("ref_group")
             if "base" in ref:
@@ -246,11 +250,13 @@ class _Registry:
             elif group is None:
                 yield ref
             elif group not in within:
-                yield from self._flat(self._groups.get(group, ()), (*within, group))
+                yield from self._expand_refs(self._groups.get(group, ()), (*within, group))
 
 
-def _list(file: str, tree: Table, section: str) -> Iterator[tuple[dict[str, Any], Where]]:
-    """Yield the entries of a section, each with its place."""
+def _section_entries(
+    file: str, tree: Table, section: str
+) -> Iterator[tuple[dict[str, Any], Where]]:
+    """Yield the entries of a section with their locations."""
     member = tree.members.get(section)
     if member is None or not isinstance(member.node, Items):
         return
@@ -259,8 +265,8 @@ def _list(file: str, tree: Table, section: str) -> Iterator[tuple[dict[str, Any]
             yield plain(node), Where(file, node.line, node.column, section)
 
 
-def _notes(entry: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return what heliograph has written into a registry beyond the format."""
+def _annotations(entry: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an entry's heliograph-specific annotations."""
     notes: Mapping[str, Any] = (entry.get("annotations") or {}).get("heliograph") or {}
     return notes
 
@@ -272,12 +278,12 @@ def _type(name: str, attribute: Mapping[str, Any]) -> tuple[str, frozenset[objec
         values = [member.get("value") for member in kind.get("members") or ()]
         types = {str: "string", bool: "boolean", int: "int"}
         found = types.get(type(values[0]), "any") if values else "any"
-        # Enumerations of OpenTelemetry may grow; those of a heliograph catalog are closed.
-        return found, frozenset(values) if _notes(attribute) else frozenset()
+        # OpenTelemetry enums are open, whereas those of a heliograph catalog are closed.
+        return found, frozenset(values) if _annotations(attribute) else frozenset()
     return str(kind or semconv.load().attribute_type(name) or "any"), frozenset()
 
 
-def _instead(deprecated: Any) -> str | None:
+def _deprecation_fix(deprecated: Any) -> str | None:
     if not isinstance(deprecated, dict):
         return None
     if deprecated.get("renamed_to"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam`: running Erlang and Elixir nodes."""
+"""`heliograph beam`: commands that observe running Erlang and Elixir nodes."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 __all__ = ["beam"]
 
 _COMMANDS: Final = {
-    "watch": LazyCommand("heliograph.cli.beam.watch:watch", "Show a node's events as they happen"),
-    "export": LazyCommand("heliograph.cli.beam.export:export", "Export the events of nodes"),
+    "watch": LazyCommand("heliograph.cli.beam.watch:watch", "Stream a node's events"),
+    "export": LazyCommand("heliograph.cli.beam.export:export", "Export nodes' events over OTLP"),
     "draft": LazyCommand(
-        "heliograph.cli.beam.node_draft:draft", "Write the catalog of a node's events"
+        "heliograph.cli.beam.node_draft:draft", "Draft catalogs from a node's events"
     ),
-    "events": LazyCommand("heliograph.cli.beam.events:events", "List what a node executes"),
+    "events": LazyCommand("heliograph.cli.beam.events:events", "List the events a node emits"),
 }
 
 
 @click.group(cls=LazyGroup, lazy=_COMMANDS)
 def beam() -> None:
-    """Observe running Erlang and Elixir nodes; nothing is installed there."""
+    """Observe running Erlang and Elixir nodes without installing anything on them."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam events`: lists what a node executes, as a start for a catalog."""
+"""`heliograph beam events`: list the events that a node emits."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.beam.options import CATALOG, config_of, reaching, run
+from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph.cli.output import json_option
 from heliograph.cli.seconds import Seconds
 
@@ -28,13 +28,13 @@ Examples:
 @click.argument("node")
 @click.option(
     "--seconds",
-    type=Seconds(itself=True, below=10.1),
+    type=Seconds(inclusive=True, below=10.1),
     default=3.0,
     show_default=True,
-    help="How long to count executed events; 0 lists those with handlers alone.",
+    help="How long to count emitted events; 0 lists only events that have handlers.",
 )
 @CATALOG
-@reaching
+@connection_options
 @json_option
 @click.pass_context
 def events(
@@ -44,10 +44,10 @@ def events(
     seconds: float,
     catalogs: tuple[str, ...],
     output: Output,
-    **given: Any,
+    **options: Any,
 ) -> None:
-    """List the events of a node that have handlers, and those that it executes meanwhile."""
-    run(ctx, output, _list(config_of(node, given), seconds, catalogs, output))
+    """List a node's events that have handlers or are emitted while sampling."""
+    run(ctx, output, _list(node_config(node, options), seconds, catalogs, output))
 
 
 async def _list(
@@ -59,7 +59,7 @@ async def _list(
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
         found = await node.seen(seconds)
-        # Names with a dot are those of Ecto's queries, one for each repository.
+        # Dotted names are Ecto query events, of which there is one per repository.
         queries = [name for name in await node.libraries() if "." in name]
     declared = {name: event.catalog for name, event in catalog.events.items()}
     declared |= dict.fromkeys(queries, "ecto")
@@ -83,5 +83,5 @@ async def _list(
         ],
     )
     if not found:
-        executed = f", and has executed nothing in {seconds:g} s" if seconds else ""
+        executed = f" and emitted no events in {seconds:g} s" if seconds else ""
         output.note(f"{config.name} has no handlers{executed}")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam export`: exports the events of nodes until it is stopped."""
+"""`heliograph beam export`: export the events of BEAM nodes over OTLP."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.beam.options import CATALOG, config_of, reaching
+from heliograph.cli.beam.options import CATALOG, connection_options, node_config
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.logs import log_to
 from heliograph.cli.output import json_option
@@ -32,16 +32,14 @@ Examples:
 
 @click.command(epilog=_EPILOG)
 @click.argument("nodes", nargs=-1, metavar="[NODE]...")
-@click.option("--endpoint", metavar="URL", help="The collector; else OTEL_EXPORTER_OTLP_ENDPOINT.")
-@click.option("--service-name", help="The service; else the node's name before @.")
-@click.option(
-    "--file", "path", type=click.Path(dir_okay=False), help="A file with nodes, in place of NODE."
-)
-@click.option("--standby", is_flag=True, help="Wait while another export observes a node.")
-@click.option("--check", is_flag=True, help="Look for faults in the file, and end.")
-@click.option("--print-default", is_flag=True, help="Print a file to begin with, and end.")
+@click.option("--endpoint", metavar="URL", help="Overrides OTEL_EXPORTER_OTLP_ENDPOINT.")
+@click.option("--service-name", help="Defaults to the node name before the @.")
+@click.option("--file", "path", type=click.Path(dir_okay=False), help="Read the nodes from a file.")
+@click.option("--standby", is_flag=True, help="Wait while another exporter observes a node.")
+@click.option("--check", is_flag=True, help="Validate the configuration and exit.")
+@click.option("--print-default", is_flag=True, help="Print a starter configuration and exit.")
 @CATALOG
-@reaching
+@connection_options
 @json_option
 @click.pass_context
 def export(
@@ -56,11 +54,11 @@ def export(
     print_default: bool,
     catalogs: tuple[str, ...],
     output: Output,
-    **given: Any,
+    **options: Any,
 ) -> None:
-    """Export the events of nodes as traces, metrics and log events, until Ctrl-C.
+    """Export nodes' events as traces, metrics and log events until Ctrl-C.
 
-    Nodes and the collector may restart. SIGHUP makes the command read the file again.
+    Survives node and collector restarts. SIGHUP reloads the file.
     """
     from heliograph.apps.beam import DEFAULT, ExportConfig, load
 
@@ -68,17 +66,17 @@ def export(
         output.line(DEFAULT.rstrip("\n"))
         return
     if (path is None) == (not nodes):
-        raise click.UsageError("name nodes, or a file with --file; --print-default prints one", ctx)
+        raise click.UsageError("specify either nodes or --file (see --print-default)", ctx)
     if path is not None:
         if not Path(path).is_file():
-            raise FileNotFoundError(2, "there is no such file", path)
+            raise FileNotFoundError(2, "no such file", path)
         config = load(path)
         if endpoint is not None:
             config = replace(config, endpoint=endpoint)
     else:
         found = {
             name: replace(
-                config_of(name, given),
+                node_config(name, options),
                 catalogs=catalogs or None,
                 service_name=service_name,
                 standby=standby,
@@ -88,7 +86,7 @@ def export(
         config = ExportConfig(found, endpoint)
     _check_export(ctx, output, config, strict=check)
     if check:
-        output.note(f"{path or 'the command line'}: {len(config.nodes)} nodes; no faults")
+        output.note(f"{path or 'the command line'}: {len(config.nodes)} nodes; no errors")
         return
     log_to(output, "beam export")
     asyncio.run(_session(config))
@@ -97,7 +95,7 @@ def export(
 def _check_export(
     ctx: click.Context, output: Output, config: ExportConfig, *, strict: bool
 ) -> None:
-    """Find what is wrong with the nodes' settings and the export's, standard variables included."""
+    """Validate the node and exporter settings, including the OTEL_* environment variables."""
     from heliograph.beam import BeamError
     from heliograph.catalog import CatalogError, PatternError
     from heliograph.otel import ConfigurationError
@@ -120,14 +118,14 @@ def _check_export(
 async def _session(config: ExportConfig) -> None:
     from heliograph.apps.beam import Exporter
 
-    made = Exporter(config)
+    exporter = Exporter(config)
     loop = asyncio.get_running_loop()
 
-    def act(number: int) -> None:
-        loop.call_soon_threadsafe(made.reload if number == HANG_UP else made.stop)
+    def on_signal(number: int) -> None:
+        loop.call_soon_threadsafe(exporter.reload if number == HANG_UP else exporter.stop)
 
-    SIGNALS.serve(act)
+    SIGNALS.serve(on_signal)
     try:
-        await made.run()
+        await exporter.run()
     finally:
         SIGNALS.end()

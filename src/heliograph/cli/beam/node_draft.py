@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam draft`: writes the catalog of a node's own events."""
+"""`heliograph beam draft`: draft catalogs from a node's undeclared events."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.beam.options import CATALOG, config_of, reaching, run
+from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph.cli.output import json_option
 from heliograph.cli.seconds import Seconds
 
@@ -26,8 +26,8 @@ Examples:
   heliograph beam draft shop@127.0.0.1 --seconds 60 --output catalogs
 """
 
-# Seconds for which the node looks for events that it has not executed before, again and again.
-_NAMES: Final = 1.0
+# The node is polled for new event names in windows of this length.
+_DISCOVERY_WINDOW_S: Final = 1.0
 
 
 @click.command(epilog=_EPILOG)
@@ -37,13 +37,13 @@ _NAMES: Final = 1.0
     type=Seconds(),
     default=10.0,
     show_default=True,
-    help="How long to watch the events; let the application do its work meanwhile.",
+    help="How long to sample events; exercise the application during this time.",
 )
 @click.option(
-    "--output", "-o", "folder", metavar="DIR", default=".", help="Folder to write NAME.yaml into."
+    "--output", "-o", "folder", metavar="DIR", default=".", help="Directory for the catalogs."
 )
 @CATALOG
-@reaching
+@connection_options
 @json_option
 @click.pass_context
 def draft(
@@ -54,14 +54,14 @@ def draft(
     folder: str,
     catalogs: tuple[str, ...],
     output: Output,
-    **given: Any,
+    **options: Any,
 ) -> None:
-    """Write catalogs of the events that a node executes and no catalog declares.
+    """Draft catalogs for the events a node emits that no catalog declares.
 
-    The events of shop.* go into shop.yaml. An existing file is never overwritten. Texts of the
-    events stay on the node: only types, numbers and words such as `card` leave it.
+    Events named shop.* go into shop.yaml. Existing files are never overwritten. Strings stay on
+    the node: only types, numbers and words such as `card` are transferred.
     """
-    run(ctx, output, _draft(config_of(node, given), seconds, catalogs, Path(folder), output))
+    run(ctx, output, _draft(node_config(node, options), seconds, catalogs, Path(folder), output))
 
 
 async def _draft(
@@ -78,21 +78,21 @@ async def _draft(
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
         known = {*catalog.events, *await node.libraries()}
         names, renamed, watched = set[str](), dict[str, str](), set[str]()
-        # Maps such as a request hold all that a client has sent.
-        noted = Draft(known, sensitive={"map", "any"}, exceptions="text")
+        # A map, such as a request, may contain anything that a client has sent.
+        drafter = Draft(known, sensitive={"map", "any"}, exceptions="text")
 
         def see(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
             events = _events_of(event, names)
             watched.update(events)
             if len(events) > 1:
-                # By this a draft knows spans, and not all emitters give it.
+                # The draft recognizes spans by this key, which not all emitters set.
                 metadata = {SPAN_CONTEXT: None, **metadata}
-            # The node's clock is always there, whatever the emitter gives.
+            # `system_time` is always present, so it says nothing about the event.
             own = {key: each for key, each in measurements.items() if key != "system_time"}
-            noted.see(renamed.get(event, event), own, metadata)
+            drafter.see(renamed.get(event, event), own, metadata)
 
-        output.note(f"Looking for the events of {config.name}")
-        new = {*await node.seen(_NAMES)} - known
+        output.note(f"Discovering the events of {config.name}")
+        new = {*await node.seen(_DISCOVERY_WINDOW_S)} - known
         output.note(f"Watching them for {seconds:g} s")
         clock = asyncio.get_running_loop().time
         end = clock() + seconds
@@ -104,36 +104,43 @@ async def _draft(
                     new = set()
                     while not new and (left := end - clock()) > 0:
                         try:
-                            new = {*await node.seen(min(left, _NAMES))} - names - known
-                        except ObserveError:  # too many at a time: those that are known will do
+                            new = {*await node.seen(min(left, _DISCOVERY_WINDOW_S))} - names - known
+                        except ObserveError:  # too many events; settle for the known ones
                             await asyncio.sleep(left)
-    nothing = (
-        f"heliograph: {config.name} executed no event that lacks a catalog; to see which events "
-        f"have one, run: heliograph beam events {config.name}"
+    empty_message = (
+        f"heliograph: {config.name} emitted no undeclared events; to list the declared ones, "
+        f"run: heliograph beam events {config.name}"
     )
-    seen = {theirs: ours for theirs, ours in renamed.items() if theirs in watched}
-    drafts = {name: f"{_names(name, seen)}{text}" for name, text in noted.catalogs().items()}
-    write_drafts(drafts, folder, output, nothing)
+    seen = {
+        node_name: catalog_name
+        for node_name, catalog_name in renamed.items()
+        if node_name in watched
+    }
+    drafts = {
+        name: f"{_name_mapping_comment(name, seen)}{text}"
+        for name, text in drafter.catalogs().items()
+    }
+    write_drafts(drafts, folder, output, empty_message)
 
 
 def _rename(new: Iterable[str], names: Iterable[str], renamed: dict[str, str]) -> None:
-    """Add names for new events whose own a catalog cannot have, or has for another event."""
+    """Assign catalog names to new events whose own names are invalid or already taken."""
     from heliograph.beam.event_names import for_catalog
 
-    given = {*renamed.values()}
-    taken = {*names, *given}
+    assigned = {*renamed.values()}
+    taken = {*names, *assigned}
     for name in new:
-        for theirs in _events_of(name, names):
-            ours = for_catalog(theirs)
-            if (ours != theirs or ours in given) and theirs not in renamed:
-                while ours in taken:
-                    ours += "_2"
-                taken.add(ours)
-                renamed[theirs] = ours
+        for node_name in _events_of(name, names):
+            catalog_name = for_catalog(node_name)
+            if (catalog_name != node_name or catalog_name in assigned) and node_name not in renamed:
+                while catalog_name in taken:
+                    catalog_name += "_2"
+                taken.add(catalog_name)
+                renamed[node_name] = catalog_name
 
 
 def _events_of(name: str, names: Iterable[str]) -> list[str]:
-    """Return the events of a span, one of which has the name; or the event itself."""
+    """Return all events of the span that `name` belongs to, or just `name` if there is none."""
     from heliograph.catalog.model import SPAN_EVENTS
 
     span, _, last = name.rpartition(".")
@@ -142,17 +149,15 @@ def _events_of(name: str, names: Iterable[str]) -> list[str]:
     return [name]
 
 
-def _names(catalog: str, renamed: Mapping[str, str]) -> str:
-    """Write as comments what the node calls the events of a catalog, where that differs."""
+def _name_mapping_comment(catalog: str, renamed: Mapping[str, str]) -> str:
+    """Return a YAML comment that maps the node's event names to those in the catalog."""
     own = {catalog, catalog.removeprefix("my_")}
     lines = [
-        f"#     {json.dumps(theirs, ensure_ascii=False)}: {ours}\n"
-        for theirs, ours in renamed.items()
-        if ours.partition(".")[0] in own
+        f"#     {json.dumps(node_name, ensure_ascii=False)}: {catalog_name}\n"
+        for node_name, catalog_name in renamed.items()
+        if catalog_name.partition(".")[0] in own
     ]
     if not lines:
         return ""
-    first = (
-        "# These events have other names on the node. To export them, put into the export's file:"
-    )
+    first = "# These events have other names on the node. Add this to the `beam export` file:"
     return "".join([f"{first}\n#   names:\n", *lines])

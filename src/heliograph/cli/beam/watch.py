@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph beam watch`: shows a node's events as they happen."""
+"""`heliograph beam watch`: stream a node's events to the terminal."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from heliograph.cli.beam.options import CATALOG, config_of, reaching, run
+from heliograph.cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph.cli.output import json_option
 
 if TYPE_CHECKING:
@@ -27,15 +27,15 @@ Examples:
   heliograph beam watch shop@127.0.0.1 --catalog shop.yaml
 """
 
-# Seconds for which the node looks for events, again and again.
-_LOOK: Final = 1.0
+# The node is polled for new event names in windows of this length.
+_DISCOVERY_WINDOW_S: Final = 1.0
 
 
 @click.command(epilog=_EPILOG)
 @click.argument("node")
 @click.argument("patterns", nargs=-1, metavar="[PATTERN]...")
 @CATALOG
-@reaching
+@connection_options
 @json_option
 @click.pass_context
 def watch(
@@ -45,14 +45,14 @@ def watch(
     patterns: tuple[str, ...],
     catalogs: tuple[str, ...],
     output: Output,
-    **given: Any,
+    **options: Any,
 ) -> None:
-    """Show a node's events as they happen, until Ctrl-C.
+    """Stream a node's events until Ctrl-C.
 
-    Of an event that no catalog declares, its numbers are shown and the names of its metadata. Such
-    an event is shown from its second time on, unless a PATTERN is its whole name.
+    For an undeclared event, only numbers and metadata keys are shown. Its first occurrence is
+    missed unless a PATTERN is its exact name.
     """
-    run(ctx, output, _watch(config_of(node, given), patterns, catalogs, output))
+    run(ctx, output, _watch(node_config(node, options), patterns, catalogs, output))
 
 
 async def _watch(
@@ -74,7 +74,7 @@ async def _watch(
         others = {name for name in await node.seen(0) if selected(name)}
         others |= {name for name in patterns if not is_glob(name)}
         others -= catalog.events.keys()
-        looks = not patterns or any(map(is_glob, patterns))
+        discovers = not patterns or any(map(is_glob, patterns))
         handler = (
             JsonLines("/dev/stdout", catalog=catalog)
             if output.json
@@ -82,23 +82,25 @@ async def _watch(
         )
         with node.telemetry.observe(handler):
             while True:
-                # Without a pattern all would come; those of `beam` are this program's own.
+                # No pattern would select everything, so fall back to our own `beam` events.
                 async with node.events(
                     catalog, *(declared or ["beam.**"]), undeclared=sorted(others), dated=True
                 ):
-                    output.note(f"{len(declared) + len(others)} events of {node.name} are observed")
-                    if not looks:
+                    output.note(f"Observing {len(declared) + len(others)} events of {node.name}")
+                    if not discovers:
                         await asyncio.Event().wait()
-                    others |= await _new(node, selected, others | catalog.events.keys())
+                    others |= await _discover_events(node, selected, others | catalog.events.keys())
 
 
-async def _new(node: Node, selected: Callable[[str], bool], known: set[str]) -> set[str]:
-    """Wait until the node executes selected events that are not known yet; return these."""
+async def _discover_events(
+    node: Node, selected: Callable[[str], bool], known: set[str]
+) -> set[str]:
+    """Wait until the node emits selected events that are not in `known`, and return them."""
     from heliograph.beam import ObserveError
 
     while True:
         try:
-            if found := {*filter(selected, await node.seen(_LOOK))} - known:
+            if found := {*filter(selected, await node.seen(_DISCOVERY_WINDOW_S))} - known:
                 return found
-        except ObserveError:  # another tracer on the node, or too many events: perhaps later
-            await asyncio.sleep(_LOOK)
+        except ObserveError:  # another tracer is active, or there are too many events; retry
+            await asyncio.sleep(_DISCOVERY_WINDOW_S)

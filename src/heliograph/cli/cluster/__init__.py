@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph cluster`: nodes of a cluster."""
+"""`heliograph cluster`: commands that run or simulate Partisan cluster nodes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 __all__ = ["cluster"]
 
 _COMMANDS: Final = {
-    "node": LazyCommand("heliograph.cli.cluster.node:node", "Run a node, and talk through it"),
+    "node": LazyCommand("heliograph.cli.cluster.node:node", "Run an interactive node"),
     "simulate": LazyCommand(
         "heliograph.cli.cluster.simulate:simulate", "Simulate thousands of nodes"
     ),
@@ -21,4 +21,4 @@ _COMMANDS: Final = {
 
 @click.group(cls=LazyGroup, lazy=_COMMANDS)
 def cluster() -> None:
-    """Run nodes of a cluster that speaks Partisan's wire protocol."""
+    """Run or simulate cluster nodes that speak Partisan's wire protocol."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph cluster simulate`: simulates thousands of nodes, as a scenario file says."""
+"""`heliograph cluster simulate`: run a cluster simulation from a scenario file."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ Examples:
     "changes",
     metavar="KEY=VALUE",
     multiple=True,
-    help="Change the scenario; may be repeated.",
+    help="Override a scenario setting. Repeatable.",
 )
-@click.option("--plot", metavar="FILE", type=NewFile(path_type=Path), help="Draw it, as SVG.")
+@click.option("--plot", metavar="FILE", type=NewFile(path_type=Path), help="Write an SVG chart.")
 @json_option
 @click.pass_context
 def simulate(
@@ -48,9 +48,9 @@ def simulate(
     plot: Path | None,
     output: Output,
 ) -> None:
-    """Simulate a cluster of many nodes, as a TOML file describes it.
+    """Simulate a large cluster described by a TOML scenario file.
 
-    The same scenario gives the same report, byte for byte.
+    The simulation is deterministic: the same scenario produces an identical report.
     """
     from heliograph.partisan.simulator.experiments import run
     from heliograph.partisan.simulator.plots import svg
@@ -79,7 +79,7 @@ def simulate(
 
 @contextmanager
 def _progress() -> Iterator[Progress | None]:
-    """Show how far it is, on a terminal."""
+    """Show a progress bar if standard error is a terminal."""
     if not sys.stderr.isatty():
         yield None
         return

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus`: devices read, written, watched, kept and simulated from the command line."""
+"""`heliograph modbus`: commands that read, write, discover and simulate Modbus devices."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 __all__ = ["modbus"]
 
 _COMMANDS: Final = {
-    "read": LazyCommand("heliograph.cli.modbus.reading:read", "Read values of a device"),
+    "read": LazyCommand("heliograph.cli.modbus.reading:read", "Read values from a device"),
     "write": LazyCommand("heliograph.cli.modbus.writing:write", "Write values to a device"),
-    "watch": LazyCommand("heliograph.cli.modbus.watching:watch", "Read again and again"),
-    "scan": LazyCommand("heliograph.cli.modbus.scanning:scan", "Find the units that answer"),
-    "identify": LazyCommand("heliograph.cli.modbus.identify:identify", "Say what a device is"),
-    "profiles": LazyCommand("heliograph.cli.modbus.profiles:profiles", "List known devices"),
-    "dump": LazyCommand("heliograph.cli.modbus.dumping:dump", "Save what a device holds"),
+    "watch": LazyCommand("heliograph.cli.modbus.watching:watch", "Poll a device and show changes"),
+    "scan": LazyCommand("heliograph.cli.modbus.scanning:scan", "Scan for unit IDs"),
+    "identify": LazyCommand("heliograph.cli.modbus.identify:identify", "Detect a device's model"),
+    "profiles": LazyCommand("heliograph.cli.modbus.profiles:profiles", "List device profiles"),
+    "dump": LazyCommand("heliograph.cli.modbus.dumping:dump", "Save a device's registers"),
     "diff": LazyCommand("heliograph.cli.modbus.dumping:diff", "Compare two dumps"),
     "import": LazyCommand(
-        "heliograph.cli.modbus.importing:import_table", "Write a device file from a table"
+        "heliograph.cli.modbus.importing:import_table", "Convert a register map to a device file"
     ),
     "serve": LazyCommand("heliograph.cli.modbus.serving:serve", "Simulate a device"),
 }
@@ -38,4 +38,4 @@ URL is tcp://HOST:PORT, tls://, udp://, rtu+tcp://, rtu:///dev/ttyUSB0?baudrate=
 
 @click.group(cls=LazyGroup, lazy=_COMMANDS, epilog=_EPILOG)
 def modbus() -> None:
-    """Modbus devices by name or by address."""
+    """Read, write, discover and simulate Modbus devices."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus dump` and `heliograph modbus diff`."""
+"""`heliograph modbus dump` and `diff`: save and compare register snapshots."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import click
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.modbus.register_arguments import load_schema, parse_ranges
 from heliograph.cli.modbus.target import (
-    reached,
+    resolve_device,
     schema_option,
     target_options,
 )
@@ -47,7 +47,7 @@ Examples:
     "path",
     metavar="FILE",
     type=NewFile(),
-    help="Where to keep it; standard output if not given.",
+    help="Output file.  [default: standard output]",
 )
 @json_option
 @click.pass_context
@@ -64,33 +64,35 @@ def dump(
     output: Output,
     **link: Any,
 ) -> None:
-    """Save what a device holds, as raw registers: all that a schema reads, or ranges.
+    """Save a device's raw registers, selected by a schema or by address ranges.
 
-    What the device refuses is found and noted. `serve` simulates a device from such a file.
+    Addresses that the device rejects are recorded. `serve` can simulate a device from the dump.
     """
     if (schema is None) == (not ranges):
-        raise click.UsageError("say what to read: either ranges or a --schema", ctx)
+        raise click.UsageError("specify what to read: either ranges or a --schema", ctx)
     from heliograph.modboss import AsyncDevice, Schema
 
     found = load_schema(schema) if schema is not None else Schema
-    transport, device_id = reached(ctx, url, found, unit, timeout)
+    transport, device_id = resolve_device(ctx, url, found, unit, timeout)
     device = AsyncDevice(found, transport, device_id, timeout=timeout, **link)
-    what: Any = found if schema is not None else parse_ranges(ranges)
-    taken = asyncio.run(_take(what, device, str(transport), attempts))
+    selection: Any = found if schema is not None else parse_ranges(ranges)
+    snapshot = asyncio.run(_take_snapshot(selection, device, str(transport), attempts))
     if path is not None:
-        taken.save(path)
-    count = sum(map(len, taken.objects.values()))
-    refused = sum(map(len, taken.refused.values()))
+        snapshot.save(path)
+    count = sum(map(len, snapshot.objects.values()))
+    refused = sum(map(len, snapshot.refused.values()))
     if output.json:
-        output.document({"path": path, "snapshot": json.loads(taken.dumps())})
+        output.document({"path": path, "snapshot": json.loads(snapshot.dumps())})
     elif path is None:
-        output.line(taken.dumps().rstrip("\n"))
-    said = f", {plural(refused, 'address', 'addresses')} refused" if refused else ""
-    where = f" kept in {path}" if path is not None else ""
-    output.note(f"{plural(count, 'value')}{where}{said}")
+        output.line(snapshot.dumps().rstrip("\n"))
+    suffix = f", {plural(refused, 'address', 'addresses')} refused" if refused else ""
+    where = f" saved to {path}" if path is not None else ""
+    output.note(f"{plural(count, 'value')}{where}{suffix}")
 
 
-async def _take(what: Any, device: AsyncDevice[Any], source: str, attempts: int) -> Snapshot:
+async def _take_snapshot(
+    selection: Any, device: AsyncDevice[Any], source: str, attempts: int
+) -> Snapshot:
     from heliograph.modboss import DeviceError, is_transient
     from heliograph.modboss.snapshot import adump
 
@@ -106,9 +108,9 @@ async def _take(what: Any, device: AsyncDevice[Any], source: str, attempts: int)
                         raise
             return await unit.read(object_type, address, count)
 
-        if device.finds_names:  # only the device knows where its registers are
-            what = await device.registers()  # type: ignore[attr-defined]  # such a device has it
-        return await adump(what, read, source=source, device_id=unit.device_id)
+        if device.finds_names:  # the register layout is discovered from the device
+            selection = await device.registers()  # type: ignore[attr-defined]  # such a device has it
+        return await adump(selection, read, source=source, device_id=unit.device_id)
 
 
 @click.command(epilog=_DIFF_EPILOG)
@@ -118,7 +120,7 @@ async def _take(what: Any, device: AsyncDevice[Any], source: str, attempts: int)
 @json_option
 @click.pass_context
 def diff(ctx: click.Context, before: str, after: str, schema: str | None, output: Output) -> None:
-    """Compare two dumps; ends with 1 if they differ."""
+    """Compare two dumps. Exits with 1 if they differ."""
     from heliograph.modboss.snapshot import Snapshot
     from heliograph.modboss.snapshot import diff as differences
     from heliograph.plain import plain
@@ -145,7 +147,7 @@ def diff(ctx: click.Context, before: str, after: str, schema: str | None, output
         )
     else:
 
-        def told(value: Any, integers: tuple[int | None, ...]) -> str:
+        def format_side(value: Any, integers: tuple[int | None, ...]) -> str:
             if value is not None:
                 return shown(value)
             return " ".join("missing" if each is None else str(each) for each in integers)
@@ -157,8 +159,8 @@ def diff(ctx: click.Context, before: str, after: str, schema: str | None, output
                     each.name or "",
                     f"{each.object_type}:{each.addresses.start}"
                     + (f"-{each.addresses.stop - 1}" if len(each.addresses) > 1 else ""),
-                    told(each.value_before, each.before),
-                    told(each.value_after, each.after),
+                    format_side(each.value_before, each.before),
+                    format_side(each.value_after, each.after),
                 )
                 for each in changes
             ],

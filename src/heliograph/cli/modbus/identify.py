@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus identify`."""
+"""`heliograph modbus identify`: detect a device's model and suggest a profile."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Examples:
 
 @click.command(epilog=_EPILOG)
 @click.argument("url")
-@click.option("--unit", "-u", type=UNIT_ID, help="Its id; the usual ones are tried without it.")
+@click.option("--unit", "-u", type=UNIT_ID, help="Unit ID.  [default: try the common ones]")
 @search_timeout
 @link_options
 @json_option
@@ -44,9 +44,10 @@ Examples:
 def identify(
     ctx: click.Context, /, url: str, unit: int | None, timeout: float, output: Output, **link: Any
 ) -> None:
-    """Say what a device is likely to be, and how to read it.
+    """Detect a device's model and show how to read it.
 
-    It is only read: SunSpec's marker, what it says of itself, and registers of all profiles.
+    Reads the SunSpec marker, the device identification and each profile's registers. It never
+    writes to the device.
     """
     transport = transport_of(ctx, url, timeout)
     if unit is not None:
@@ -61,7 +62,7 @@ def identify(
         if unit is not None:
             raise
     if output.json:
-        output.document({"url": str(transport), "identified": [_plain(each) for each in found]})
+        output.document({"url": str(transport), "identified": [_as_json(each) for each in found]})
     for each in found if not output.json else ():
         output.table(("unit", "finding", "about"), _rows(each))
     url = quote(full_url(transport))
@@ -71,7 +72,7 @@ def identify(
     if known:
         return
     if not found:
-        output.note(f"None of the usual unit ids answers; find it: heliograph modbus scan {url}")
+        output.note(f"No common unit ID responds; scan for it: heliograph modbus scan {url}")
     elif found[-1].candidates:
         last, name = found[-1], found[-1].candidates[0].profile.name
         output.note(
@@ -79,38 +80,38 @@ def identify(
             f"--unit {last.unit} -s {name}"
         )
     else:
-        output.note("No profile fits; `heliograph modbus profiles` lists those that there are")
+        output.note("No profile matches; `heliograph modbus profiles` lists the available ones")
     ctx.exit(ExitCode.FINDINGS)
 
 
 async def _identify(
     transport: Any, unit: int | None, options: Any
 ) -> tuple[Any, list[Identification]]:
-    """Look at a device; return the address, too, by which it answers."""
+    """Identify a device, trying the other framing on a timeout. Also return the transport used."""
     from heliograph.modboss import DeviceError, ReplyTimeoutError
     from heliograph.modboss.transports import otherwise
 
     try:
-        return transport, await _look(transport, unit, options)
+        return transport, await _probe(transport, unit, options)
     except ReplyTimeoutError:
         if (other := otherwise(transport)) is None:
             raise
         with suppress(DeviceError):
-            return other, await _look(other, unit, options)
+            return other, await _probe(other, unit, options)
         raise
 
 
-async def _look(transport: Any, unit: int | None, options: Any) -> list[Identification]:
+async def _probe(transport: Any, unit: int | None, options: Any) -> list[Identification]:
     from heliograph.modboss import Link
     from heliograph.modboss.profiles import UNITS
-    from heliograph.modboss.profiles import identify as look
+    from heliograph.modboss.profiles import identify as identify_units
 
     units = [unit] if unit is not None else UNITS
     if transport.network == "serial":
-        units = [each for each in units if each]  # 0 is the broadcast address there
+        units = [each for each in units if each]  # 0 is the broadcast address on a serial line
     given = {name: value for name, value in options.items() if value is not None}
     async with Link(transport, **given) as link:
-        return await look(link, units)
+        return await identify_units(link, units)
 
 
 def _schema(found: Identification) -> str:
@@ -121,23 +122,26 @@ def _rows(found: Identification) -> list[tuple[str, str, str]]:
     rows = []
     if found.sunspec is not None:
         about = {**found.sunspec, "models": " ".join(found.sunspec["models"])}
-        rows.append(("sunspec", _listed(about)))
+        rows.append(("sunspec", _format_values(about)))
     if found.says:
-        rows.append(("says of itself", _listed(found.says)))
+        rows.append(("identification", _format_values(found.says)))
     for each in found.candidates:
         word = "likely" if each.likely else "possible"
         rows.append(
-            (f"{word}: {each.profile.name}", _listed(each.evidence, each.profile.schema.mappings))
+            (
+                f"{word}: {each.profile.name}",
+                _format_values(each.evidence, each.profile.schema.mappings),
+            )
         )
-    return [(str(found.unit), *row) for row in rows or [("answers", "unknown device")]]
+    return [(str(found.unit), *row) for row in rows or [("responds", "unknown device")]]
 
 
-def _listed(values: dict[str, Any], mappings: Mapping[str, Any] | None = None) -> str:
+def _format_values(values: dict[str, Any], mappings: Mapping[str, Any] | None = None) -> str:
     found = ((name, shown(value, (mappings or {}).get(name))) for name, value in values.items())
     return ", ".join(f"{name} {text}" for name, text in found)
 
 
-def _plain(found: Identification) -> dict[str, Any]:
+def _as_json(found: Identification) -> dict[str, Any]:
     return {
         "unit": found.unit,
         "sunspec": found.sunspec,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads a device by the device file that an import has made, and finds what cannot be right."""
+"""Plausibility checks that read a device with a freshly imported device file."""
 
 from __future__ import annotations
 
@@ -8,48 +8,52 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from heliograph.cli.modbus.target import reached
+from heliograph.cli.modbus.target import resolve_device
 
 if TYPE_CHECKING:
     from heliograph.modboss import AsyncDevice, Schema
     from heliograph.modboss.plausibility import Doubt
 
-WRONG: Final = "Perhaps the device file is wrong"
-UNCHECKED: Final = "The values were not checked"
-UNKNOWN: Final = "no unit or name says what a value is; add a key such as `meaning: voltage`"
+IMPLAUSIBLE_PREFIX: Final = "Perhaps the device file is wrong"
+UNCHECKED_PREFIX: Final = "The values were not checked"
+NO_RULES_REASON: Final = (
+    "no unit or name identifies a quantity; add a key such as `meaning: voltage`"
+)
 
 
-class Checked(NamedTuple):
-    """The doubts about the values of a device, or why there can be none."""
+class CheckResult(NamedTuple):
+    """The implausible values of a device, or the reason why it was not checked."""
 
     wrong: list[str]
     unchecked: str = ""
     compared: str = ""
-    """Says how many values the rules compare with others. The rest has only limits to keep."""
+    """A message with the number of cross-checked values. The rest only have range checks."""
 
 
 def check(
     ctx: click.Context, schema: type[Schema], url: str, unit: int | None, link: dict[str, Any]
-) -> Checked:
-    """Read all values of a device. One that gives none does not end the import.
+) -> CheckResult:
+    """Read and check all values of a device. A failed read is reported instead of raised.
 
-    `link` has the keywords of `AsyncDevice`, with `timeout`.
+    `link` holds keyword arguments for `AsyncDevice`, including `timeout`.
     """
     from heliograph.modboss import AsyncDevice, ModbossError
     from heliograph.modboss.plausibility import Plausibility, summaries
 
     if not (rules := Plausibility(schema.mappings)):
-        return Checked([], UNKNOWN)
+        return CheckResult([], NO_RULES_REASON)
     compared = f"Values that can be compared with others: {len(rules.compared)}"
     try:
-        device = AsyncDevice(schema, *reached(ctx, url, schema, unit, link["timeout"]), **link)
-        wrong = [text for _, text in summaries(asyncio.run(_doubts(device)))]
-        return Checked(wrong, compared=f"{compared} of {len(schema.mappings)}")
+        device = AsyncDevice(
+            schema, *resolve_device(ctx, url, schema, unit, link["timeout"]), **link
+        )
+        wrong = [text for _, text in summaries(asyncio.run(_inspect_device(device)))]
+        return CheckResult(wrong, compared=f"{compared} of {len(schema.mappings)}")
     except (click.ClickException, ModbossError, OSError) as error:
-        return Checked([], str(error))
+        return CheckResult([], str(error))
 
 
-async def _doubts(device: AsyncDevice[Any]) -> list[Doubt]:
+async def _inspect_device(device: AsyncDevice[Any]) -> list[Doubt]:
     from heliograph.modboss.plausibility import inspect
 
     async with device:

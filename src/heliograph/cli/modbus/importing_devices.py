@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the device files and the gateway's entries of another program's devices."""
+"""Write device files and gateway entries for devices imported from another tool."""
 
 from __future__ import annotations
 
@@ -11,8 +11,14 @@ import click
 
 from heliograph._util.files.reading_and_writing import write_bytes
 from heliograph.cli.gateway_entries import add_devices
-from heliograph.cli.modbus.imported_values import UNCHECKED, UNKNOWN, WRONG, Checked, check
-from heliograph.cli.modbus.target import reached
+from heliograph.cli.modbus.imported_values import (
+    IMPLAUSIBLE_PREFIX,
+    NO_RULES_REASON,
+    UNCHECKED_PREFIX,
+    CheckResult,
+    check,
+)
+from heliograph.cli.modbus.target import resolve_device
 from heliograph.cli.output import plural
 
 if TYPE_CHECKING:
@@ -22,9 +28,9 @@ if TYPE_CHECKING:
     from heliograph.modboss import Schema
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
-_SHOWN: Final = 20
-"""Most values in doubt, and most rows left out, that are shown. Ours to choose."""
-_GATEWAY: Final = "gateway.yaml"
+_MAX_LISTED: Final = 20
+"""The maximum number of messages of one kind to print."""
+_GATEWAY_FILE: Final = "gateway.yaml"
 
 
 def import_devices(
@@ -37,14 +43,14 @@ def import_devices(
     output: Output,
     link: dict[str, Any] | None,
 ) -> None:
-    """Write a device file for each device, and add them all to the gateway's file beside these.
+    """Write a device file for each device, and add the devices to the gateway file next to them.
 
-    `url` and `unit` are for devices of which the configuration does not say them. With `link`,
-    the keywords of `AsyncDevice`, each device is read. Without it nothing is sent, since a file may
-    name hosts anywhere.
+    `url` and `unit` apply to devices whose configuration omits them. If `link` (keyword arguments
+    for `AsyncDevice`) is given, each device is read. Otherwise nothing is sent, because an imported
+    file may point to any host.
     """
     folder = None if path is None or _is_file(path) else Path(path)
-    devices = _named(ctx, _completed(ctx, devices, url, unit), folder)
+    devices = _with_unique_names(ctx, _with_defaults(ctx, devices, url, unit), folder)
     described = [each for each in devices if each.mappings]
     files: dict[str, Path] = {}
     if folder is not None:
@@ -53,7 +59,7 @@ def import_devices(
         devices = described = [dataclasses.replace(described[0], name=Path(path).stem)]
         files = {described[0].name: Path(path)}
     elif path is not None:
-        text = f"{plural(len(described), 'device')} need a folder; name one, such as plant"
+        text = f"{plural(len(described), 'device')} need a directory; specify one, such as plant"
         raise click.BadParameter(text, ctx, param_hint="--output")
     checked = {each.name: _check(ctx, each, link) for each in described if link is not None}
     for each in described:
@@ -64,7 +70,7 @@ def import_devices(
         output.document(
             {
                 "program": program,
-                "gateway": None if folder is None else str(folder / _GATEWAY),
+                "gateway": None if folder is None else str(folder / _GATEWAY_FILE),
                 "devices": [
                     {
                         "name": each.name,
@@ -84,27 +90,29 @@ def import_devices(
     elif path is None:
         output.line("---\n".join(each.dumps() for each in described).rstrip("\n"))
     for each in devices:
-        list_some(output, f"{each.name}: to check", each.remarks)
-        list_some(output, f"{each.name}: left out", each.left_out)
+        print_truncated(output, f"{each.name}: to check", each.remarks)
+        print_truncated(output, f"{each.name}: left out", each.left_out)
         where = f" in {files[each.name]}" if each.name in files else ""
         output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
     if folder is not None and described:
-        _add_to_gateway(ctx, folder / _GATEWAY, described, output)
+        _add_to_gateway(ctx, folder / _GATEWAY_FILE, described, output)
     for name, (wrong, unchecked, compared) in checked.items():
-        list_some(output, f"{name}: {WRONG}", wrong)
+        print_truncated(output, f"{name}: {IMPLAUSIBLE_PREFIX}", wrong)
         if not wrong:
-            fine = f"{compared}. No value breaks a rule"
-            output.note(f"{name}: {UNCHECKED}: {unchecked}" if unchecked else f"{name}: {fine}")
+            fine = f"{compared}. All values are plausible"
+            output.note(
+                f"{name}: {UNCHECKED_PREFIX}: {unchecked}" if unchecked else f"{name}: {fine}"
+            )
     if link is None and described:
-        _say_how_to_check(None if folder is None else folder / _GATEWAY, described, output)
+        _print_check_hint(None if folder is None else folder / _GATEWAY_FILE, described, output)
 
 
-def _check(ctx: click.Context, device: ConfiguredDevice, link: dict[str, Any]) -> Checked:
-    # With a guessed address or unit, another device could answer.
+def _check(ctx: click.Context, device: ConfiguredDevice, link: dict[str, Any]) -> CheckResult:
+    # Don't guess the address or unit, because a different device could respond.
     if device.address is None:
-        return Checked([], "the configuration does not say its address; give URL")
+        return CheckResult([], "the configuration has no address for it; pass URL")
     if device.unit is None:
-        return Checked([], "the configuration does not say its unit; give --unit")
+        return CheckResult([], "the configuration has no unit ID for it; pass --unit")
     return check(ctx, _schema(device), device.address, device.unit, link)
 
 
@@ -114,7 +122,7 @@ def _schema(device: ConfiguredDevice) -> type[Schema]:
     return Schema.from_mappings(device.name, device.mappings, **device.options)
 
 
-def _as_json(checked: Checked | None) -> dict[str, Any]:
+def _as_json(checked: CheckResult | None) -> dict[str, Any]:
     if checked is None:
         return {}
     return {"wrong_values": checked.wrong, "not_checked": checked.unchecked or None}
@@ -124,64 +132,66 @@ def _is_file(path: str) -> bool:
     return Path(path).suffix.lower() in {".yaml", ".yml"} and not Path(path).is_dir()
 
 
-def _completed(
+def _with_defaults(
     ctx: click.Context, devices: Sequence[ConfiguredDevice], url: str | None, unit: int | None
 ) -> list[ConfiguredDevice]:
     from heliograph.modboss import Schema
     from heliograph.modboss.transports import full_url
 
-    made = []
+    result = []
     for each in devices:
         device = each
         if device.unit is None and unit is not None:
             device = dataclasses.replace(device, unit=unit)
         if device.address is None and url is not None:
-            transport, _ = reached(ctx, url, Schema, device.unit, None)
+            transport, _ = resolve_device(ctx, url, Schema, device.unit, None)
             device = dataclasses.replace(device, address=full_url(transport))
-        made.append(device)
-    return made
+        result.append(device)
+    return result
 
 
-def _named(
+def _with_unique_names(
     ctx: click.Context, devices: Sequence[ConfiguredDevice], folder: Path | None
 ) -> list[ConfiguredDevice]:
-    """Give a device a number if another one has its name, among these or in the folder.
+    """Append a number to device names that clash with each other or with the directory's files.
 
-    A device that was imported before is refused: a gateway would export its values twice.
+    A device that was already imported is rejected, since a gateway would export its values twice.
     """
-    entries = {} if folder is None else _entries(folder / _GATEWAY)
+    entries = {} if folder is None else _existing_entries(folder / _GATEWAY_FILE)
     files = {} if folder is None else {each.stem: each for each in folder.glob("*.yaml")}
-    taken = {Path(_GATEWAY).stem, *entries, *files}
-    made, again = [], []
+    taken = {Path(_GATEWAY_FILE).stem, *entries, *files}
+    result, duplicates = [], []
     for each in devices:
         name, number = each.name, 1
         while name in taken:
             if name in files and _is_import_of(each, files[name], entries.get(name)):
-                again.append(str(files[name]))
+                duplicates.append(str(files[name]))
             number += 1
             name = f"{each.name}-{number}"
         taken.add(name)
-        made.append(dataclasses.replace(each, name=name))
-    if again:
-        text = f"{', '.join(dict.fromkeys(again))}: there already; remove what you don't need"
-        raise click.BadParameter(f"{text}, or name another folder", ctx, param_hint="--output")
-    return made
+        result.append(dataclasses.replace(each, name=name))
+    if duplicates:
+        text = (
+            f"{', '.join(dict.fromkeys(duplicates))}: already imported; remove what you don't need"
+        )
+        raise click.BadParameter(f"{text}, or choose another directory", ctx, param_hint="--output")
+    return result
 
 
-def _entries(file: Path) -> Mapping[str, tuple[str, int]]:
-    """Return the address and the unit of each device of a gateway's file, if there is one."""
+def _existing_entries(file: Path) -> Mapping[str, tuple[str, int]]:
+    """Return the address and unit ID of each device in a gateway file, if the file exists."""
     from heliograph.modboss.transports import full_url
 
     try:
         from heliograph.apps.gateway import load
     except ImportError:
-        return {}  # `_add_to_gateway` says so
+        return {}  # reported by `_add_to_gateway`
     found = load(file).devices if file.exists() else {}
     return {name: (full_url(each.transport), each.unit) for name, each in found.items()}
 
 
 def _is_import_of(device: ConfiguredDevice, file: Path, place: tuple[str, int] | None) -> bool:
-    """Say whether a file has values of this device, and the gateway reads it at no other place."""
+    """Return whether a file shares values with the device and is not used at another address."""
     from heliograph.modboss import Schema, SchemaError
 
     if device.address is not None and place not in {None, (device.address, device.unit)}:
@@ -189,7 +199,7 @@ def _is_import_of(device: ConfiguredDevice, file: Path, place: tuple[str, int] |
     try:
         names = Schema.from_file(file).mappings
     except SchemaError:
-        return False  # no device file
+        return False  # not a device file
     return any(each["name"] in names for each in device.mappings)
 
 
@@ -211,26 +221,26 @@ def _add_to_gateway(
         output.note(line)
     for each in devices:
         if names := read_sooner(each):
-            why = "read once a day, since a gateway has no longer interval"
+            why = "read once a day, which is a gateway's longest interval"
             output.note(f"{each.name}: to check: {', '.join(names)}: {why}")
     output.note(f"{file}: {plural(len(found.devices), 'new device')}")
 
 
-def _say_how_to_check(
+def _print_check_hint(
     file: Path | None, devices: Sequence[ConfiguredDevice], output: Output
 ) -> None:
-    """Say how values are checked, and which devices would pass without a check."""
+    """Explain how to check the values, and list the devices that cannot be checked."""
     from heliograph.modboss.plausibility import Plausibility
 
     later = "" if file is None else f" To check them now: heliograph doctor {file}"
     output.note(f"No device was read; with --read, an import checks the values.{later}")
     if unknown := [each.name for each in devices if not Plausibility(_schema(each).mappings)]:
-        output.note(f"{', '.join(unknown)} cannot be checked: {UNKNOWN}")
+        output.note(f"{', '.join(unknown)} cannot be checked: {NO_RULES_REASON}")
 
 
-def list_some(output: Output, what: str, lines: Sequence[str]) -> None:
-    """Print the first of many messages."""
-    for each in lines[:_SHOWN]:
+def print_truncated(output: Output, what: str, lines: Sequence[str]) -> None:
+    """Print the first few messages and the number of remaining ones."""
+    for each in lines[:_MAX_LISTED]:
         output.note(f"{what}: {each}")
-    if (more := len(lines) - _SHOWN) > 0:
+    if (more := len(lines) - _MAX_LISTED) > 0:
         output.note(f"{what}: {more} more; --json lists all")

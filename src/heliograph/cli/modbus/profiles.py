@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus profiles`."""
+"""`heliograph modbus profiles`: list and show the built-in device profiles."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ Examples:
 @json_option
 @click.pass_context
 def profiles(ctx: click.Context, word: str, output: Output) -> None:
-    """List the devices that can be read by name, or show the one that a word is about.
+    """List the built-in device profiles, or show the one that matches WORD.
 
-    The word may be a part of a name, or a kind: meter, inverter, battery.
+    WORD may be part of a name, or a kind of device: meter, inverter or battery.
     """
     from heliograph.modboss.profiles import profiles as find
     from heliograph.modboss.profiles.lookup import nearest
 
     found = find(word)
     if output.json:
-        output.document({"profiles": [_plain(each) for each in found]})
+        output.document({"profiles": [_as_json(each) for each in found]})
     elif len(found) == 1:
         _show(output, found[0])
     else:
@@ -51,10 +51,10 @@ def profiles(ctx: click.Context, word: str, output: Output) -> None:
         output.note(f"{count}; devices with SunSpec need none: use -s sunspec")
     else:
         fix = nearest(word) or (
-            "if the device has SunSpec, use -s sunspec; else `heliograph modbus import` makes a "
-            "device file of its manufacturer's table"
+            "if the device supports SunSpec, use -s sunspec; otherwise `heliograph modbus import` "
+            "generates a device file from its register table"
         )
-        output.note(f"No profile is about {word!r}; {fix}")
+        output.note(f"No profile matches {word!r}; {fix}")
         ctx.exit(ExitCode.FINDINGS)
 
 
@@ -85,7 +85,7 @@ def _show(output: Output, profile: Profile) -> None:
     )
 
 
-def _plain(profile: Profile) -> dict[str, Any]:
+def _as_json(profile: Profile) -> dict[str, Any]:
     return {
         "name": profile.name,
         "also": list(profile.also),

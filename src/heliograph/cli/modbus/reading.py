@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus read`."""
+"""`heliograph modbus read`: read a device's values once."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ Examples:
     type=click.IntRange(min=0),
     default=0,
     show_default=True,
-    help="Addresses that may be read in vain to save a request.",
+    help="Unused addresses that may be read to merge two requests.",
 )
-@click.option("--partial", is_flag=True, help="Show what can be read, and why the rest is missing.")
+@click.option("--partial", is_flag=True, help="Show the readable values even if others fail.")
 @json_option
 @click.pass_context
 def read(
@@ -57,9 +57,9 @@ def read(
     output: Output,
     **options: Any,
 ) -> None:
-    """Read values of a device, by name or address; without any, all that can be read."""
+    """Read values by name or address. Defaults to all readable values."""
     target = Target.of(ctx, url, names, schema=schema, unit=unit, **options)
-    # Another model, or another firmware, may lack a part of what a profile has.
+    # Another model or firmware version may lack some of a profile's registers.
     partial = partial or bool(target.schema.schema_settings.about)
     from heliograph.modboss import DecodeError, DeviceError
     from heliograph.modboss.plausibility import summaries
@@ -78,60 +78,62 @@ def read(
         other = otherwise(target.transport)
         if isinstance(error, TimeoutError) and other is not None:
             scheme = str(other).partition(":")[0]
-            text = f"{error}. Perhaps what listens there speaks {scheme}: {other}"
-            if target.transport.framing != "mbap":  # no unit of a line answers for another one
-                fix = f"`heliograph modbus scan {quote(url)}` finds the ids of a line"
-                text = f"{error}. {fix}. Or what listens there speaks {scheme}: {other}"
+            text = f"{error}. The server may use {scheme}: {other}"
+            if target.transport.framing != "mbap":  # on a serial line, a wrong unit ID times out
+                fix = f"`heliograph modbus scan {quote(url)}` finds the unit IDs on a line"
+                text = f"{error}. {fix}. Or the server may use {scheme}: {other}"
             output.fail(ctx, ExitCode.TIMEOUT, text)
         known = bool(target.schema.schema_settings.about)
         if not (known and (error.refusal or error.reason == "illegal_function")):
             raise
-        fix = f"Is it another model? `heliograph modbus identify {url}` says which profile fits"
+        fix = f"Is it another model? `heliograph modbus identify {url}` suggests a profile"
         output.fail(ctx, ExitCode.FINDINGS, f"{error}. {fix}")
     wanted = (*reading, *reading.missing)
     if found is target.schema:
         wanted = names or tuple(n for n, each in found.mappings.items() if each.readable)
     elif not names:
-        # Of the many values that SunSpec knows, a device has few.
+        # A device implements only a few of the values that SunSpec defines.
         wanted = tuple(name for name in wanted if reading.get(name, "") is not None)
     target = replace(target, schema=found)
     if output.json:
-        _document(output, target, wanted, reading, doubts)
+        _print_json(output, target, wanted, reading, doubts)
     else:
-        _table(output, target, wanted, reading)
+        _print_table(output, target, wanted, reading)
     for note in notes.values():
         output.note(note)
     for _, text in summaries(doubts):
         output.note(f"Perhaps the device file is wrong: {text}")
     if target.schema.schema_settings.about:
-        _doubt(output, {n: v for n, v in reading.items() if n not in {d.name for d in doubts}}, url)
+        _warn_if_implausible(
+            output, {n: v for n, v in reading.items() if n not in {d.name for d in doubts}}, url
+        )
     if reading.refused:
         output.note(f"{plural(len(reading.refused), 'value')} refused by the device")
     if reading.undecoded:
-        output.note(f"{plural(len(reading.undecoded), 'value')} without meaning")
+        output.note(f"{plural(len(reading.undecoded), 'value')} could not be decoded")
     if reading.missing:
         ctx.exit(ExitCode.FINDINGS)
 
 
-def _doubt(output: Output, reading: Mapping[str, Any], url: str) -> None:
-    """Say that a profile is for another device, if its values look like it."""
+def _warn_if_implausible(output: Output, reading: Mapping[str, Any], url: str) -> None:
+    """Warn that the profile may be for another model if the values are implausible."""
     from heliograph.modboss.profiles import implausible
 
-    if strange := implausible(reading):
+    if suspects := implausible(reading):
         output.note(
-            f"No device has such values: {', '.join(strange)}. Is the profile for another model? "
-            f"`heliograph modbus identify {url}` says which one fits"
+            f"Implausible values: {', '.join(suspects)}. Is the profile for another model? "
+            f"`heliograph modbus identify {url}` suggests one"
         )
 
 
 async def _read(
     target: Target, *, max_gap: int, partial: bool, search: bool
 ) -> tuple[Reading, type[Schema], Mapping[str, str], list[Doubt]]:
-    """Read values; a SunSpec device has a schema of its own then, and notes on what it lacks.
+    """Return the reading, the schema, notes and plausibility warnings.
 
-    What cannot be right is read again, so that no change between two requests is taken for it.
-
-    With `search`, other unit ids are tried if a SunSpec device does not answer at this one.
+    For a SunSpec device, the schema is the discovered one and the notes list what it lacks.
+    Implausible values are read again to rule out a change between two requests. With `search`,
+    other unit IDs are tried if a SunSpec device does not respond.
     """
     from heliograph.modboss import AsyncDevice, BadValueError, DecodeError, DeviceError
     from heliograph.modboss.plausibility import lasting
@@ -139,10 +141,10 @@ async def _read(
 
     options = {"on_refusal": "split", "on_decode_error": "omit"} if partial else {}
     async with target.device(max_gap=max_gap, **options) as device:
-        asked: AsyncDevice[Any] = device
+        responder: AsyncDevice[Any] = device
         try:
-            reading = await asked.read(list(target.names) or "all")
-        except BadValueError as error:  # the device's fault, and not that of the command's caller
+            reading = await responder.read(list(target.names) or "all")
+        except BadValueError as error:  # caused by the device, so not a usage error
             raise DecodeError(*error.args) from None
         except DeviceError as error:
             if not search or isinstance(error, ConnectionError):
@@ -150,16 +152,18 @@ async def _read(
             unit = await find_unit(device.link)
             if unit is None:
                 raise
-            asked = AsyncDevice(target.schema, device.link, unit)
-            reading = await asked.read(list(target.names) or "all")
-        notes = dict(getattr(asked, "notes", {}))
-        if asked is not device:
-            notes["unit"] = f"Its SunSpec registers are at unit {asked.unit.device_id}: give --unit"
-        doubts = await lasting(asked, reading, reading)
-        return reading, asked.schema, notes, doubts
+            responder = AsyncDevice(target.schema, device.link, unit)
+            reading = await responder.read(list(target.names) or "all")
+        notes = dict(getattr(responder, "notes", {}))
+        if responder is not device:
+            notes["unit"] = (
+                f"Its SunSpec registers are at unit {responder.unit.device_id}: give --unit"
+            )
+        doubts = await lasting(responder, reading, reading)
+        return reading, responder.schema, notes, doubts
 
 
-def _document(
+def _print_json(
     output: Output,
     target: Target,
     names: tuple[str, ...],
@@ -190,7 +194,7 @@ def _document(
     )
 
 
-def _table(output: Output, target: Target, names: tuple[str, ...], reading: Reading) -> None:
+def _print_table(output: Output, target: Target, names: tuple[str, ...], reading: Reading) -> None:
     def row(name: str) -> tuple[str, str, str, str]:
         mapping = target.schema.mappings.get(name)
         if name in reading.refused:
@@ -200,7 +204,7 @@ def _table(output: Output, target: Target, names: tuple[str, ...], reading: Read
             value = f"missing: {getattr(reason, 'detail', reason)}"
         else:
             value = shown(reading[name], mapping)
-        if mapping is None:  # SunSpec has it, and this device does not
+        if mapping is None:  # defined by SunSpec, but not implemented by this device
             return name, value, "", ""
         return name, value, mapping.unit or "", place(mapping)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The registers and coils that a command line names: by a schema, or by addresses."""
+"""Parse the command-line arguments that select registers: schemas, addresses and ranges."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from heliograph.modboss import ObjectType, Schema
 
-_TYPES: Final[dict[str, ObjectType]] = {
+_OBJECT_TYPES: Final[dict[str, ObjectType]] = {
     "holding": "holding_register",
     "input": "input_register",
     "coil": "coil",
@@ -31,7 +31,7 @@ _ADDRESSES: Final = re.compile(r"(\w+)(?:(-|\.\.)(\w+))?")
 
 
 class _UnitId(click.IntRange):
-    """The id of a unit, as manuals have it: decimal, or hexadecimal with `0x`."""
+    """A unit ID in decimal, or in hexadecimal with `0x`."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, str) and _NUMBER.fullmatch(value):
@@ -40,23 +40,23 @@ class _UnitId(click.IntRange):
 
 
 UNIT_ID: Final = _UnitId(0, 255)
-"""The type of options that take the id of a unit."""
+"""The click type of unit ID options."""
 
 
-def load_schema(place: str) -> type[Schema]:
-    """The schema of a place: `sunspec`, a profile, a file, or `package.module:Class`."""
+def load_schema(source: str) -> type[Schema]:
+    """Load a schema from `sunspec`, a profile name, a file or `package.module:Class`."""
     from heliograph.modboss import Schema
     from heliograph.modboss.profiles import named_schema
 
     try:
-        known = None if Path(place).exists() else named_schema(place)
+        known = None if Path(source).exists() else named_schema(source)
     except LookupError as error:
-        raise click.UsageError(f"--schema {place}: {error}") from None
+        raise click.UsageError(f"--schema {source}: {error}") from None
     if known is not None:
         return known
-    module, separator, name = place.partition(":")
-    if not separator or Path(place).exists():
-        return Schema.from_file(place)
+    module, separator, name = source.partition(":")
+    if not separator or Path(source).exists():
+        return Schema.from_file(source)
     folder = str(Path.cwd())
     if folder not in sys.path:
         sys.path.insert(0, folder)
@@ -67,22 +67,22 @@ def load_schema(place: str) -> type[Schema]:
     except ModuleNotFoundError as error:
         if not module.startswith(error.name or "?"):
             raise
-        raise click.UsageError(f"--schema {place}: there is no module {error.name!r}") from None
+        raise click.UsageError(f"--schema {source}: there is no module {error.name!r}") from None
     except AttributeError as error:
-        raise click.UsageError(f"--schema {place}: {error}") from None
+        raise click.UsageError(f"--schema {source}: {error}") from None
     if not (isinstance(found, type) and issubclass(found, Schema)):
-        raise click.UsageError(f"--schema {place}: {name} is not a schema; derive it from Schema")
+        raise click.UsageError(f"--schema {source}: {name} is not a schema; derive it from Schema")
     return found
 
 
 def schema_of_addresses(specs: Sequence[str]) -> type[Schema]:
-    """A schema of mappings that are called what they were written as: `holding:100:2:float32`."""
+    """Build a schema from addresses such as `holding:100:2:float32`, which double as names."""
     from heliograph.modboss import Schema
 
-    return Schema.from_mappings("addresses", [_mapping(spec) for spec in specs])
+    return Schema.from_mappings("addresses", [_parse_mapping(spec) for spec in specs])
 
 
-def _mapping(spec: str) -> dict[str, Any]:
+def _parse_mapping(spec: str) -> dict[str, Any]:
     from heliograph.modboss.object_types import BITS
     from heliograph.modboss.schemas.mapping_options import JOINING
     from heliograph.modboss.schemas.notation import cell
@@ -92,20 +92,20 @@ def _mapping(spec: str) -> dict[str, Any]:
     mapping: dict[str, Any] = {"name": spec, "type": object_type}
     found = _ADDRESSES.fullmatch(rest.pop(0)) if rest else None
     if found is None:
-        raise _unreadable(spec)
+        raise _invalid_address(spec)
     first, dash, last = found.groups()
-    start = _number(spec, first)
-    mapping["address"] = range(start, _number(spec, last) + 1) if dash else start
+    start = _parse_number(spec, first)
+    mapping["address"] = range(start, _parse_number(spec, last) + 1) if dash else start
     if rest and _NUMBER.fullmatch(rest[0]):
         if dash:
             raise click.UsageError(f"{spec!r} has both a last address and a count; give one")
-        mapping["count"] = _number(spec, rest.pop(0))
+        mapping["count"] = _parse_number(spec, rest.pop(0))
     if rest and "=" not in rest[0]:
         mapping["codec"] = rest.pop(0)
     for option in rest:
         key, equals, value = option.partition("=")
         if not equals or key in mapping:
-            raise _unreadable(spec)
+            raise _invalid_address(spec)
         try:
             mapping[key] = cell(key, value)
         except ValueError as error:
@@ -118,38 +118,38 @@ def _mapping(spec: str) -> dict[str, Any]:
 
 
 def parse_ranges(specs: Iterable[str]) -> dict[ObjectType, list[range]]:
-    """Ranges of addresses by object type, of `holding:100-199`, `holding:100:100`, `coil:5`."""
+    """Parse ranges like `holding:100-199`, `holding:100:100` or `coil:5`, by object type."""
     from heliograph.modboss.object_types import MAX_ADDRESS
 
     ranges: dict[ObjectType, list[range]] = {}
     for spec in specs:
-        mapping = _mapping(spec)
+        mapping = _parse_mapping(spec)
         if not mapping.keys() <= {"name", "type", "mode", "address", "count", "codec"}:
-            raise _unreadable(spec)
+            raise _invalid_address(spec)
         address = mapping["address"]
         if isinstance(address, int):
             address = range(address, address + mapping.get("count", 1))
         if not address or address.stop > MAX_ADDRESS + 1:
             raise click.UsageError(
-                f"{spec!r} is not a range of addresses; they go up, from 0 to {MAX_ADDRESS}"
+                f"{spec!r} is not a range of addresses; use ascending ones from 0 to {MAX_ADDRESS}"
             )
         ranges.setdefault(mapping["type"], []).append(address)
     return ranges
 
 
 def parse_type(spec: str, kind: str) -> ObjectType:
-    """The object type that a short word stands for."""
-    if kind not in _TYPES:
+    """Return the object type for a name such as `holding`."""
+    if kind not in _OBJECT_TYPES:
         raise click.UsageError(
-            f"{spec!r}: {kind!r} is not an object type; there are holding, input, coil and discrete"
+            f"{spec!r}: {kind!r} is not an object type; use holding, input, coil or discrete"
         )
-    return _TYPES[kind]
+    return _OBJECT_TYPES[kind]
 
 
-def _number(spec: str, text: str) -> int:
-    """A number as it stands in manuals: decimal, or hexadecimal with `0x`."""
+def _parse_number(spec: str, text: str) -> int:
+    """Parse a decimal number, or a hexadecimal one with `0x`."""
     if not _NUMBER.fullmatch(text):
-        raise _unreadable(spec)
+        raise _invalid_address(spec)
     return _integer(text)
 
 
@@ -157,7 +157,7 @@ def _integer(text: str) -> int:
     return int(text, 16 if text[1:2] in {"x", "X"} else 10)
 
 
-def _unreadable(spec: str) -> click.UsageError:
+def _invalid_address(spec: str) -> click.UsageError:
     return click.UsageError(
         f"{spec!r} is not an address; write TYPE:ADDRESS[:COUNT][:CODEC][:OPTION=VALUE], as in "
         "holding:100:2:float32, holding:0x00C8 or coil:5"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus scan`."""
+"""`heliograph modbus scan`: find the unit IDs that respond at an address."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ Examples:
 
 @click.command(epilog=_EPILOG)
 @click.argument("url")
-@click.option("--units", default="1-247", show_default=True, help="Ids to try, as 1-32,100.")
-@click.option("--probe", default="holding:0", show_default=True, help="What to read.")
+@click.option("--units", default="1-247", show_default=True, help="IDs to try, as in 1-32,100.")
+@click.option("--probe", default="holding:0", show_default=True, help="The address to read.")
 @click.option(
     "--timeout",
     metavar="SECONDS",
     type=SECONDS,
     default=0.5,
     show_default=True,
-    help="How long to wait for each.",
+    help="Response timeout per unit.",
 )
 @link_options
 @json_option
@@ -56,9 +56,9 @@ def scan(
     output: Output,
     **link: Any,
 ) -> None:
-    """Find the units that answer at an address, by one harmless read each.
+    """Find the units that respond at an address, using one read per unit ID.
 
-    A refusal is an answer, too. A gateway's message that a unit is absent is none.
+    An exception response counts, unless it is a gateway reporting that the unit is absent.
     """
     ids = parse_units(ctx, units)
     transport = transport_of(ctx, url, timeout)
@@ -69,28 +69,28 @@ def scan(
     found: list[dict[str, Any]] = []
 
     async def run() -> None:
-        async for each in _answers(transport, ids, object_type, addresses, link):
+        async for each in _probe_units(transport, ids, object_type, addresses, link):
             found.append(each)
             if not (output.json or output.rich):
-                output.line(_line(each))
+                output.line(_format_result(each))
 
     asyncio.run(run())
     if output.json:
         output.document({"url": str(transport), "asked": len(ids), "units": found})
     elif output.rich:
-        output.table(("unit", "answer"), [_line(each).split("\t") for each in found])
-    output.note(f"{plural(len(found), 'unit')} answered")
+        output.table(("unit", "answer"), [_format_result(each).split("\t") for each in found])
+    output.note(f"{plural(len(found), 'unit')} responded")
     if not found:
         from heliograph.modboss.transports import otherwise
 
         if (other := otherwise(transport)) is not None:
             scheme = str(other).partition(":")[0]
-            output.note(f"What listens there may speak {scheme}: heliograph modbus scan {other}")
+            output.note(f"The server may use {scheme}: heliograph modbus scan {other}")
         ctx.exit(ExitCode.FINDINGS)
 
 
 def parse_units(ctx: click.Context, text: str) -> list[int]:
-    """Ids of `1-32,100`."""
+    """Parse a list of unit IDs and ranges, such as `1-32,100`."""
     ids: set[int] = set()
     for part in text.split(","):
         first, dash, last = part.strip().partition("-")
@@ -105,12 +105,12 @@ def parse_units(ctx: click.Context, text: str) -> list[int]:
     return sorted(ids)
 
 
-def _line(found: dict[str, Any]) -> str:
-    said = found["error"] if found["error"] is not None else f"value {found['values']}"
-    return f"{found['unit']}\t{said}"
+def _format_result(found: dict[str, Any]) -> str:
+    result = found["error"] if found["error"] is not None else f"value {found['values']}"
+    return f"{found['unit']}\t{result}"
 
 
-async def _answers(
+async def _probe_units(
     transport: Any,
     ids: list[int],
     object_type: ObjectType,
@@ -140,10 +140,10 @@ async def _answers(
                 GatewayPathError,
                 GatewayTargetError,
                 ReplyTimeoutError,
-                # Noise, or another one's late answer.
+                # Line noise, or a late response from another unit.
                 CorruptReplyError,
                 DesyncError,
-                # Some gateways close the connection where a unit is absent.
+                # Some gateways close the connection if a unit is absent.
                 LinkLostError,
             ):
                 continue

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus serve`."""
+"""`heliograph modbus serve`: a Modbus device simulator with fault injection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import click
 
 from heliograph._util.hosts import is_loopback
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema
-from heliograph.cli.modbus.target import SECONDS, need_serial, schema_option
+from heliograph.cli.modbus.target import SECONDS, require_serial, schema_option
 from heliograph.cli.modbus.values import assignments, clock, parse_script
 from heliograph.cli.output import JSON_VERSION, json_option, plural
 from heliograph.cli.process_signals import interrupts
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.virtual import Fault, Request, VirtualDevice, VirtualServer
 
 _PORT: Final = click.IntRange(0, 65535)
-_OVER: Final = ("tcp", "tls", "udp", "rtu+tcp", "ascii+tcp", "rtu", "ascii")
+_TRANSPORTS: Final = ("tcp", "tls", "udp", "rtu+tcp", "ascii+tcp", "rtu", "ascii")
 
 _EPILOG: Final = """\b
 Examples:
@@ -40,17 +40,19 @@ Examples:
 @click.command(epilog=_EPILOG)
 @click.argument("snapshot", required=False, type=click.Path(dir_okay=False))
 @schema_option
-@click.option("--unit", "-u", type=UNIT_ID, help="Its id.  [default: the schema's, or 1]")
-@click.option("--set", "values", metavar="NAME=VALUE", multiple=True, help="A value or script.")
-@click.option("--fault", "faults", metavar="FAULT", multiple=True, help="What goes wrong, when.")
-@click.option("--over", type=click.Choice(_OVER), default="tcp", show_default=True, help="How.")
-@click.option("--host", default="127.0.0.1", show_default=True, help="Where to listen.")
-@click.option("--port", type=_PORT, default=1502, show_default=True, help="The port; 0 for any.")
-@click.option("--line", metavar="PATH", help="A serial line, in place of one without hardware.")
-@click.option("--cert", metavar="FILE", help="For TLS: the certificate and those behind it.")
-@click.option("--key", metavar="FILE", help="For TLS: its key.")
-@click.option("--ca", metavar="FILE", help="For TLS: who signed the clients' certificates.")
-@click.option("--duration", metavar="SECONDS", type=SECONDS, help="End after this time.")
+@click.option("--unit", "-u", type=UNIT_ID, help="Unit ID.  [default: the schema's, or 1]")
+@click.option("--set", "values", metavar="NAME=VALUE", multiple=True, help="Set a value or script.")
+@click.option("--fault", "faults", metavar="FAULT", multiple=True, help="Inject a fault.")
+@click.option(
+    "--over", type=click.Choice(_TRANSPORTS), default="tcp", show_default=True, help="Transport."
+)
+@click.option("--host", default="127.0.0.1", show_default=True, help="Listen address.")
+@click.option("--port", type=_PORT, default=1502, show_default=True, help="Port; 0 for any.")
+@click.option("--line", metavar="PATH", help="A serial port instead of a virtual one.")
+@click.option("--cert", metavar="FILE", help="TLS certificate chain.")
+@click.option("--key", metavar="FILE", help="TLS private key.")
+@click.option("--ca", metavar="FILE", help="CA certificate for verifying TLS clients.")
+@click.option("--duration", metavar="SECONDS", type=SECONDS, help="Exit after this time.")
 @json_option
 @click.pass_context
 def serve(
@@ -70,12 +72,12 @@ def serve(
     duration: float | None,
     output: Output,
 ) -> None:
-    """Simulate a device of a schema or a dump, with values that change and faults."""
+    """Simulate a device from a schema or dump, with scripted values and faults."""
     if over in {"rtu", "ascii"}:
-        need_serial()
+        require_serial()
     from heliograph.modboss.virtual import VirtualServer
 
-    device = _device(ctx, snapshot, schema, unit, values)
+    device = _create_device(ctx, snapshot, schema, unit, values)
     for text in faults:
         kinds, when = parse_fault(text)
         try:
@@ -83,8 +85,8 @@ def serve(
         except (LookupError, ValueError) as error:
             raise click.BadParameter(str(error), ctx, param_hint="--fault") from None
     if (over == "tls") != (cert is not None):
-        raise click.UsageError("TLS needs a certificate, and only TLS: give --cert", ctx)
-    context = _context(cert, key, ca) if cert is not None else None
+        raise click.UsageError("--over tls and --cert must be used together", ctx)
+    context = _ssl_context(cert, key, ca) if cert is not None else None
     try:
         server = VirtualServer(
             device, over=over, host=host, port=port, context=context, line=line, events=True
@@ -94,7 +96,7 @@ def serve(
     asyncio.run(_ServingSession(output, server).run(duration))
 
 
-def _device(
+def _create_device(
     ctx: click.Context,
     snapshot: str | None,
     schema: str | None,
@@ -107,16 +109,16 @@ def _device(
 
     found = load_schema(schema) if schema is not None else None
     if schema == "sunspec":
-        msg = "a SunSpec device is simulated from a dump: name its file, without --schema"
+        msg = "a SunSpec device is simulated from a dump: pass its file, without --schema"
         raise click.UsageError(msg, ctx)
     if snapshot is not None:
         taken = Snapshot.load(snapshot)
         device = taken.virtual(found, unit=taken.device_id if unit is None else unit)
     elif found is not None:
-        usual = found.schema_settings.connection.unit  # where `read` with this schema looks for it
+        usual = found.schema_settings.connection.unit  # the default of `read` for this schema
         device = VirtualDevice(found, unit=(usual or 1) if unit is None else unit)
     else:
-        raise click.UsageError("say what to simulate: a dump's file, a --schema, or both", ctx)
+        raise click.UsageError("specify what to simulate: a dump's file, a --schema, or both", ctx)
     for name, text in assignments(values, addresses=False):
         script = parse_script(text)
         if script is None and found is not None and name in found.mappings:
@@ -129,7 +131,7 @@ def _device(
     return device
 
 
-def _context(cert: str, key: str | None, ca: str | None) -> ssl.SSLContext:
+def _ssl_context(cert: str, key: str | None, ca: str | None) -> ssl.SSLContext:
     import ssl
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -142,7 +144,7 @@ def _context(cert: str, key: str | None, ca: str | None) -> ssl.SSLContext:
 
 
 class _ServingSession:
-    """One run, which shows the requests to the device."""
+    """Runs the server and prints each request."""
 
     def __init__(self, output: Output, server: VirtualServer) -> None:
         self._output = output
@@ -151,22 +153,22 @@ class _ServingSession:
 
     async def run(self, duration: float | None) -> None:
         device, output = self._server.device, self._output
-        asked: asyncio.Queue[Request] = asyncio.Queue()
-        device.on_request = asked.put_nowait
+        requests: asyncio.Queue[Request] = asyncio.Queue()
+        device.on_request = requests.put_nowait
         with interrupts() as ended:
             async with self._server:
-                self._begin(device)
-                showing = asyncio.create_task(self._show(asked))
+                self._announce(device)
+                showing = asyncio.create_task(self._show(requests))
                 try:
                     async with asyncio.timeout(duration):
                         await ended.wait()
                 except TimeoutError:
                     pass
                 showing.cancel()
-        while not asked.empty():
-            self._count_request(asked.get_nowait())
+        while not requests.empty():
+            self._count_request(requests.get_nowait())
         if output.json:
-            self._object("summary", dict(self._counts))
+            self._print_object("summary", dict(self._counts))
         else:
             counts = self._counts
             faulty = f", {counts['faults']} with faults" if counts["faults"] else ""
@@ -175,30 +177,30 @@ class _ServingSession:
                 f"among them{faulty}."
             )
 
-    def _begin(self, device: VirtualDevice) -> None:
+    def _announce(self, device: VirtualDevice) -> None:
         server, output = self._server, self._output
         name = device.schema.schema_name if device.schema is not None else "a dump"
         if output.json:
-            self._object("listening", {"url": server.url, "unit": device.unit, "schema": name})
-        output.note(
-            f"Serving {name} as unit {device.unit} at {server.url}; an interrupt (Ctrl-C) ends it."
-        )
+            self._print_object(
+                "listening", {"url": server.url, "unit": device.unit, "schema": name}
+            )
+        output.note(f"Serving {name} as unit {device.unit} at {server.url}; press Ctrl-C to stop.")
         if _is_public(str(server.transport.address[0])):
             output.note(
-                "Warning: every program that reaches that address can read and write the device, "
-                "without a password."
+                "Warning: anyone who can reach this address can read and write the device. "
+                "There is no authentication."
             )
 
-    async def _show(self, asked: asyncio.Queue[Request]) -> None:
+    async def _show(self, requests: asyncio.Queue[Request]) -> None:
         while True:
-            self._count_request(await asked.get())
+            self._count_request(await requests.get())
 
     def _count_request(self, request: Request) -> None:
         self._counts["requests"] += 1
         self._counts["writes"] += request.values is not None
         self._counts["faults"] += bool(request.faults)
         if self._output.json:
-            self._object(
+            self._print_object(
                 "request",
                 {
                     "number": request.number,
@@ -215,7 +217,7 @@ class _ServingSession:
         else:
             self._output.line(f"{clock(time.time())}  {request}")
 
-    def _object(self, kind: str, data: dict[str, Any]) -> None:
+    def _print_object(self, kind: str, data: dict[str, Any]) -> None:
         whole = {"version": JSON_VERSION, "command": "modbus serve", "kind": kind, **data}
         self._output.line(json.dumps(whole, ensure_ascii=False))
 
@@ -224,7 +226,7 @@ def _is_public(host: str) -> bool:
     return not (is_loopback(host) or host.startswith("/"))
 
 
-_CODES: Final = {
+_EXCEPTION_CODES: Final = {
     "illegal_function": 1,
     "illegal_data_address": 2,
     "illegal_data_value": 3,
@@ -239,10 +241,10 @@ _CLAUSE: Final = re.compile(r"\s+(for|on|at|every|times)\s+(\S+)")
 
 
 def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
-    """The faults of a text, and when they happen: what `VirtualDevice.inject` takes.
+    """Parse a `--fault` value into the arguments of `VirtualDevice.inject`.
 
-    A text is `KIND[=VALUE][+KIND...]`, and then any of `for NAME,...`, `on reads` or `on writes`,
-    `at 3-5,9`, `every 10` and `times 2`.
+    The syntax is `KIND[=VALUE][+KIND...]`, followed by any of `for NAME,...`, `on reads`,
+    `on writes`, `at 3-5,9`, `every 10` and `times 2`.
     """
     kinds, *rest = re.split(r"\s", text.strip(), maxsplit=1)
     when: dict[str, Any] = {}
@@ -256,79 +258,84 @@ def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
         elif word == "on" and value in {"reads", "writes"}:
             when["only"] = value.removesuffix("s")
         elif word == "at":
-            when["calls"] = _calls(text, value)
+            when["calls"] = _parse_calls(text, value)
         elif word == "every":
-            step = max(1, _number(text, value, int))
+            step = max(1, _parse_number(text, value, int))
             when["calls"] = range(step, sys.maxsize, step)
         elif word == "times":
-            when["times"] = _number(text, value, int)
+            when["times"] = _parse_number(text, value, int)
         else:
-            raise _bad(text, f"{word} {value} means nothing; write on reads, or on writes")
+            raise _invalid_fault(
+                text, f"invalid clause '{word} {value}'; use on reads or on writes"
+            )
     if read != clauses:
-        raise _bad(text, f"{clauses.strip()!r} means nothing")
-    return tuple(_fault(text, kind) for kind in kinds.split("+")), when
+        raise _invalid_fault(text, f"invalid clause {clauses.strip()!r}")
+    return tuple(_parse_kind(text, kind) for kind in kinds.split("+")), when
 
 
-def _fault(text: str, kind: str) -> Fault:
+def _parse_kind(text: str, kind: str) -> Fault:
     from heliograph.modboss import virtual
 
     name, equals, value = kind.partition("=")
-    makers: dict[str, tuple[Callable[..., Fault], Any]] = {
-        "refuse": (virtual.Refuse, lambda code: _CODES.get(code) or _number(text, code, int)),
+    factories: dict[str, tuple[Callable[..., Fault], Any]] = {
+        "refuse": (
+            virtual.Refuse,
+            lambda code: _EXCEPTION_CODES.get(code) or _parse_number(text, code, int),
+        ),
         "silence": (virtual.Silence, None),
-        "delay": (virtual.Delay, lambda seconds: _number(text, seconds, float)),
-        "wrong-unit": (virtual.WrongUnit, lambda unit: _number(text, unit, int)),
-        "wrong-transaction": (virtual.WrongTransaction, lambda off: _number(text, off, int)),
-        "wrong-count": (virtual.WrongCount, lambda count: _number(text, count, int)),
-        "corrupt": (virtual.Corrupt, lambda index: _number(text, index, int)),
-        "cut": (virtual.Cut, lambda keep: _number(text, keep, int)),
-        "garbage": (virtual.Garbage, lambda data: _bytes(text, data)),
+        "delay": (virtual.Delay, lambda seconds: _parse_number(text, seconds, float)),
+        "wrong-unit": (virtual.WrongUnit, lambda unit: _parse_number(text, unit, int)),
+        "wrong-transaction": (virtual.WrongTransaction, lambda off: _parse_number(text, off, int)),
+        "wrong-count": (virtual.WrongCount, lambda count: _parse_number(text, count, int)),
+        "corrupt": (virtual.Corrupt, lambda index: _parse_number(text, index, int)),
+        "cut": (virtual.Cut, lambda keep: _parse_number(text, keep, int)),
+        "garbage": (virtual.Garbage, lambda data: _parse_hex(text, data)),
         "number": (
             lambda number: virtual.WrongTransaction(number=number),
-            lambda number: _number(text, number, int),
+            lambda number: _parse_number(text, number, int),
         ),
         "close": (virtual.Close, None),
         "answer-and-close": (lambda: virtual.Close(answered=True), None),
-        "early": (virtual.Early, lambda seconds: _number(text, seconds, float)),
+        "early": (virtual.Early, lambda seconds: _parse_number(text, seconds, float)),
         "reset": (virtual.Reset, None),
     }
-    if name not in makers:
-        raise _bad(text, f"{name!r} is not a fault; there are {', '.join(makers)}")
-    maker, convert = makers[name]
+    if name not in factories:
+        raise _invalid_fault(text, f"{name!r} is not a fault; choose from {', '.join(factories)}")
+    factory, convert = factories[name]
     if equals and convert is None:
-        raise _bad(text, f"{name} takes no value")
+        raise _invalid_fault(text, f"{name} takes no value")
     try:
-        return maker(convert(value)) if equals else maker()
+        return factory(convert(value)) if equals else factory()
     except TypeError:
-        raise _bad(text, f"{name} needs a value, as in {name}=1") from None
+        raise _invalid_fault(text, f"{name} needs a value, as in {name}=1") from None
     except ValueError as error:
-        raise _bad(text, str(error)) from None
+        raise _invalid_fault(text, str(error)) from None
 
 
-def _calls(text: str, value: str) -> set[int]:
+def _parse_calls(text: str, value: str) -> set[int]:
     calls: set[int] = set()
     for part in value.split(","):
         first, _, last = part.partition("-")
-        begin, end = _number(text, first, int), _number(text, last or first, int)
+        begin, end = _parse_number(text, first, int), _parse_number(text, last or first, int)
         if end - begin > 1_000_000:
-            raise _bad(text, f"{part} are too many calls")
+            raise _invalid_fault(text, f"the range {part} is too large")
         calls.update(range(begin, end + 1))
     return calls
 
 
-def _number(text: str, value: str, kind: type[Any]) -> Any:
+def _parse_number(text: str, value: str, kind: type[Any]) -> Any:
     try:
         return kind(value)
     except ValueError:
-        raise _bad(text, f"{value!r} is not a number") from None
+        raise _invalid_fault(text, f"{value!r} is not a number") from None
 
 
-def _bytes(text: str, value: str) -> bytes:
+def _parse_hex(text: str, value: str) -> bytes:
     try:
         return bytes.fromhex(value)
     except ValueError:
-        raise _bad(text, f"{value!r} is not made of hexadecimal digits") from None
+        raise _invalid_fault(text, f"{value!r} is not hexadecimal") from None
 
 
-def _bad(text: str, complaint: str) -> click.BadParameter:
-    return click.BadParameter(f"{text!r}: {complaint}", param_hint="--fault")
+def _invalid_fault(text: str, problem: str) -> click.BadParameter:
+    return click.BadParameter(f"{text!r}: {problem}", param_hint="--fault")

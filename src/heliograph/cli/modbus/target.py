@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The device that a command is about: where it is, and what it holds."""
+"""Options and helpers that select a command's target device: transport, unit ID and schema."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 
 
 SECONDS: Final = Seconds()
-"""A time; leave the option out for none."""
-_PAUSE: Final = Seconds(itself=True, below=3600)
+"""The click type of positive durations."""
+_DELAY: Final = Seconds(inclusive=True, below=3600)
 
 
-def need_serial() -> None:
-    """Name the package that serial lines need, before anything happens."""
+def require_serial() -> None:
+    """Raise `ModuleNotFoundError` early if a package needed for serial lines is missing."""
     for package in ("pymodbus", "serial"):
         if find_spec(package) is None:
             raise ModuleNotFoundError(f"no {package}", name=package)
 
 
 def schema_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The option `--schema`."""
+    """Add the `--schema` option."""
     return click.option(
         "--schema",
         "-s",
@@ -44,40 +44,40 @@ def schema_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def search_timeout(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The option `--timeout` of commands that look for devices, most of which do not answer."""
+    """Add the short `--timeout` of discovery commands, most of whose requests go unanswered."""
     return click.option(
         "--timeout",
         metavar="SECONDS",
         type=SECONDS,
         default=1.0,
         show_default=True,
-        help="How long to wait for each answer.",
+        help="Response timeout.",
     )(command)
 
 
 def link_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options for devices that need pauses, or the connection closed.
+    """Add the options for devices that need delays or drop idle connections.
 
-    The command gets them as keywords that `Link` takes.
+    The command receives them as keyword arguments for `Link`.
     """
     options = (
         click.option(
             "--spacing",
             "message_spacing",
             metavar="SECONDS",
-            type=_PAUSE,
-            help="Pause before each request.",
+            type=_DELAY,
+            help="Delay before each request.",
         ),
         click.option(
             "--connect-delay",
             metavar="SECONDS",
-            type=_PAUSE,
-            help="Pause after connecting.",
+            type=_DELAY,
+            help="Delay after connecting.",
         ),
         click.option(
             "--close-after",
             metavar="SECONDS",
-            type=_PAUSE,
+            type=_DELAY,
             help="Close the connection when idle.",
         ),
     )
@@ -87,27 +87,27 @@ def link_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def target_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options that choose the device, and its time-outs; `Target.of` takes them."""
+    """Add the options that select the device and its timeouts, as accepted by `Target.of`."""
     options = (
         schema_option,
         click.option(
             "--unit",
             "-u",
             type=UNIT_ID,
-            help="The device's id behind that address.  [default: the schema's, or 1]",
+            help="Unit ID.  [default: the schema's, or 1]",
         ),
         click.option(
             "--timeout",
             metavar="SECONDS",
             type=SECONDS,
-            help="How long to wait for an answer.  [default: 3]",
+            help="Response timeout.  [default: 3]",
         ),
         click.option(
             "--attempts",
             type=click.IntRange(1, 100),
             default=3,
             show_default=True,
-            help="Attempts for each request.",
+            help="Attempts per request.",
         ),
         link_options,
     )
@@ -118,16 +118,16 @@ def target_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Target:
-    """A device, not connected yet."""
+    """A device to connect to."""
 
     transport: Transport
     device_id: int
     attempts: int
     schema: type[Schema]
     names: tuple[str, ...]
-    """The mappings that the command is about; none for all."""
+    """The names of the selected mappings. Empty means all."""
     link: MappingOf[str, Any]
-    """What `link_options` gave."""
+    """The timeout and the values of `link_options`."""
 
     @classmethod
     def of(
@@ -148,17 +148,17 @@ class Target:
             found = schema_of_addresses(names)
         else:
             msg = (
-                "say what to read: addresses such as holding:100:float32, or names with "
-                "--schema; `heliograph modbus identify URL` says which schema fits"
+                "specify what to read: addresses such as holding:100:float32, or names with "
+                "--schema; `heliograph modbus identify URL` suggests a schema"
             )
             raise click.UsageError(msg, ctx)
-        transport, device_id = reached(ctx, url, found, unit, timeout)
+        transport, device_id = resolve_device(ctx, url, found, unit, timeout)
         return cls(
             transport, device_id, attempts, found, tuple(names), {"timeout": timeout, **link}
         )
 
     def device(self, **options: Any) -> AsyncDevice[Any]:
-        """The device; it connects at the first request."""
+        """Create the device, which connects on its first request."""
         from heliograph.modboss import DEFAULT_RETRY, AsyncDevice
 
         retry = dataclasses.replace(DEFAULT_RETRY, attempts=self.attempts)
@@ -168,7 +168,7 @@ class Target:
 
     @property
     def about(self) -> dict[str, Any]:
-        """Its form in JSON."""
+        """The description of the device in JSON output."""
         return {
             "url": str(self.transport),
             "unit": self.device_id,
@@ -177,7 +177,7 @@ class Target:
 
 
 def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
-    """The schema, and in it the parts of its values that have names such as `status.running`."""
+    """Extend a schema with mappings for the named flags or bit fields, like `status.running`."""
     from heliograph.modboss.codecs.enums_and_flags import OnInteger
 
     added = []
@@ -195,13 +195,13 @@ def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
     return schema.from_mappings(schema.schema_name, added) if added else schema
 
 
-def reached(
+def resolve_device(
     ctx: click.Context, url: str, schema: type[Schema], unit: int | None, timeout: float | None
 ) -> tuple[Transport, int]:
-    """Where a device is, and its id; a schema may know its port and its id."""
-    usual = schema.schema_settings.connection
-    transport = transport_of(ctx, url, timeout, usual.port)
-    device_id = unit if unit is not None else 1 if usual.unit is None else usual.unit
+    """Return the transport and unit ID, using the schema's port and unit ID as defaults."""
+    defaults = schema.schema_settings.connection
+    transport = transport_of(ctx, url, timeout, defaults.port)
+    device_id = unit if unit is not None else 1 if defaults.unit is None else defaults.unit
     check_unit(ctx, transport, device_id)
     return transport, device_id
 
@@ -209,7 +209,7 @@ def reached(
 def transport_of(
     ctx: click.Context, url: str, timeout: float | None, port: int | None = None
 ) -> Transport:
-    """The transport of a URL, which may leave out the port."""
+    """Parse a URL argument into a transport, with `port` as the default port."""
     from heliograph.modboss.transports import Serial, transport_from_url
 
     try:
@@ -217,12 +217,12 @@ def transport_of(
     except ValueError as error:
         raise click.BadParameter(str(error), ctx, param_hint="URL") from None
     if isinstance(transport, Serial):
-        need_serial()
+        require_serial()
     return transport if timeout is None else dataclasses.replace(transport, timeout=timeout)
 
 
 def check_unit(ctx: click.Context, transport: Transport, unit: int) -> None:
-    """Refuse what is not an id of a single device on such a transport."""
+    """Reject a unit ID that is invalid for this transport and command."""
     from heliograph.modboss.transports import unit_problem
 
     if problem := unit_problem(transport, unit, written=ctx.info_name == "write"):
@@ -230,6 +230,6 @@ def check_unit(ctx: click.Context, transport: Transport, unit: int) -> None:
 
 
 def place(mapping: Mapping) -> str:
-    """Where a mapping is, in one word: `holding_register:100-101`."""
+    """Format a mapping's location, such as `holding_register:100-101`."""
     first, last = mapping.starting_address, mapping.end_address - 1
     return f"{mapping.object_type}:{first}" + (f"-{last}" if last > first else "")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Assignments of values and scripts, as people write them, and values as they read them."""
+"""Parse `NAME=VALUE` arguments and value scripts, and format values for display."""
 
 from __future__ import annotations
 
@@ -17,20 +17,20 @@ if TYPE_CHECKING:
 
 
 def assignments(texts: Iterable[str], *, addresses: bool) -> list[tuple[str, str]]:
-    """Names and values of `NAME=VALUE`; an address may have `=` in it, so the last one counts."""
+    """Split `NAME=VALUE` arguments. Addresses may contain `=`, so they split at the last one."""
     pairs: list[tuple[str, str]] = []
     for text in texts:
         name, equals, value = text.rpartition("=") if addresses else text.partition("=")
         if not equals or not name:
             raise click.UsageError(f"{text!r} is not an assignment; write NAME=VALUE")
         if any(name == other for other, _ in pairs):
-            raise click.UsageError(f"{name!r} appears twice; a write has one value of each")
+            raise click.UsageError(f"{name!r} appears twice; assign each name only once")
         pairs.append((name, value))
     return pairs
 
 
 def parse_script(text: str) -> Script | None:
-    """The script that a text is: `sine(20, 5, 60)`, `ramp(0, 100, 60)`, `steps(1, 2, 3)`."""
+    """Parse `sine(20, 5, 60)`, `ramp(0, 100, 60)` or `steps(1, 2, 3)`; otherwise return None."""
     from heliograph.modboss.virtual import ramp, sine, steps
 
     scripts: dict[str, Callable[..., Script]] = {"ramp": ramp, "sine": sine, "steps": steps}
@@ -49,7 +49,7 @@ def parse_script(text: str) -> Script | None:
 
 
 def shown(value: Any, mapping: Mapping | None = None) -> str:
-    """A value in one line. A `float32` has no more digits than the device knows."""
+    """Format a value on one line, limiting a `float32` to single precision."""
     from heliograph.plain import plain, rendered, single
 
     if type(value) is float and mapping is not None and mapping.codec_name == "float32":
@@ -58,5 +58,5 @@ def shown(value: Any, mapping: Mapping | None = None) -> str:
 
 
 def clock(at: float) -> str:
-    """The local time of day, to the millisecond."""
+    """Format a timestamp as local time of day, with milliseconds."""
     return time.strftime("%H:%M:%S", time.localtime(at)) + f".{int(at % 1 * 1000):03}"

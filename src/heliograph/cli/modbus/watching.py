@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus watch`."""
+"""`heliograph modbus watch`: poll a device and show changes."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from heliograph.cli.output import Output
     from heliograph.modboss import PollGroup, Update
 
-# Our choice: as many readings as fit beside a name and a value.
-_SAMPLES: Final = 32
+# As many readings as fit next to a name and a value.
+_SPARKLINE_LENGTH: Final = 32
 _BARS: Final = "▁▂▃▄▅▆▇█"
 _GAP: Final = "·"
 
@@ -42,13 +42,13 @@ Examples:
 @click.option(
     "--every",
     metavar="SECONDS",
-    type=Seconds(0.01, itself=True),
+    type=Seconds(0.01, inclusive=True),
     default=1.0,
     show_default=True,
-    help="The time between two readings.",
+    help="Polling interval.",
 )
-@click.option("--updates", type=click.IntRange(1), help="End after so many readings.")
-@click.option("--duration", metavar="SECONDS", type=SECONDS, help="End after this time.")
+@click.option("--updates", type=click.IntRange(1), help="Exit after this many readings.")
+@click.option("--duration", metavar="SECONDS", type=SECONDS, help="Exit after this time.")
 @json_option
 @click.pass_context
 def watch(
@@ -62,12 +62,11 @@ def watch(
     output: Output,
     **options: Any,
 ) -> None:
-    """Read a device again and again, and show what changes.
+    """Poll a device and show changes until Ctrl-C.
 
-    On a terminal it is a table with a curve of the last readings; in a pipe each change is a line.
-    Ends on an interrupt. What the device refuses is left out, and what fails is tried again. If it
-    ends by --updates or --duration and no reading succeeded, the last failure is that of the
-    command.
+    On a terminal, it shows a table with sparklines; in a pipe, one line per change. Values that
+    the device rejects are omitted, and failed reads are retried. If --updates or --duration is
+    reached without a successful reading, the command fails with the last error.
     """
     target = Target.of(ctx, url, names, **options)
     asyncio.run(_WatchSession(output, target, every, updates).run(duration))
@@ -78,7 +77,7 @@ class _WatchSession:
         self._output = output
         self._target = target
         self._every = every
-        self._most = updates
+        self._max_readings = updates
         self._failure: Exception | None = None
         self._missing: frozenset[str] = frozenset()
         self._seen: set[str] = set()
@@ -90,17 +89,17 @@ class _WatchSession:
         device = self._target.device(on_refusal="split")
         polling = Polling(rest=0)
         names = self._target.names or "all"
-        # One attempt in a cycle: the next one is another, and nothing that fails is hidden.
+        # No retries within a cycle: the next cycle is the retry, and every failure stays visible.
         group = polling.add(device, names, every=self._every, group="watch")
         view = _View(group) if self._output.rich else None
         enough = asyncio.Event()
 
         def count(_event: str, _measurements: Any, metadata: Any, _config: Any) -> None:
-            # Every reading counts, and not only those that bring news: a device that is away, or
-            # whose values stand still, brings none.
+            # Count cycles rather than updates, because a device that is unreachable or whose
+            # values don't change produces no updates.
             self._counts["readings"] += 1
             self._counts["failures"] += isinstance(metadata["outcome"], heliograph.Error)
-            if self._counts["readings"] == self._most:
+            if self._counts["readings"] == self._max_readings:
                 polling.remove(group)
                 enough.set()
 
@@ -109,25 +108,25 @@ class _WatchSession:
             with interrupts() as interrupted:
                 async with device:
                     async with polling:
-                        self._begin(group)
+                        self._announce(group)
                         watching = asyncio.create_task(self._follow(polling, view))
                         drawing = asyncio.create_task(view.draw(self._every)) if view else None
-                        await _first(interrupted, enough, seconds=duration)
-                    await watching  # all that was read is shown
+                        await _wait_for_any(interrupted, enough, seconds=duration)
+                    await watching  # print the remaining updates
                     if drawing is not None:
                         drawing.cancel()
                         await asyncio.wait([drawing])
         finally:
             heliograph.detach("heliograph modbus watch")
-        self._end()
+        self._print_summary()
         if not interrupted.is_set() and self._counts["failures"] == self._counts["readings"] > 0:
             raise group.failure or TimeoutError("no reading succeeded")
 
     async def _follow(self, polling: Any, view: _View | None) -> None:
         async for update in polling.updates():
-            self._take(update, quiet=view is not None)
+            self._handle_update(update, quiet=view is not None)
 
-    def _take(self, update: Update, *, quiet: bool) -> None:
+    def _handle_update(self, update: Update, *, quiet: bool) -> None:
         self._counts["updates"] += 1
         self._counts["changes"] += len(update.changed)
         before, self._failure = self._failure, update.failure
@@ -141,7 +140,7 @@ class _WatchSession:
             self._output.line(f"{at}\t\t{type(update.failure).__name__}: {update.failure}")
             return
         if before is not None:
-            self._output.line(f"{at}\t\tanswers again")
+            self._output.line(f"{at}\t\tresponding again")
         for name, reason in update.missing.items():
             if name not in self._missing:
                 self._output.line(f"{at}\t{name}\tmissing: {reason}")
@@ -158,7 +157,7 @@ class _WatchSession:
         from heliograph.plain import plain
 
         failure = update.failure
-        self._object(
+        self._print_object(
             "update",
             {
                 "time": update.at,
@@ -170,20 +169,20 @@ class _WatchSession:
             },
         )
 
-    def _begin(self, group: PollGroup) -> None:
+    def _announce(self, group: PollGroup) -> None:
         about = self._target.about
         if self._output.json:
-            self._object("watching", {"device": about, "names": list(group.names)})
+            self._print_object("watching", {"device": about, "names": list(group.names)})
         else:
             what = "all values" if group.follows else plural(len(group.names), "value")
             self._output.note(
                 f"Watching {what} of unit {about['unit']} at "
-                f"{about['url']} every {self._every:g} s; an interrupt (Ctrl-C) ends it."
+                f"{about['url']} every {self._every:g} s; press Ctrl-C to stop."
             )
 
-    def _end(self) -> None:
+    def _print_summary(self) -> None:
         if self._output.json:
-            self._object("summary", self._counts)
+            self._print_object("summary", self._counts)
         else:
             counts = self._counts
             self._output.note(
@@ -191,13 +190,13 @@ class _WatchSession:
                 f"{plural(counts['failures'], 'failure')}."
             )
 
-    def _object(self, kind: str, data: dict[str, Any]) -> None:
+    def _print_object(self, kind: str, data: dict[str, Any]) -> None:
         whole = {"version": JSON_VERSION, "command": "modbus watch", "kind": kind, **data}
         self._output.line(json.dumps(whole, ensure_ascii=False))
 
 
-async def _first(*events: asyncio.Event, seconds: float | None) -> None:
-    """Wait for one of several events, or until a time has passed."""
+async def _wait_for_any(*events: asyncio.Event, seconds: float | None) -> None:
+    """Wait until any of the events is set or the timeout expires."""
     tasks = [asyncio.create_task(event.wait()) for event in events]
     await asyncio.wait(tasks, timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
     for task in tasks:
@@ -205,12 +204,12 @@ async def _first(*events: asyncio.Event, seconds: float | None) -> None:
 
 
 class _View:
-    """The table on a terminal."""
+    """The live table shown on a terminal."""
 
     def __init__(self, group: PollGroup) -> None:
         self._group = group
         self._samples: dict[str, deque[Any]] = {
-            name: deque(maxlen=_SAMPLES) for name in group.names
+            name: deque(maxlen=_SPARKLINE_LENGTH) for name in group.names
         }
 
     async def draw(self, every: float) -> None:
@@ -224,14 +223,14 @@ class _View:
                     self.sample()
                     live.update(self.table(), refresh=True)
                     await asyncio.sleep(every)
-            finally:  # what stays on the screen has the last reading
+            finally:  # leave the last reading on the screen
                 live.update(self.table(), refresh=True)
 
     def sample(self) -> None:
         group = self._group
-        if group.follows:  # what a SunSpec device has, is known once it has been read
+        if group.follows:  # a SunSpec device's values are only known once it has been read
             self._samples = {
-                name: self._samples.get(name) or deque(maxlen=_SAMPLES)
+                name: self._samples.get(name) or deque(maxlen=_SPARKLINE_LENGTH)
                 for name in group.names
                 if group.values.get(name) is not None or name in group.missing
             }
@@ -262,18 +261,18 @@ class _View:
                 mappings[name].unit or "",
                 Text(sparkline(samples), style="green"),
             )
-        said = Text(no_wrap=True, overflow="ellipsis")
+        status = Text(no_wrap=True, overflow="ellipsis")
         if group.failure is not None:
-            said.append(f" {type(group.failure).__name__}: {group.failure}", "red")
+            status.append(f" {type(group.failure).__name__}: {group.failure}", "red")
         elif group.at:
-            said.append(f" {clock(group.at)}, {group.missed} missed", "dim")
+            status.append(f" {clock(group.at)}, {group.missed} missed", "dim")
             for reason in group.missing.values():
-                said.append(f"\n {reason}", "yellow")
-        return Group(table, said)
+                status.append(f"\n {reason}", "yellow")
+        return Group(table, status)
 
 
 def sparkline(samples: Any) -> str:
-    """The last readings as bars, the least as the lowest one; a gap where there was no number."""
+    """Draw samples as bars scaled to their range, with a gap for each non-numeric sample."""
     numbers = [
         float(each) if isinstance(each, int | float) and each - each == 0 else None
         for each in samples
@@ -281,10 +280,10 @@ def sparkline(samples: Any) -> str:
     known = [each for each in numbers if each is not None]
     if not known:
         return _GAP * len(numbers)
-    least, span = min(known), max(known) - min(known)
+    lowest, span = min(known), max(known) - min(known)
     return "".join(
         _GAP
         if each is None
-        else _BARS[round((each - least) / span * (len(_BARS) - 1)) if span else 0]
+        else _BARS[round((each - lowest) / span * (len(_BARS) - 1)) if span else 0]
         for each in numbers
     )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`heliograph modbus write`."""
+"""`heliograph modbus write`: write values to a device."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ Examples:
 @click.argument("values", metavar="NAME=VALUE...", nargs=-1, required=True)
 @target_options
 @click.option("--verify", is_flag=True, help="Read back and compare.")
-@click.option("--partial", is_flag=True, help="Write the rest if the device refuses some.")
+@click.option("--partial", is_flag=True, help="Continue if the device rejects some values.")
 @click.option(
     "--no-single-writes",
     "single_writes",
     flag_value=False,
     default=True,
-    help="Use functions 15 and 16 only.",
+    help="Use only function codes 15 and 16.",
 )
 @json_option
 @click.pass_context
@@ -54,10 +54,9 @@ def write(
 ) -> None:
     """Write values to a device, by name or address.
 
-    A value is a number, true, false, on, off, a date or time, now, a list or object of JSON, such
-    as '["alarm"]' for flags and '{"speed": 3}' for bits, or else text. A single flag, or part of
-    bits, is written as status.alarm=on, or by address as holding:14:bit=3=on; the others stay as
-    they are.
+    A value is a number, true, false, on, off, a date or time, now, a JSON list or object (such as
+    '["alarm"]' for flags or '{"speed": 3}' for bit fields), or a string. To change one flag or bit
+    field and preserve the others, use status.alarm=on or holding:14:bit=3=on.
     """
     pairs = assignments(values, addresses=options["schema"] is None)
     target = Target.of(ctx, url, [name for name, _ in pairs], **options)
@@ -68,10 +67,10 @@ def write(
         mappings, wanted = asyncio.run(_write(device, pairs, verify=verify))
     except ModbossError:
         raise
-    except ValueError as error:  # what the raw codec lets through, no register can hold
+    except ValueError as error:  # the raw codec passes on values that don't fit a register
         raise click.UsageError(str(error), ctx) from None
     if device.unit.broadcasts:
-        output.note("Unit 0 is all devices of the line. None of them confirms a write.")
+        output.note("Unit 0 is the broadcast address, so no device confirms the write.")
     if output.json:
         written = [
             {
@@ -92,7 +91,7 @@ def write(
 
 
 def _as_written(mapping: Mapping, value: Any) -> str:
-    """The value as the registers have it, which may be coarser than what was typed."""
+    """Format the value after encoding, which may have rounded it."""
     encoded = mapping.encode(value)
     return shown(mapping.decode(encoded) if mapping.decoder is not None else value)
 
@@ -100,7 +99,7 @@ def _as_written(mapping: Mapping, value: Any) -> str:
 async def _write(
     device: AsyncDevice[Any], pairs: list[tuple[str, str]], *, verify: bool
 ) -> tuple[MappingOf[str, Mapping], dict[str, Any]]:
-    """Write what texts stand for; return the mappings and these values."""
+    """Parse and write the values. Return the mappings and the parsed values."""
     from heliograph.modboss.schemas.typed_values import fitting
     from heliograph.modboss.sunspec.sunspec_device import AsyncSunSpecDevice
 
@@ -109,7 +108,7 @@ async def _write(
         if isinstance(device, AsyncSunSpecDevice):
             schema = await device.writable([name for name, _ in pairs])
         mappings = schema.mappings
-        # A name that there is not is the device's to complain of.
+        # Unknown names are passed through so that `device.write` reports them.
         values = {
             name: fitting(mappings[name], text) if name in mappings else text
             for name, text in pairs
