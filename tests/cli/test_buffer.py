@@ -42,7 +42,7 @@ def left(folder: Path) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("left")
-def test_it_shows_what_a_process_has_left(call: Call) -> None:
+def test_show_lists_data_of_an_exited_process(call: Call) -> None:
     result = call("buffer", "kept", "--journal", "memory")
 
     rows = [line.split("\t") for line in result.stdout.splitlines()]
@@ -52,7 +52,7 @@ def test_it_shows_what_a_process_has_left(call: Call) -> None:
     assert "heliograph buffer send kept" in result.stderr
 
 
-def test_it_shows_what_a_process_keeps_at_present(call: Call, folder: Path) -> None:
+def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
     port = refusing_port()
     bridge, telemetry = begin(folder, port)
     with bridge:
@@ -69,7 +69,7 @@ def test_it_shows_what_a_process_keeps_at_present(call: Call, folder: Path) -> N
             assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
 
 
-def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) -> None:
+def test_send_skips_stores_in_use(call: Call, folder: Path) -> None:
     bridge, telemetry = begin(folder, refusing_port())
     with bridge, http_receiver() as receiver:
         read(telemetry, 1)
@@ -82,7 +82,7 @@ def test_what_a_running_process_keeps_is_left_to_it(call: Call, folder: Path) ->
 
 
 @pytest.mark.medium
-def test_it_says_how_long_draining_takes(
+def test_show_estimates_the_drain_time(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
@@ -101,7 +101,7 @@ def test_it_says_how_long_draining_takes(
 
 
 @pytest.mark.usefixtures("left")
-def test_it_writes_tables(call: Call) -> None:
+def test_export_writes_csv(call: Call) -> None:
     tables: dict[str, list[dict[str, str]]] = {}
     for signal in SIGNALS:
         result = call("buffer", "export", "kept", "--journal", "memory", "--signal", signal)
@@ -123,7 +123,7 @@ def test_it_writes_tables(call: Call) -> None:
 
 
 @pytest.mark.usefixtures("left")
-def test_it_writes_otlp_for_a_collector(call: Call) -> None:
+def test_export_writes_otlp_json(call: Call) -> None:
     result = call("buffer", "export", "kept", "--journal", "memory", "--signal", "traces", "--json")
 
     (line,) = result.stdout.splitlines()
@@ -144,7 +144,7 @@ def test_it_writes_otlp_for_a_collector(call: Call) -> None:
 
 
 @pytest.mark.usefixtures("left")
-def test_it_sends_what_a_process_has_left(call: Call) -> None:
+def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     refused = call(
         "buffer", "send", "kept", f"http://localhost:{refusing_port()}", "--journal", "memory"
     )
@@ -188,7 +188,7 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Reply], call: Call) -> No
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
-def test_it_takes_no_part_in_the_service_of_its_container(
+def test_send_does_not_join_the_service_of_its_container(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "true")
@@ -213,7 +213,7 @@ def test_a_wrong_token_deletes_nothing(call: Call) -> None:
     assert "HTTP status 401" in result.stderr
 
 
-def test_what_is_wrong_is_said(call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_errors_are_reported(call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert "does not exist" in call("buffer", "nowhere").stderr
     (folder / "kept").mkdir()
     result = call("buffer", "send", "kept", "--header", "abc")

@@ -91,7 +91,7 @@ def send(address: str, path: str = "/v1/traces", body: bytes | None = None) -> i
 
 
 @pytest.mark.thorough
-def test_what_arrives_is_shown_and_summed_up() -> None:
+def test_received_data_is_printed_and_summarized() -> None:
     with collecting(*ANYWHERE) as collector:
         http, at_grpc = addresses(collector.said())
         send(http, "/v1/logs")
@@ -119,7 +119,7 @@ def test_what_arrives_is_shown_and_summed_up() -> None:
 
 
 @pytest.mark.thorough
-def test_what_arrives_is_on_a_page_as_well() -> None:
+def test_received_data_also_appears_on_the_page() -> None:
     with collecting(*ANYWHERE, "--web", "127.0.0.1:0") as collector:
         page = collector.said().split()[-1]
         http, _ = addresses(collector.said())
@@ -168,7 +168,7 @@ def many_logs(count: int) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_all_that_was_acknowledged_is_shown_before_it_ends(number: int) -> None:
+def test_acknowledged_data_is_printed_before_exit(number: int) -> None:
     with collecting(*ANYWHERE, "--json") as collector:
         address = json.loads(collector.read())["http"]
         assert [send(address, "/v1/logs", many_logs(10_000)) for _ in range(3)] == [200] * 3
@@ -233,7 +233,7 @@ def test_for_programs_each_thing_is_one_object_on_a_line() -> None:
 
 
 @pytest.mark.medium
-def test_it_ends_by_itself_when_nothing_more_arrives() -> None:
+def test_collect_exits_when_idle() -> None:
     with collecting(*ANYWHERE, "--until-idle", "0.01") as collector:
         send(addresses(collector.said())[0])
         shown, talk = collector.process.communicate(timeout=120)
@@ -243,7 +243,7 @@ def test_it_ends_by_itself_when_nothing_more_arrives() -> None:
     assert talk.startswith("Received 1 span, ")
 
 
-def test_it_ends_after_its_time(call: Call) -> None:
+def test_command_exits_after_its_duration(call: Call) -> None:
     before = signal.getsignal(signal.SIGTERM)
 
     result = call("collect", *ANYWHERE, "--duration", "0.01")
@@ -262,7 +262,7 @@ def test_a_sender_is_asked_to_try_again_when_too_much_waits_to_be_shown() -> Non
         put(Batch())
 
 
-def test_it_warns_where_others_can_reach_it(call: Call) -> None:
+def test_non_loopback_address_prints_a_warning(call: Call) -> None:
     result = call("collect", "--http", "0.0.0.0:0", "--grpc", "off", "--duration", "0.01")
 
     assert "Warning: other machines can reach 0.0.0.0:" in result.stderr

@@ -197,7 +197,7 @@ def test_the_first_trace_is_shown_within_ten_seconds(
 
 @pytest.mark.thorough
 @each_framework
-def test_each_request_has_its_statement_and_its_log_line(
+def test_request_traces_include_sql_statements_and_logs(
     tmp_path: Path, application: str, server: str
 ) -> None:
     arrived, said = collected(tmp_path, application, server=server)

@@ -44,7 +44,7 @@ def heliograph(
     "arguments",
     [["--version"], ["--help"], ["catalog", "--help"], ["completion", "fish"], ["catalog", "nope"]],
 )
-def test_what_needs_no_catalog_imports_none(arguments: list[str]) -> None:
+def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> None:
     code = f"""
         import sys
         from heliograph.cli import main
@@ -70,7 +70,7 @@ def test_rows_in_a_pipe_need_no_rich() -> None:
     assert python("-c", textwrap.dedent(code)).stderr == "False\n"
 
 
-def test_its_version_is_the_distributions() -> None:
+def test_version_matches_the_distribution() -> None:
     result = heliograph("--version")
 
     assert result.stdout == f"heliograph {version('heliograph')}\n"
@@ -143,7 +143,7 @@ def test_another_missing_module_is_our_own_mistake() -> None:
         (["catalog", "check", "uninstalled"], ExitCode.INVALID),
     ],
 )
-def test_how_it_ends(arguments: list[str], code: ExitCode) -> None:
+def test_exit_codes(arguments: list[str], code: ExitCode) -> None:
     assert main(arguments) == code
 
 
@@ -229,9 +229,7 @@ def test_colour_is_for_people(env: dict[str, str], *, coloured: bool, table: boo
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("forced", "shown"), [("", "Käse"), ("1", "K\\xe4se")])
-def test_what_the_terminal_cannot_show_fails_nothing(
-    tmp_path: Path, forced: str, shown: str
-) -> None:
+def test_unencodable_output_does_not_fail(tmp_path: Path, forced: str, shown: str) -> None:
     (tmp_path / "shop.yaml").write_text(
         "{catalog: shop, version: 1.0.0, brief: A, events: {shop.x: {brief: Käse}}}", "utf-8"
     )
@@ -246,7 +244,7 @@ def test_what_the_terminal_cannot_show_fails_nothing(
 MODULE = Path(heliograph_package.__file__).with_name("__main__.py")
 
 
-def test_it_runs_as_a_module(
+def test_cli_runs_as_a_module(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["heliograph", "--version"])

@@ -106,7 +106,7 @@ def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("service")
-def test_what_exceeds_the_limit_is_mentioned(call: Call) -> None:
+def test_results_beyond_the_limit_are_mentioned(call: Call) -> None:
     assert "Showing the newest 1." in call("search", "orders", "--limit", "1").stderr
     assert call("search", "orders", "--limit", "2").stderr == ""
 
@@ -122,7 +122,7 @@ def test_a_service_is_found_by_the_folder_in_which_it_was_started(
     assert "GET /orders/14" in call("search", "--failed", "--folder", "..").output
 
 
-def test_what_collect_shows_on_its_page_is_found_as_long_as_the_page_is_there(
+def test_collect_page_is_searchable_while_it_runs(
     folder: Path, monkeypatch: pytest.MonkeyPatch, call: Call
 ) -> None:
     monkeypatch.setenv("TMPDIR", str(folder))

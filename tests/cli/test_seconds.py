@@ -19,7 +19,7 @@ OPTIONS = [
 
 @pytest.mark.parametrize("value", ["nan", "inf", "-1", "0", "soon"])
 @pytest.mark.parametrize("option", OPTIONS)
-def test_what_is_no_time_is_refused(call: Call, option: str, value: str) -> None:
+def test_invalid_duration_is_rejected(call: Call, option: str, value: str) -> None:
     result = call(*option.split(), value)
 
     assert result.exit_code == ExitCode.USAGE

@@ -255,7 +255,7 @@ else:
 
 
 @pytest.mark.thorough
-def test_what_a_command_leaves_running_is_waited_for(shop: Path) -> None:
+def test_descendants_of_the_command_are_awaited(shop: Path) -> None:
     """The child sends when its parent has ended."""
     (shop / "later.py").write_text(LATER, encoding="utf-8")
 

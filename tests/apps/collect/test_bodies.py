@@ -50,7 +50,7 @@ def test_a_body_that_ends_early_is_known_as_such():
 
 
 @pytest.mark.parametrize("encoding", [None, "identity", " Identity "])
-def test_what_is_not_compressed_stays_as_it_is(encoding: str | None) -> None:
+def test_uncompressed_body_is_unchanged(encoding: str | None) -> None:
     assert inflated(b"abc", encoding) == b"abc"
 
 

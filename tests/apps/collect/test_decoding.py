@@ -158,7 +158,7 @@ def test_json_may_have_keys_and_names_of_its_time() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["protobuf", "json"])
-def test_nothing_is_a_request_too(encoding: Encoding) -> None:
+def test_empty_request_is_valid(encoding: Encoding) -> None:
     assert decode("traces", b"{}" if encoding == "json" else b"", encoding) == Batch()
 
 
@@ -178,7 +178,7 @@ def test_nothing_is_a_request_too(encoding: Encoding) -> None:
         (b'{"a":' * 100_000, "json"),
     ],
 )
-def test_what_is_no_request_is_refused(body: bytes, encoding: Encoding) -> None:
+def test_malformed_request_is_rejected(body: bytes, encoding: Encoding) -> None:
     with pytest.raises(
         MalformedError, match=f"not a valid ExportTraceServiceRequest in {encoding}: "
     ):

@@ -15,7 +15,7 @@ def texts(lines: object) -> list[str]:
     return ["".join(text for text, _ in line).rstrip() for line in lines]
 
 
-def test_what_has_no_room_goes_on_below_and_the_tree_with_it() -> None:
+def test_wrapped_lines_continue_the_tree() -> None:
     attributes = {f"server.key{number}": "value" for number in range(4)}
     trace = Trace(
         TRACE,

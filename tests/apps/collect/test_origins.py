@@ -38,7 +38,7 @@ def test_pages_of_this_machine_may(origin: str) -> None:
         "",
     ],
 )
-def test_all_others_may_not(origin: str) -> None:
+def test_other_origins_are_denied(origin: str) -> None:
     assert not Origins().allow(origin)
     assert Origins().headers({b"origin": origin}) == {}
     assert Origins(["*"]).allow(origin)
@@ -52,7 +52,7 @@ def test_a_site_that_is_named_may() -> None:
 
 
 @pytest.mark.parametrize("given", ["shop.example", "https://", "https://shop.example/orders", ""])
-def test_what_is_no_origin_is_refused(given: str) -> None:
+def test_invalid_origin_is_rejected(given: str) -> None:
     with pytest.raises(ValueError, match="expected scheme and host, such as"):
         Origins([given])
 

@@ -108,7 +108,7 @@ def test_a_failed_request_shows_its_exception_and_its_status_before_its_connecti
     )
 
 
-def test_one_span_of_nobody() -> None:
+def test_single_span_without_a_service() -> None:
     trace = Trace(TRACE, (span("a", source=NOBODY, end=0, kind="unspecified"),))
 
     assert [text(line) for line in trace_lines(trace)] == [
@@ -308,7 +308,7 @@ def test_more_series_than_are_held_are_shown_early() -> None:
     assert len(viewer.rest()) == 1
 
 
-def test_what_is_left_is_shown_at_the_end() -> None:
+def test_pending_data_is_shown_at_the_end() -> None:
     viewer = Viewer(MOMENTS)
     viewer.add(Batch(spans=(span("child", "root"),)), 0)
 

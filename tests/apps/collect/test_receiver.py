@@ -77,7 +77,7 @@ def post(
 
 
 @pytest.mark.parametrize("kind", ["application/x-protobuf", "application/json; charset=utf-8"])
-def test_one_connection_takes_all_signals(
+def test_single_connection_carries_all_signals(
     connection: http.client.HTTPConnection, taker: Taker, kind: str
 ) -> None:
     requests = {
@@ -193,9 +193,7 @@ def test_whoever_is_busy_asks_to_try_again(
         b"POST /v1/traces HTTP/1.1\r\n" + b"A: b\r\n" * 200 + b"\r\n",
     ],
 )
-def test_what_is_no_http_is_answered_in_plain_text_and_closed(
-    receiver: Receiver, octets: bytes
-) -> None:
+def test_non_http_input_gets_a_plain_text_error(receiver: Receiver, octets: bytes) -> None:
     assert receiver.http is not None
     with socket.create_connection((receiver.http.host, receiver.http.port), 20) as sock:
         sock.sendall(octets)
@@ -230,7 +228,7 @@ def test_a_sender_whose_request_is_cut_off_has_lost_nothing(receiver: Receiver) 
     assert not refusal.lost
 
 
-def test_there_are_only_so_many_connections(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("heliograph.apps.collect.http_server._MAX_CONNECTIONS", 1)
     taking, taken = threading.Event(), threading.Event()
 
@@ -413,7 +411,7 @@ def test_an_address_is_a_host_and_a_port(
 
 
 @pytest.mark.parametrize("text", ["a:b", "a:65536", "a:-1", "::1", "::1:80", "a:٣", "a:", "a,b:1"])
-def test_what_is_no_address_is_refused(text: str) -> None:
+def test_invalid_address_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid address "):
         Address.parse(text, 4318)
 
@@ -460,7 +458,7 @@ def test_grpc_without_grpcio_is_refused_with_the_fix(taker: Taker) -> None:
         assert "heliograph[otel-grpc]" in receiver.intake.refusals[0].reason
 
 
-def test_what_a_sender_left_behind_is_taken(receiver: Receiver, taker: Taker) -> None:
+def test_data_of_a_disconnected_sender_is_processed(receiver: Receiver, taker: Taker) -> None:
     """It has closed its connection without waiting for the answer."""
     assert receiver.http is not None
     head = f"POST /v1/traces HTTP/1.1\r\nHost: a\r\nContent-Length: {len(BODY)}\r\n"

@@ -30,7 +30,7 @@ def test_a_trace_with_its_first_span_is_shown_after_a_quiet_moment() -> None:
     assert traces.due(100) == []
 
 
-def test_what_comes_late_shows_the_trace_again() -> None:
+def test_late_span_shows_the_trace_again() -> None:
     traces = Traces(MOMENTS)
     traces.add(span("root"), 0)
     traces.due(1)
@@ -68,7 +68,7 @@ def test_a_span_that_is_sent_twice_is_there_once() -> None:
     assert [each.name for each in traces.due(1)[0].spans] == ["again"]
 
 
-def test_what_is_held_is_bounded_and_nothing_is_lost() -> None:
+def test_capacity_is_bounded_without_losing_spans() -> None:
     traces = Traces(MOMENTS, capacity=3)
     for number in range(3):
         traces.add(span("root", trace_id=f"trace-{number}"), 0)
@@ -132,7 +132,7 @@ def test_impossible_parents_are_shown_all_the_same(spans: list[Span], expected: 
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.none() | st.integers(0, 9)), max_size=20))
-def test_each_span_is_there_once_whatever_parents_they_claim(
+def test_spans_appear_once_regardless_of_parent_ids(
     pairs: list[tuple[int, int | None]],
 ) -> None:
     spans = [span(str(own), None if parent is None else str(parent)) for own, parent in pairs]

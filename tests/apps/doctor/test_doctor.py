@@ -100,7 +100,7 @@ class TestDevices:
         assert "hunter2" not in str(found)
 
     @pytest.mark.medium
-    def test_one_that_answers(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
+    def test_responding_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
 
         found = look(devices=device(url))["device"]
@@ -110,7 +110,7 @@ class TestDevices:
         assert len(virtual.requests) == 1
 
     @pytest.mark.medium
-    def test_one_whose_device_file_is_wrong(self, look: Look) -> None:
+    def test_device_with_a_wrong_device_file(self, look: Look) -> None:
         meter = profile("eastron/sdm120").schema
         values = {"active_power": 1200, "voltage": 230, "current": 6, "frequency": 500}
         with VirtualServer(VirtualDevice(meter, values)) as server:
@@ -121,7 +121,7 @@ class TestDevices:
         assert "device file" in found.mend
 
     @pytest.mark.medium
-    def test_one_that_is_silent(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
+    def test_unresponsive_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
 
         with virtual.inject(Silence()):
@@ -145,7 +145,7 @@ class TestDevices:
         assert {request.function for request in boiler[0].requests} == {1}
 
     @pytest.mark.medium
-    def test_one_that_is_not_there(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
+    def test_unreachable_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         found = look(devices=device(f"tcp://127.0.0.1:{free_port()}"))["device"]
 
         assert found.status == "failed"
@@ -153,7 +153,7 @@ class TestDevices:
         assert found.mend
 
     @pytest.mark.medium
-    def test_one_that_only_takes(self, look: Look, tmp_path: Path) -> None:
+    def test_write_only_device(self, look: Look, tmp_path: Path) -> None:
         (tmp_path / "boiler.yaml").write_text("coils: {reset: {address: 7, mode: w}}")
 
         found = look(devices=device("tcp://127.0.0.1:1"))["device"]
@@ -161,7 +161,7 @@ class TestDevices:
         assert (found.status, found.text) == ("ok", "has no value that can be read")
 
     @pytest.mark.thorough
-    def test_those_of_a_running_gateway_are_left_to_it(self, tmp_path: Path) -> None:
+    def test_devices_of_a_running_gateway_are_not_read(self, tmp_path: Path) -> None:
         with Fleet(tmp_path, devices=1) as fleet:
             once = {"schema": "boiler.yaml", "groups": {"default": {"every": 3600}}, "attempts": 1}
             away = f"tcp://127.0.0.1:{free_port()}?timeout=0.2"
@@ -199,7 +199,7 @@ class TestDevices:
 
 class TestCollector:
     @pytest.mark.medium
-    def test_one_that_takes_everything(self, look: Look) -> None:
+    def test_collector_that_accepts_all_signals(self, look: Look) -> None:
         arrived: list[Batch] = []
         with Receiver(arrived.append) as receiver:
             found = look(otlp={"endpoint": f"http://{receiver.http}"})["collector"]
@@ -224,7 +224,9 @@ class TestCollector:
             (200, "logs: the response is a web page", "correct otlp.endpoint"),
         ],
     )
-    def test_one_that_takes_nothing(self, look: Look, status: int, text: str, mend: str) -> None:
+    def test_collector_that_rejects_all_signals(
+        self, look: Look, status: int, text: str, mend: str
+    ) -> None:
         class Refusing(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 self.rfile.read(int(self.headers["Content-Length"]))
@@ -248,7 +250,7 @@ class TestCollector:
         assert found.mend.startswith(mend)
 
     @pytest.mark.medium
-    def test_nothing_to_export_is_no_fault(self, look: Look) -> None:
+    def test_disabled_export_is_not_an_error(self, look: Look) -> None:
         assert look()["collector"].status == "absent"
 
 
@@ -371,7 +373,7 @@ class TestStore:
         assert not (tmp_path / "gateway.kept").exists(), "it would belong to who looks"
 
     @pytest.mark.medium
-    def test_one_that_is_a_file(self, look: Look, tmp_path: Path) -> None:
+    def test_buffer_path_that_is_a_file(self, look: Look, tmp_path: Path) -> None:
         (tmp_path / "taken").write_text("x")
 
         found = look(otlp=self.OTLP, keep={"folder": "taken"})["store"]
@@ -396,7 +398,7 @@ class TestStore:
         assert "store" not in look(), "nothing is exported"
 
     @pytest.mark.medium
-    def test_what_has_waited_for_long(self, look: Look, tmp_path: Path) -> None:
+    def test_old_backlog(self, look: Look, tmp_path: Path) -> None:
         store = Store(Keep(tmp_path / "gateway.kept"))
         store.put("metrics", b"request", 5000, time.time_ns() - 3600 * 10**9)
         store.close()
@@ -407,7 +409,7 @@ class TestStore:
         assert found.text.startswith("5,000 items of metrics are buffered, the oldest si")
 
     @pytest.mark.medium
-    def test_what_a_running_gateway_says(self, look: Look, tmp_path: Path) -> None:
+    def test_status_of_a_running_gateway(self, look: Look, tmp_path: Path) -> None:
         state = {
             "devices": {},
             "troubles": [
@@ -463,7 +465,7 @@ class TestCommand:
         assert "opentelemetry-instrumentation-celery" in celery["mend"]
 
     @pytest.mark.medium
-    def test_what_fails_is_told_with_its_mend(
+    def test_failure_is_printed_with_its_fix(
         self, call: Call, call_json: Callable[..., Any], folder: Path
     ) -> None:
         (folder / "gateway.yaml").write_text("devices: {}\nhelth: '127.0.0.1:8080'\n")

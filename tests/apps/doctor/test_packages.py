@@ -31,7 +31,7 @@ def test_packages_whose_versions_do_not_fit_are_found(monkeypatch: pytest.Monkey
     assert 'pip install "heliograph[otel]"' in failed.mend
 
 
-def test_all_extras_are_looked_at() -> None:
+def test_extras_are_all_checked() -> None:
     found = {each.subject: each for each in extras()}
 
     provided = set(metadata("heliograph").get_all("Provides-Extra") or ())

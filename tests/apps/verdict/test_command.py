@@ -38,7 +38,7 @@ def test_only_the_receiver_gets_the_data() -> None:
     }
 
 
-def test_all_addresses_of_a_machine_are_reached_at_loopback() -> None:
+def test_wildcard_address_is_reached_via_loopback() -> None:
     made = environment({}, Address("::", 4000), grpc=True)
 
     assert made["OTEL_EXPORTER_OTLP_ENDPOINT"] == "http://[::1]:4000"

@@ -47,7 +47,7 @@ def found(*batches: Batch, **options: Any) -> list[VerdictFinding]:
         span("GET /", {"http.route": "/"}, origin=source(scope="@opentelemetry/instrumentation-x")),
     ],
 )
-def test_what_is_right_is_no_finding(batch: Batch) -> None:
+def test_valid_telemetry_has_no_findings(batch: Batch) -> None:
     assert found(batch) == []
 
 
@@ -162,7 +162,7 @@ def test_what_is_right_is_no_finding(batch: Batch) -> None:
         (span("shop.checkout", ORDER, kind="client"), "span_kind", "shop.checkout", "", "server"),
     ],
 )
-def test_each_difference_is_one_finding(
+def test_violations_produce_one_finding_each(
     batch: Batch, rule: str, name: str, detail: str, words: str
 ) -> None:
     (finding,) = found(batch, batch)
@@ -184,7 +184,7 @@ def test_series_are_counted_not_how_often_they_are_sent() -> None:
     ]
 
 
-def test_one_program_is_not_blamed_for_the_series_of_another() -> None:
+def test_series_are_counted_per_process() -> None:
     many = [counter("shop.orders", {"a": n}, origin=source("crawler")) for n in range(9)]
     few = counter("shop.orders", {}, origin=source("web"))
 

@@ -15,7 +15,7 @@ from heliograph.catalog import load_text
 from tests.apps.verdict.telemetry import ORDER, SHOP, span
 
 
-def test_what_is_written_is_known_and_comments_are_not(tmp_path: Path) -> None:
+def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
     judge = Judge(of_documents([load_text(SHOP, "shop.yaml")]))
     judge.add(span("a name\nof two lines"))
     judge.add(span("shop.checkout", ORDER | {"shop.coupon": "X"}))

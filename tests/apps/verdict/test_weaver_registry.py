@@ -99,7 +99,7 @@ def rules(judge: Judge) -> list[tuple[str, str]]:
     return [(each.rule, each.detail) for each in judge.findings.all()]
 
 
-def test_what_heliograph_writes_says_the_same_as_its_catalog(tmp_path: Path) -> None:
+def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
     document = load_text(SHOP, "shop.yaml")
     for name, text in weaver.render(document).items():
         (tmp_path / name).write_text(text, encoding="utf-8")

@@ -117,7 +117,7 @@ def test_two_nodes_join_talk_and_leave() -> None:
 
 
 @pytest.mark.thorough
-def test_what_nobody_takes_is_told_as_dropped() -> None:
+def test_message_without_an_inbox_is_reported_as_dropped() -> None:
     with node("py1") as one, node("py2", "--join", f"py1@127.0.0.1={one.address}") as two:
         two.until("change", change="up", node="py1@127.0.0.1")
         two.say("send py1@127.0.0.1 printer lost")
@@ -200,7 +200,7 @@ def test_a_node_finds_another_and_says_what_is_no_source() -> None:
 
 
 @pytest.mark.medium
-def test_what_it_prints_for_reading() -> None:
+def test_human_readable_output() -> None:
     with command("--name", "py1@127.0.0.1") as process:
         assert process.stderr is not None
         assert process.stdout is not None
@@ -250,7 +250,7 @@ def test_an_address_in_use_ends_the_command() -> None:
         ([], "--name"),
     ],
 )
-def test_what_is_wrong_is_said_at_once(call: Call, arguments: list[str], match: str) -> None:
+def test_invalid_options_fail_immediately(call: Call, arguments: list[str], match: str) -> None:
     result = call("cluster", "node", *arguments)
 
     assert result.exit_code == 2

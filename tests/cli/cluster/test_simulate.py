@@ -61,7 +61,7 @@ def test_a_table_is_shown_on_a_terminal(
     assert "failed_percent" in result.stdout
 
 
-def test_how_far_it_is_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     class Terminal:
         def isatty(self) -> bool:
             return True
@@ -94,7 +94,7 @@ def test_how_far_it_is_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -
     ],
     ids=["missing", "nodes", "change", "seed", "nothing"],
 )
-def test_what_is_wrong_is_said_in_one_line(
+def test_errors_are_reported_in_one_line(
     call: Call, scenario: Path, arguments: tuple[str, ...], code: int, said: str
 ) -> None:
     result = call("cluster", "simulate", *arguments)

@@ -33,7 +33,7 @@ def test_profiles_are_listed_and_shown(call: Call, call_json: Callable[..., Any]
     assert document["profiles"][0]["connection"] == {"unit": 1}
 
 
-def test_each_profile_can_be_shown(call: Call) -> None:
+def test_profiles_can_all_be_shown(call: Call) -> None:
     for each in profiles():
         shown = call("modbus", "profiles", each.name)
         assert shown.exit_code == 0, each.name

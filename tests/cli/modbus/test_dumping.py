@@ -53,9 +53,7 @@ def test_json_has_the_snapshot_in_it(call_json: Callable[..., Any], url: str) ->
     assert Snapshot.loads(json.dumps(document["snapshot"])).objects == {"coil": {1: 0}}
 
 
-def test_what_fails_for_a_moment_is_asked_again(
-    call: Call, url: str, device: VirtualDevice
-) -> None:
+def test_transient_errors_are_retried(call: Call, url: str, device: VirtualDevice) -> None:
     device.inject(Refuse(6), times=2)
 
     assert call("modbus", "dump", url, "coil:1").exit_code == ExitCode.OK
@@ -101,7 +99,7 @@ def test_dumps_are_compared(call: Call, call_json: Callable[..., Any]) -> None:
     assert (same.stdout, same.exit_code) == ("", ExitCode.OK)
 
 
-def test_what_is_no_dump_is_said_to_be_none(call: Call, folder: Path) -> None:
+def test_invalid_dump_is_reported(call: Call, folder: Path) -> None:
     (folder / "bad.json").write_text("{}")
 
     bad = call("modbus", "diff", "bad.json", "bad.json")

@@ -47,6 +47,6 @@ def test_an_example_works_as_it_stands(example: str, call: Call, folder: Path) -
     assert result.stdout or (folder / "boiler.json").exists()
 
 
-def test_there_are_examples_of_all_that_talk_to_a_device() -> None:
+def test_device_commands_have_examples() -> None:
     commands = {"read", "write", "watch", "scan", "dump", "import", "identify"}
     assert {each.split()[1] for each in EXAMPLES} == commands

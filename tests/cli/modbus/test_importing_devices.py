@@ -115,7 +115,7 @@ meters:
     ("name", "text"),
     [("telegraf.conf", TELEGRAF), ("modbus.json", THINGSBOARD), ("evcc.yaml", EVCC)],
 )
-def test_each_program_is_known_by_its_configuration(tmp_path, name, text):
+def test_source_tool_is_detected_from_its_configuration(tmp_path, name, text):
     (tmp_path / name).write_text(text)
     plant = tmp_path / "plant"
     assert main(["modbus", "import", str(tmp_path / name), "-o", str(plant)]) == 0

@@ -36,7 +36,7 @@ heating\tfalse\t\tcoil:1
 """
 
 
-def test_all_that_a_schema_reads_is_read(call: Call, url: str) -> None:
+def test_read_defaults_to_all_readable_values(call: Call, url: str) -> None:
     result = call("modbus", "read", url, "--schema", "boiler:Boiler")
 
     assert (result.stdout, result.stderr, result.exit_code) == (ALL, "", ExitCode.OK)
@@ -108,9 +108,7 @@ def test_on_a_terminal_it_is_a_table(call: Call, url: str, monkeypatch: pytest.M
     assert "where" in lines[0]
 
 
-def test_what_is_refused_is_left_out_on_demand(
-    call: Call, call_json: Callable[..., Any], url: str
-) -> None:
+def test_partial_omits_rejected_values(call: Call, call_json: Callable[..., Any], url: str) -> None:
     whole = call("modbus", "read", url, "holding:10", "input:9")
     partial = call("modbus", "read", url, "holding:10", "input:9", "--partial")
     document = call_json("modbus", "read", url, "holding:10", "input:9", "--partial", code=1)
@@ -243,7 +241,7 @@ def test_values_are_written_and_verified(
     assert device.written[-1][0] == "command"
 
 
-def test_what_is_coarser_than_what_was_typed_is_shown(call: Call, url: str) -> None:
+def test_write_shows_the_rounded_value(call: Call, url: str) -> None:
     result = call("modbus", "write", url, "holding:10:float32=0.1")
 
     assert result.exit_code == ExitCode.FINDINGS, "there is no register 11"
@@ -331,7 +329,7 @@ def test_a_device_that_fails_ends_it_by_how(call: Call, url: str, device: Virtua
     ]
 
 
-def test_where_nobody_listens_nothing_is_read(call: Call) -> None:
+def test_read_fails_if_nothing_is_listening(call: Call) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
     result = call("modbus", "read", f"tcp://127.0.0.1:{port}", "holding:1", "--attempts", "1")

@@ -137,7 +137,7 @@ def test_certificates_are_asked_for_over_tls(folder: Path) -> None:
         served.end()
 
 
-def test_it_ends_after_its_time(call: Call) -> None:
+def test_command_exits_after_its_duration(call: Call) -> None:
     result = call("modbus", "serve", "-s", "boiler:Boiler", "--port", "0", "--duration", "0.01")
 
     assert result.stderr.endswith("0 requests, 0 writes among them.\n")

@@ -27,7 +27,7 @@ PAUSES = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
     ],
     ids=lambda arguments: arguments[0],
 )
-def test_all_commands_take_pauses(arguments: list[str], call: Call, url: str) -> None:
+def test_commands_accept_delay_options(arguments: list[str], call: Call, url: str) -> None:
     with capture("modboss.link.connected") as events:
         result = call("modbus", *[url if each == "URL" else each for each in arguments], *PAUSES)
 
@@ -35,7 +35,7 @@ def test_all_commands_take_pauses(arguments: list[str], call: Call, url: str) ->
     assert len(events) == 2, "each request has a connection of its own"
 
 
-def test_one_value_is_written_as_several(call: Call, url: str, device: VirtualDevice) -> None:
+def test_single_value_can_use_write_multiple(call: Call, url: str, device: VirtualDevice) -> None:
     call("modbus", "write", url, "holding:10=1", "coil:1=on", "--no-single-writes")
     call("modbus", "write", url, "holding:10=1", "coil:1=on")
 
@@ -54,7 +54,7 @@ def test_the_rest_is_written_if_the_device_refuses_some(
     assert device.raw("holding_register", 30) == [7]
 
 
-def test_all_units_of_a_line_can_be_written_and_not_read(call: Call) -> None:
+def test_broadcast_address_is_write_only(call: Call) -> None:
     with Line() as line:
         options = ("--unit", "0", "holding:1=5")
         written = call("modbus", "write", f"rtu://{line.client}", *options)

@@ -86,7 +86,7 @@ def test_a_codec_of_ones_own_may_raise_what_python_does() -> None:
 
 
 @pytest.mark.parametrize("name", codecs.NAMES)
-def test_what_is_shown_of_a_value_can_be_written(name: str) -> None:
+def test_formatted_values_can_be_written_back(name: str) -> None:
     mapping, value = sample(name)
     written = fitting(mapping, shown(value).strip('"'))  # a shell takes the quotes off, too
 
@@ -117,7 +117,7 @@ def test_scripts_of_time_are_written_as_calls() -> None:
 
 
 @pytest.mark.parametrize("text", ["sin(1)", "steps", "steps(1", "21", "ramp"])
-def test_what_is_no_call_of_a_script_is_none(text: str) -> None:
+def test_non_script_text_is_not_parsed_as_a_script(text: str) -> None:
     assert parse_script(text) is None
 
 
@@ -164,7 +164,7 @@ def test_every_fault_has_a_word(text: str, fault: Fault) -> None:
     assert parse_fault(text) == ((fault,), {})
 
 
-def test_when_a_fault_happens_is_written_behind_it() -> None:
+def test_fault_clauses_select_requests() -> None:
     assert parse_fault("delay=0.5+refuse=6 for a,b on writes at 3-5,9 times 2") == (
         (Delay(0.5), Refuse(6)),
         {"names": ["a", "b"], "only": "write", "calls": {3, 4, 5, 9}, "times": 2},

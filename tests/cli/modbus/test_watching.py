@@ -62,7 +62,7 @@ def test_in_json_each_is_a_document(call: Call, url: str, device: VirtualDevice)
     assert result.stderr == ""
 
 
-def test_what_has_no_meaning_is_missing_while_the_others_go_on(
+def test_undecodable_value_is_missing_while_others_update(
     call: Call, url: str, device: VirtualDevice, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (folder / "odd.yaml").write_text(
@@ -88,16 +88,14 @@ def test_what_has_no_meaning_is_missing_while_the_others_go_on(
     assert "missing" in call(*watch[:-1], "1").stdout
 
 
-def test_it_ends_after_so_many_readings_though_nothing_changes(
-    call: Call, url: str, device: VirtualDevice
-) -> None:
+def test_updates_limit_applies_without_changes(call: Call, url: str, device: VirtualDevice) -> None:
     result = call("modbus", "watch", url, "coil:1", *WATCH, "--updates", "4")
 
     assert (result.exit_code, len(device.requests)) == (ExitCode.OK, 4)
     assert result.stderr.endswith("4 readings, 1 change, 0 failures.\n")
 
 
-def test_it_ends_after_so_many_readings_though_the_device_is_away(call: Call, url: str) -> None:
+def test_updates_limit_applies_to_an_unreachable_device(call: Call, url: str) -> None:
     away = f"tcp://127.0.0.1:{free_port()}"
     result = call("modbus", "watch", away, "coil:1", *WATCH, "--updates", "3")
     *_, summary, failure = call(
@@ -111,7 +109,7 @@ def test_it_ends_after_so_many_readings_though_the_device_is_away(call: Call, ur
     assert (json.loads(failure)["kind"], json.loads(failure)["exit_code"]) == ("error", 4)
 
 
-def test_it_ends_after_its_time(call: Call, url: str) -> None:
+def test_command_exits_after_its_duration(call: Call, url: str) -> None:
     result = call("modbus", "watch", url, "coil:1", "--duration", "0.3")
 
     assert result.stdout.endswith("\tcoil:1\tfalse\n")
