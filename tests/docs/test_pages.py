@@ -36,10 +36,6 @@ RUN_ELSEWHERE = {
     "docs/opentelemetry/migration.md",
     "docs/opentelemetry/multiprocess.md",
     "docs/explanation/overlays.md",
-    "docs/how-to/live-page.md",
-    "docs/how-to/observe-a-beam-service.md",
-    "docs/how-to/run-a-gateway.md",
-    "docs/how-to/share-a-device.md",
 }
 PAGES = sorted(
     {

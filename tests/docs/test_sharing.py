@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The page about sharing a device: its gateway runs beside the commands of the reader."""
+"""Run the Modbus proxy page, with its simulator and gateway in the background."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Site(Reader):
 
 @pytest.mark.thorough
 def test_the_page_about_sharing_a_device_does_what_it_says(tmp_path):
-    text = (ROOT / "docs/how-to/share-a-device.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/applications/modbus-proxy.md").read_text(encoding="utf-8")
     with Site(tmp_path) as site:
         for language, block in BLOCK.findall(text):
             if language == "console":

@@ -13,7 +13,7 @@ import pytest
 
 from tests.web.page.services import Service
 
-GUIDE = Path(__file__).parents[3] / "docs" / "how-to" / "live-page.md"
+GUIDE = Path(__file__).parents[3] / "docs" / "applications" / "live-page.md"
 CONFIGURE = """
 from heliograph import otel
 otel.configure("none", service_name="shop", everything=True)

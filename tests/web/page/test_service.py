@@ -174,7 +174,7 @@ def test_an_address_may_have_a_user_and_a_password(service: Service, chromium: B
 @pytest.mark.slow
 def test_the_program_of_the_guide(tmp_path: Path, chromium: Browser, monkeypatch) -> None:
     monkeypatch.setenv("HELIOGRAPH_PAGE_TOKEN", "the-token-of-the-guide")
-    guide = Path(__file__).parents[3] / "docs" / "how-to" / "live-page.md"
+    guide = Path(__file__).parents[3] / "docs" / "applications" / "live-page.md"
     _, _, program = guide.read_text("utf-8").partition("```python\n# shop.py\n")
     (tmp_path / "shop.py").write_text(program.partition("```")[0], "utf-8")
     command = ["uvicorn", "shop:app", "--workers", "2", "--port", "0"]
