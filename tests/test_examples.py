@@ -291,7 +291,7 @@ def results(url: str) -> list[Any]:
 def test_the_gateway_of_a_fleet_finds_no_fault_in_its_file() -> None:
     checked = run("-m", "heliograph", "gateway", "gateway/gateway.yaml", "--check")
 
-    assert checked.endswith("2 devices with 6 mappings; no faults\n")
+    assert checked.endswith("2 devices with 6 mappings; no errors\n")
 
 
 @pytest.mark.slow

@@ -182,7 +182,7 @@ def test_the_container_has_what_a_gateway_with_a_broker_needs(wheel: Path, tmp_p
     check = "import heliograph.apps.gateway.mqtt.publisher, heliograph.cli as cli; cli.main()"
     command = (python, "-I", "-c", check, "gateway", file, "--check")
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, "no faults" in done.stderr) == (0, True), done.stderr
+    assert (done.returncode, "no errors" in done.stderr) == (0, True), done.stderr
 
 
 def test_the_unit_may_serve_the_port_that_wallboxes_look_at() -> None:

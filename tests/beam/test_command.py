@@ -92,7 +92,7 @@ def test_watch_shows_events_as_they_happen(start, shop) -> None:
         "beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "--catalog", "phoenix",
         "phoenix.router_dispatch.*", "shop.**", "shop.cart.emptied",
     )  # fmt: skip
-    watching.until("events of shop@127.0.0.1 are observed")
+    watching.until("events of shop@127.0.0.1")
 
     shop.do(
         'web:request(<<"7">>), telemetry:execute([shop, cart, emptied], #{items => 2}, #{who => 1})'
@@ -119,7 +119,7 @@ def test_watch_shows_nothing_but_what_its_patterns_select(start, shop) -> None:
     watching = start(
         "beam", "watch", shop.name, "--cookie-file", str(shop.cookie_file), "shop.cart.emptied"
     )
-    watching.until("1 events of shop@127.0.0.1 are observed")
+    watching.until("Observing 1 events of shop@127.0.0.1")
 
     shop.do("telemetry:execute([shop, cart, emptied], #{items => 2}, #{})")
 
@@ -149,7 +149,7 @@ def test_watch_finds_events_that_nothing_declares_or_handles(start, shop) -> Non
 def test_watch_shows_events_that_begin_later(start, shop, patterns: list[str]) -> None:
     cookie = "--cookie-file", str(shop.cookie_file), "--catalog", "finch"
     watching = start("beam", "watch", shop.name, *cookie, *patterns)
-    watching.until("events of shop@127.0.0.1 are observed")  # none of them is the shop's
+    watching.until("events of shop@127.0.0.1")  # none of them is the shop's
 
     shop.do("""
         register(customer, spawn(fun Run() ->
@@ -446,7 +446,7 @@ def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: P
     assert {*catalog.spans} == {"till.checkout", "till.drawer"}
     assert "till.closed" in catalog.events
     first, *says = path.read_text().partition("# Drafted")[0].splitlines()
-    assert "put into the export's file" in first
+    assert "Add this to the `beam export` file" in first
     names = "\n".join(line.removeprefix("# ") for line in says)
     file = tmp_path / "nodes.yaml"
     file.write_text(f"nodes:\n {shop.name}:\n  catalogs: [{path}]\n{names}")
@@ -490,10 +490,10 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
 @pytest.mark.parametrize(
     ("arguments", "code", "said"),
     [
-        (["watch", "shop"], 2, "'shop' is no node's name; write NAME@HOST"),
-        (["export"], 2, "name nodes, or a file with --file"),
-        (["export", "a@127.0.0.1", "--file", "x"], 2, "name nodes, or a file with --file"),
-        (["export", "--file", "none.yaml"], 4, "there is no such file: none.yaml"),
+        (["watch", "shop"], 2, "invalid node name 'shop': expected NAME@HOST"),
+        (["export"], 2, "specify either nodes or --file"),
+        (["export", "a@127.0.0.1", "--file", "x"], 2, "specify either nodes or --file"),
+        (["export", "--file", "none.yaml"], 4, "no such file: none.yaml"),
         (["events", "a@127.0.0.1", "--tls-key", "x"], 2, "needs --tls-authority"),
         (["export", "a@127.0.0.1", "--endpoint", "nowhere"], 3, "'nowhere'"),
         (["watch", "a@127.0.0.1", "--cookie-file", "none"], 3, "cannot read the cookie file none"),
@@ -539,7 +539,7 @@ def test_a_file_is_checked_without_its_nodes(
     result = CliRunner().invoke(root, ["beam", "export", "--check", "--file", str(path)])
 
     assert result.exit_code == (0 if said is None else 3)
-    assert (said or "no faults") in result.stderr
+    assert (said or "no errors") in result.stderr
 
 
 def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -> None:

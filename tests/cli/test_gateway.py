@@ -36,7 +36,7 @@ def test_a_file_without_faults_is_told_so(
     result = call("gateway", "gateway.yaml", "--check")
 
     assert result.exit_code == ExitCode.OK
-    assert result.stderr == "gateway.yaml: 1 device with 2 mappings; no faults\n"
+    assert result.stderr == "gateway.yaml: 1 device with 2 mappings; no errors\n"
     document = call_json("gateway", "gateway.yaml", "--check")
     assert (document["devices"], document["mappings"]) == (["boiler-1"], 2)
 
@@ -67,4 +67,4 @@ def test_a_file_has_to_be_named_and_to_be_there(call: Call) -> None:
     assert call("gateway").exit_code == ExitCode.USAGE
     missing = call("gateway", "nowhere.yaml")
     assert missing.exit_code == ExitCode.UNREACHABLE
-    assert missing.stderr == "heliograph: there is no such file: nowhere.yaml\n"
+    assert missing.stderr == "heliograph: no such file: nowhere.yaml\n"

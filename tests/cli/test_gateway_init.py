@@ -70,7 +70,7 @@ def test_a_file_that_is_there_stays(call: Call, folder: Path, arguments: list[st
     result = call("gateway", "init", "127.0.0.1:9", *arguments)
 
     assert result.exit_code == ExitCode.USAGE
-    fix = "is there already; add devices to it by --add, or name another file by --file"
+    fix = "already exists; use --add to add devices to it, or --file to choose another name"
     assert fix in result.stderr
 
 
@@ -81,7 +81,7 @@ def test_a_broker_that_the_gateway_would_refuse_is_refused(
     result = call("gateway", "init", "127.0.0.1:9", "--mqtt", broker)
 
     assert result.exit_code == ExitCode.USAGE
-    assert "it must be like mqtt://127.0.0.1:1883" in result.stderr
+    assert "expected a URL like mqtt://127.0.0.1:1883" in result.stderr
     assert "secret" not in result.stderr
     assert not Path("gateway.yaml").exists()
 

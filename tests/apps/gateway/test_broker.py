@@ -338,7 +338,7 @@ def look(folder: Path, server: VirtualServer, **section: Any) -> tuple[str, str]
 @pytest.mark.parametrize(
     ("allowed", "status", "text"),
     [
-        ("true", "ok", "lets the gateway in"),
+        ("true", "ok", "accepted the connection"),
         ("false", "failed", "rejected the connection: Not authorized"),
     ],
 )
@@ -365,7 +365,7 @@ def test_the_doctor_asks_the_broker(
             "failed",
             "does not belong to an administrator",
         ),
-        ({"success": True, "result": {"is_admin": True}}, "ok", "takes the token"),
+        ({"success": True, "result": {"is_admin": True}}, "ok", "accepted the token"),
         (None, "failed", "Connect call failed"),
     ],
 )
@@ -381,8 +381,8 @@ def test_the_doctor_tries_the_token_for_home_assistant(
         async with serve(home, "127.0.0.1", 0) as server:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
             if answer is not None:
-                return await gateway_checks._home_assistant(url, "a token", 20)
-        return await gateway_checks._home_assistant(url, "a token", 20)
+                return await gateway_checks._check_home_assistant(url, "a token", 20)
+        return await gateway_checks._check_home_assistant(url, "a token", 20)
 
     found = asyncio.run(main())
 
