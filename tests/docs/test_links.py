@@ -22,8 +22,8 @@ PAGES = sorted(
 BLOCK = re.compile(r"(?ms)^(`{3,}).*?^\1$")
 CODE = re.compile(r"`[^`\n]+`")
 LINK = re.compile(r"(!?)\[((?:[^\[\]]|\[[^\]]*\])*)\]\(([^)\s]*)\)")
-# Sphinx writes the Python interface from the source, and these two kinds of blocks say so.
-DIRECTIVE = re.compile(r"(?m)^(?:`{3,}|:{3,})\{(?!eval-rst)\w")
+# Sphinx directives don't render on a code host.
+DIRECTIVE = re.compile(r"(?m)^(?:`{3,}|:{3,})\{\w")
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -47,7 +47,7 @@ def test_broken_links_are_found(tmp_path):
     ]
 
 
-def test_every_page_is_in_the_index_of_its_folder():
+def test_every_page_is_in_an_index():
     missing = [
         str(page.relative_to(ROOT))
         for page in PAGES
@@ -56,7 +56,7 @@ def test_every_page_is_in_the_index_of_its_folder():
         and page not in listed(index_of(page))
     ]
 
-    assert missing == [], "link them in the index.md of their folder"
+    assert missing == [], "link them in docs/index.md"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -87,8 +87,9 @@ def prose(page):
 
 
 def index_of(page):
-    folder = page.parent
-    return (folder.parent if page.name == "index.md" else folder) / "index.md"
+    """Return the index in the page's directory if there is one, or else the manual's."""
+    local = page.parent / "index.md"
+    return local if local != page and local.exists() else ROOT / "docs" / "index.md"
 
 
 def listed(index):

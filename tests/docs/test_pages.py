@@ -35,7 +35,6 @@ RUN_ELSEWHERE = {
     "docs/core/testing.md",
     "docs/opentelemetry/migration.md",
     "docs/opentelemetry/multiprocess.md",
-    "docs/explanation/overlays.md",
 }
 PAGES = sorted(
     {

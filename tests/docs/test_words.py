@@ -12,13 +12,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
+NONSTANDARD = (
+    r"lest|mend(?:s|ed|ing)?|anew|also if|time-outs?|our choice|what waits|is away|becomes of"
+    r"|our kind|all is well"
+)
 NEVER = {
-    "src": re.compile(
-        r"(?i)\b(?:whoever|whom|nobody|somebody|everybody|lest|mend(?:s|ed|ing)?"
-        r"|(?:hang(?:s|ing)?|hung) up|becomes of|our kind)\b"
-    ),
-    # Pages may speak of people.
-    "docs": re.compile(r"(?i)\b(?:lest|mend(?:s|ed|ing)?)\b"),
+    "src": re.compile(rf"(?i)\b(?:{NONSTANDARD}|whoever|whom|nobody|somebody|everybody)\b"),
+    # The manual may refer to people.
+    "docs": re.compile(rf"(?i)\b(?:{NONSTANDARD})\b"),
 }
 # The released names of `fix`, in code and in the output of `heliograph catalog check --json`.
 CODE = re.compile(r"\.mend\b|\bmend=|\bmend: |, mend\)|\"mend\"|`mend`")

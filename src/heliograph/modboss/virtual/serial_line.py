@@ -68,7 +68,7 @@ class Line:
                     if key.fd == self._stopped:
                         return
                     with contextlib.suppress(BlockingIOError):
-                        # Like a real line, drop data if nobody reads it and the buffer is full.
+                        # Like a real line, drop data if there is no reader and the buffer is full.
                         os.write(sinks[key.fd], os.read(key.fd, _READ_SIZE_BYTES))
 
 
