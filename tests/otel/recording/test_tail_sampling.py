@@ -8,6 +8,7 @@ import random
 from contextlib import contextmanager
 
 import pytest
+from opentelemetry import context as otel_context
 from opentelemetry.sdk.trace.id_generator import RandomIdGenerator
 from opentelemetry.sdk.trace.sampling import (
     ALWAYS_ON,
@@ -24,6 +25,14 @@ from heliograph.otel import TailSampling, configure
 from heliograph.otel.recording import tail_sampling
 from tests.otel.bakery import bakery
 from tests.otel.endpoints import http_receiver, spans_of
+
+
+@pytest.fixture(autouse=True)
+def restore_context():
+    """Keep a span that a test leaves open from becoming the parent of later tests' spans."""
+    token = otel_context.attach(otel_context.get_current())
+    yield
+    otel_context.detach(token)
 
 
 class Ids(RandomIdGenerator):
