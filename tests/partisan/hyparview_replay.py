@@ -89,18 +89,18 @@ class _Recorded(HyParView):
             effects = [each for each in effects if not _is(each, ShuffleReply)]
         return effects
 
-    def _someone(self, but: Atom | None = None, nor: Atom | None = None) -> NodeSpec | None:
+    def _random_neighbor(self, but: Atom | None = None, nor: Atom | None = None) -> NodeSpec | None:
         if self.to is not None and self.to not in (but, nor):
             return self.neighbors.get(self.to)
         return None
 
-    def _victim(self) -> NodeSpec:
+    def _choose_eviction(self) -> NodeSpec:
         to, _ = self.plan.next(Disconnect)
         if to not in self.neighbors:
             raise Failure(f"our node gives up a neighbor, the recorded one gives up {to}")
         return self.neighbors[to]
 
-    def _choose(self, replacements: list[NodeSpec], count: int) -> list[NodeSpec]:
+    def _choose_promotions(self, replacements: list[NodeSpec], count: int) -> list[NodeSpec]:
         to, _ = self.plan.next(NeighborRequest)
         return [each for each in replacements if each.name == to][:count]
 

@@ -78,7 +78,7 @@ def test_foreign_encoding_falls_back_to_the_regular_decoder() -> None:
 
 def test_a_state_that_was_read_already_has_the_same_bounds() -> None:
     config = ProtocolConfig(members=2, tokens=2)
-    read = NodeCore(spec(1), config=config, random=random.Random(0))._read
+    read = NodeCore(spec(1), config=config, random=random.Random(0))._parse_state
 
     assert read(MembershipState(ACTOR, members(2, gone=False))).members == members(2, gone=False)
     for large in (members(3), members(1, gone=False, left=False)):

@@ -100,7 +100,7 @@ class TestSending:
                 connected().do(inputs.Send(N3, SINK, 1, ack=ack))
 
     def test_a_plain_message_needs_a_connection(self) -> None:
-        with pytest.raises(NotConnectedError, match="this node keeps trying"):
+        with pytest.raises(NotConnectedError, match="reconnecting"):
             Play(known=BOTH).do(inputs.Send(N2, SINK, 1))
 
 
@@ -177,7 +177,7 @@ class TestAcknowledgedSending:
         node = connected(ProtocolConfig(delivery=DeliveryConfig(window_messages=1)))
         node.do(inputs.Send(N2, SINK, 1, ack=True))
 
-        with pytest.raises(QueueFullError, match="wait for their acknowledgement"):
+        with pytest.raises(QueueFullError, match="are unacknowledged"):
             node.do(inputs.Send(N2, SINK, 2, ack=True))
 
     def test_without_a_key_any_lane_will_do(self) -> None:

@@ -217,10 +217,10 @@ def test_rumours_end_when_the_peer_is_heard_or_gone_and_are_bounded() -> None:
         it.heard(X, 3)
     it.told(B, (SUSPECT, X), 0)
     it.told(C, (SUSPECT, X), 0)
-    assert list(it._rumours[X]) == [C]
+    assert list(it._remote_suspicions[X]) == [C]
     for each in range(2000):
         it.told(B, (SUSPECT, Atom(f"n{each}@h")), 0)
-    assert len(it._rumours) == 1024
+    assert len(it._remote_suspicions) == 1024
 
 
 def test_who_is_told_of_a_suspect_asks_it_and_says_so_when_it_answers() -> None:
@@ -275,8 +275,8 @@ def test_so_many_that_were_declared_down_are_remembered() -> None:
         it.missed(name, [], now=0)
         it.judge(name, 900 * SECOND)
 
-    assert len(it._judged) == 1024
-    assert Atom("n1099@h") in it._judged
+    assert len(it._declared_down) == 1024
+    assert Atom("n1099@h") in it._declared_down
 
 
 def test_being_heard_by_others_is_the_suspecting_nodes_own_trouble() -> None:

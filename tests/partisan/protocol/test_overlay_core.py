@@ -592,7 +592,7 @@ class TestReceiving:
         assert SetTimer(TimerKey("overlay", "later"), 5) in stage.effects
 
     def test_memory_is_bounded(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr("heliograph.partisan.protocol.overlay_core._KNOWN", 1)
+        monkeypatch.setattr("heliograph.partisan.protocol.overlay_core._MAX_TRACKED_NODES", 1)
         stage = Stage()
         stage.neighbor(S2)
         stage.neighbor(S3)

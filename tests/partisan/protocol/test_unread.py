@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 
 from heliograph.partisan.protocol import Delivery, DeliveryConfig, OutgoingStream, new_identity
-from heliograph.partisan.protocol.acknowledged_messages import _Unread as Unread
+from heliograph.partisan.protocol.acknowledged_messages import _UnreadMessages as Unread
 from heliograph.partisan.wire import Atom
 
 PEER, CHANNEL = Atom("n2@127.0.0.1"), Atom("undefined")

@@ -163,12 +163,12 @@ def test_the_graph_is_measured() -> None:
 
 def test_an_overlay_is_built_once_for_all_that_is_measured_on_it() -> None:
     simulate("graph")
-    built = dict(experiments._LAST)
+    built = dict(experiments._SNAPSHOT_CACHE)
     simulate("healing", levels=[10])
 
-    assert built == experiments._LAST
+    assert built == experiments._SNAPSHOT_CACHE
     simulate("graph", seed=2)
-    assert experiments._LAST.keys() != built.keys()
+    assert experiments._SNAPSHOT_CACHE.keys() != built.keys()
 
 
 def test_how_far_it_is_is_told() -> None:

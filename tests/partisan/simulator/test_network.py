@@ -38,7 +38,7 @@ class TestClusters:
     def test_how_many_states_are_remembered_makes_no_difference(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr("heliograph.partisan.simulator.network._STATES", 1)
+        monkeypatch.setattr("heliograph.partisan.simulator.network._STATE_CACHE_SIZE", 1)
 
         assert [cluster().nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
 

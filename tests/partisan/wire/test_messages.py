@@ -173,10 +173,10 @@ def test_messages_to_others_are_for_them_to_understand() -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("hello", "no tuple that begins with an atom"),
-        ("{}", "no tuple that begins with an atom"),
-        ("{1,2}", "no tuple that begins with an atom"),
-        ("{gossip,1}", "no message gossip of 2 elements is known here"),
+        ("hello", "expected a tuple that begins with an atom"),
+        ("{}", "expected a tuple that begins with an atom"),
+        ("{1,2}", "expected a tuple that begins with an atom"),
+        ("{gossip,1}", "unknown message gossip with 2 elements"),
         ("{hello,1}", "Hello: node: Atom expected"),
         ("{hello,true}", "Hello: node: Atom expected"),
         ("{pong,n,1,1.5}", "Pong: timestamp: int expected"),
@@ -187,7 +187,7 @@ def test_messages_to_others_are_for_them_to_understand() -> None:
         (f"{{disconnect,{SPEC},{{1,2,3}}}}", "Disconnect: disconnection: "),
         ("{disconnect,n,{1,2}}", "Disconnect: spec: "),
         ("{shuffle,[n],1,n}", "Shuffle: exchange: "),
-        (manager("{hello,n}"), "no message hello of 2 elements"),
+        (manager("{hello,n}"), "unknown message hello with 2 elements"),
         (
             strategy("{#{},s}"),
             "Gossip: sender: a node's specification must be a map",

@@ -119,5 +119,5 @@ def test_a_target_has_a_form_for_its_own_node() -> None:
     ("kind", "text"), [("pid", "1"), ("ref", "0.x"), ("name", ""), ("name", "x" * 256)]
 )
 def test_a_reference_is_not_made_of_anything(kind: RefKind, text: str) -> None:
-    with pytest.raises(ValueError, match=r"not the numbers of a|1 to 255 characters"):
+    with pytest.raises(ValueError, match=r"invalid (pid|ref) ID|1 to 255 characters"):
         RemoteRef(NODE, kind, text)

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The protocol of a full mesh without sockets, clocks and chance of its own.
+"""The sans-I/O cluster protocol: state machines with no sockets, clock or global randomness.
 
-`NodeCore` is one node: inputs go in, effects come out. `Delivery` holds what is to be acknowledged.
+`NodeCore` is one full-mesh node, which turns inputs into effects. `Delivery` tracks acknowledged
+messages.
 """
 
 import sys
@@ -51,7 +52,7 @@ __all__ = [
     "read_actor",
 ]
 
-# Programs find modules that have moved at their former place, too.
+# Keep modules that were renamed importable under their old names.
 for _former, _now in {
     "broadcasting": "broadcast_handlers",
     "counting": "counter_changes",

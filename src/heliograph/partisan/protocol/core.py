@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of a full mesh: inputs go in, effects come out.
+"""The sans-I/O core of a full-mesh node, which turns inputs into effects.
 
-`NodeCore.handle` takes one input and the time, and returns effects to be carried out in order. It
-uses no clock, socket or source of chance but those it is given. So the same inputs give the same
-effects on real sockets, in the simulator, and when a recorded conversation is replayed.
+`NodeCore.handle` takes one input and the current time, and returns effects for the driver to
+execute in order. Time and randomness are injected, so the same inputs produce the same effects on
+real sockets, in the simulator and when a recording is replayed.
 
-`connection_pool` keeps the connections to all peers, and `mesh` the membership. They stand on
-`peers` (the wanted connections), `connection` (the state of each), `membership` (the set of
-members), `streams_by_peer` (the unacknowledged messages) and `monitors_and_calls`. `base_core`
-hands each input to the right part.
+`connection_pool` manages the connections to all peers, and `mesh` manages the membership. They
+build on `peers` (required connections), `connection` (per-connection state), `membership` (the
+member set), `streams_by_peer` (unacknowledged messages) and `monitors_and_calls`. `base_core`
+dispatches each input to the responsible component.
 """
 
 from heliograph.partisan.protocol.base_core import CORE_NAMES, NAMES, REFUSED
@@ -18,4 +18,4 @@ __all__ = ["CORE_NAMES", "NAMES", "REFUSED", "NodeCore"]
 
 
 class NodeCore(Mesh):
-    """One node's protocol. For its arguments and attributes see `Mesh`."""
+    """The protocol state of one node. See `Mesh` for arguments and attributes."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reports what parts of the protocol have counted since the last time."""
+"""Computes the deltas of protocol counters between polls."""
 
 from __future__ import annotations
 
@@ -11,24 +11,24 @@ if TYPE_CHECKING:
 
 
 class Tally:
-    """Compares counters with their last values.
+    """Tracks how much a set of counters has changed since the last poll.
 
     Args:
-        statistics: An object with the counters.
-        names: Its attributes to compare. Missing ones are ignored.
+        statistics: The object that holds the counters.
+        names: The attributes to track. Missing attributes are ignored.
     """
 
     def __init__(self, statistics: object, names: tuple[str, ...]) -> None:
         found = [name for name in names if hasattr(statistics, name)]
         self._statistics = statistics
         self._names = found
-        # With at least two names, the getter always returns a tuple.
+        # Repeat the first name, because `attrgetter` only returns a tuple for two or more.
         self._get: Callable[[object], tuple[int, ...]] | None
         self._get = attrgetter(*found, found[0]) if found else None
         self._before: tuple[int, ...] = () if self._get is None else self._get(statistics)
 
     def changes(self) -> list[tuple[str, int]]:
-        """Return which counters have grown since the last time, and by how much."""
+        """Return the name and delta of each counter that changed since the previous call."""
         if self._get is None:
             return []
         now = self._get(self._statistics)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What can happen to a node: the inputs of `NodeCore.handle`."""
+"""The inputs of `NodeCore.handle`: network events, timers and application requests."""
 
 from __future__ import annotations
 
@@ -18,56 +18,56 @@ _NORMAL: Final = Atom("normal")
 
 
 class TimerKey(NamedTuple):
-    """Names a timer: its kind, and the connection or peer that it is for."""
+    """Identifies a timer by its kind and the connection or peer that it belongs to."""
 
     kind: str
     """`handshake`, `keep_alive`, `connect`, `gossip`, `retransmit`, `lazy` or `exchange`; with
     failure detection `suspect` or `health`; with a partial view `overlay`, `join`, `lost`,
     `linger`, `forget`, `evicted` or `parted`."""
     of: int | str = 0
-    """The connection's number or the peer's name; 0 if there is one such timer for the node."""
+    """The connection ID or peer name, or 0 for a node-wide timer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The node listens now. The first input."""
+    """The node has started listening. This is always the first input."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """The node ends without leaving the cluster: its peers see its connections close."""
+    """Shut down without leaving the cluster. Peers only see the connections close."""
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """The application joins the cluster of another node. Joining the node itself does nothing.
+    """Join a cluster through a contact node. Joining the node itself has no effect.
 
-    The other node's channels are known once it has answered. Until then this node's own channels
-    decide how many connections to open.
+    Until the contact has sent its channel configuration, this node's own channels determine how
+    many connections are opened.
     """
 
     name: Atom
     listen_addrs: tuple[ListenAddr, ...]
-    """Where it listens, at least one address; they are tried in turn."""
+    """One or more addresses of the contact, which are tried in turn."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """The application removes a node from the cluster: itself if the name is None or its own."""
+    """Remove a node from the cluster. If `name` is None, this node leaves."""
 
     name: Atom | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """A peer has dialled this node. The number is from `NodeCore.new_connection`."""
+    """An inbound connection was accepted. Its ID comes from `NodeCore.new_connection`."""
 
     connection: int
 
 
 @dataclass(frozen=True, slots=True)
 class Dialled:
-    """A `Dial` has led to a connection (TCP, and TLS if used)."""
+    """A `Dial` has succeeded, including the TLS handshake if TLS is enabled."""
 
     connection: int
 
@@ -81,9 +81,9 @@ class DialFailed:
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """Frames of one connection, in order: those of one read that are for the node itself.
+    """The frames from one socket read that the core must handle, in order.
 
-    The driver may handle messages for processes itself. It then calls `NodeCore.touch` for the
+    A driver that delivers application messages itself must call `NodeCore.touch` for the
     connection.
     """
 
@@ -93,7 +93,7 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class Disconnected:
-    """A connection is gone. After `Hangup` this input may be left out."""
+    """A connection has closed. The driver may omit this input after `Hangup`."""
 
     connection: int
     reason: str = "closed"
@@ -110,26 +110,26 @@ class Fired:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """The application sends a message. The driver on sockets writes messages itself."""
+    """Send a message. The socket driver bypasses this input and writes messages itself."""
 
     peer: Atom
     target: Term
-    """A registered name, or a remote reference without its node, in the form that is sent."""
+    """A registered name, or a remote reference without its node, in wire format."""
     message: Term
     channel: Atom = UNDEFINED
     partition_key: int | None = None
     ack: bool = False
     size: int = 0
-    """Bytes that the message counts for while it waits for its acknowledgement."""
+    """Size in bytes to charge against the send window until the message is acknowledged."""
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A process here calls a function there: `partisan_rpc:call`. One answer goes to `caller`."""
+    """Call a remote function, like `partisan_rpc:call`. The response is sent to `caller`."""
 
     peer: Atom
     caller: Term
-    """Remote reference of a process here. Each call needs a new one, as answers have no number."""
+    """Remote reference of a local process. It must be unique, because responses have no ID."""
     module: Atom
     function: Atom
     arguments: list[Term]
@@ -139,7 +139,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class AnswerCall:
-    """The application answers a `CallRequested`."""
+    """Respond to a `CallRequested`."""
 
     peer: Atom
     caller: Term
@@ -150,7 +150,7 @@ class AnswerCall:
 
 @dataclass(frozen=True, slots=True)
 class Monitor:
-    """A process here monitors one there; `Monitored` has the monitor's reference."""
+    """Monitor a remote process. The `Monitored` effect carries the monitor's reference."""
 
     peer: Atom
     caller: Term
@@ -162,7 +162,7 @@ class Monitor:
 
 @dataclass(frozen=True, slots=True)
 class Demonitor:
-    """A process here ends a monitor."""
+    """Remove a monitor from a remote process."""
 
     peer: Atom
     caller: Term
@@ -171,7 +171,7 @@ class Demonitor:
 
 @dataclass(frozen=True, slots=True)
 class EndProcess:
-    """A process of this node has ended, by its name or the text of its pid (`<0.9.0>`)."""
+    """A local process has exited. It is identified by registered name or by pid."""
 
     process: str
     reason: Term = _NORMAL
@@ -179,24 +179,21 @@ class EndProcess:
 
 @dataclass(frozen=True, slots=True)
 class PingAll:
-    """The application wants to know when peers have read everything written to them.
-
-    `Mesh.unread` returns that.
-    """
+    """Ping all peers as a barrier. `Mesh.unread` reports whether any has data left to read."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddHandler:
-    """The application takes part in the broadcasts of a handler from now on."""
+    """Register a broadcast handler."""
 
     module: Atom
-    """The handler's name in messages; in the original, that of a module."""
+    """The handler's name on the wire, which is a module name in Erlang Partisan."""
     handler: BroadcastHandler
 
 
 @dataclass(frozen=True, slots=True)
 class Broadcast:
-    """The application broadcasts something, by a handler that it has added."""
+    """Broadcast a value through a registered handler."""
 
     module: Atom
     broadcast: Any
@@ -205,17 +202,17 @@ class Broadcast:
 
 @dataclass(frozen=True, slots=True)
 class Relay:
-    """The application sends a message through other nodes."""
+    """Relay a message through other nodes."""
 
     peer: Atom
     target: Term
     message: Term
     ttl: int | None = None
-    """Hops beyond the first that it may take; `RelayConfig.ttl` if None."""
+    """Maximum number of hops after the first. Defaults to `RelayConfig.ttl`."""
 
 
 Request: TypeAlias = Call | AnswerCall | Monitor | Demonitor
-"""Requests of an application to another node's processes."""
+"""Application requests that address a process on another node."""
 
 Input: TypeAlias = (
     Start

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the states of other nodes contain: their manager, their run, and channels that differ."""
+"""Inspects a peer's handshake state for its manager, incarnation and channel mismatches."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from heliograph.partisan.wire import Atom, TermMap
 if TYPE_CHECKING:
     from heliograph.partisan.wire import ChannelSpec, NodeSpec, Term
 
-_LONGEST = 64  # characters of a word that a peer has chosen
-_LONGEST_LIST = 255
+_MAX_MANAGER_NAME_LENGTH = 64  # limits a string that the peer controls
+_MAX_CHANNEL_LIST_LENGTH = 255
 
 
 def manager_of(state: Term) -> str:
@@ -23,7 +23,9 @@ def manager_of(state: Term) -> str:
         case ("state", dict() | TermMap(), int()):
             return "hyparview"
         case (Atom() as kind, *_):
-            return str(kind)[:_LONGEST]  # full_v1, scamp_v1, scamp_v2, or a user's own
+            return str(kind)[
+                :_MAX_MANAGER_NAME_LENGTH
+            ]  # full_v1, scamp_v1, scamp_v2, or a user's own
         case dict() | TermMap():
             return "list"
         case _:
@@ -31,7 +33,7 @@ def manager_of(state: Term) -> str:
 
 
 def run_of(state: Term) -> int | None:
-    """Return the run of the heliograph node that a state is of; None if it names none."""
+    """Return the heliograph incarnation in a state, or None if it has none."""
     match state:
         case ("state", _, epoch):
             return read_epoch(epoch)
@@ -44,10 +46,10 @@ def run_of(state: Term) -> int | None:
 
 
 def announced(state: Term, actor: bytes) -> Term:
-    """Add the mark of a heliograph run to a state that has no field for it.
+    """Add the heliograph marker to a state that has no field for it.
 
-    Stars and static lists of the original send a set of nodes, and ignore the sets of others. So an
-    entry that is not a node does no harm.
+    Erlang Partisan's client-server and static managers send a set of nodes and ignore the sets
+    that they receive, so an extra entry is harmless.
     """
     match state:
         case dict() | TermMap():
@@ -57,22 +59,24 @@ def announced(state: Term, actor: bytes) -> Term:
 
 
 def other_channels(own: NodeSpec, theirs: NodeSpec) -> list[Mismatched]:
-    """Return the channels that a peer and this node have configured differently, or only one has.
+    """Report the channels that are configured differently on the two nodes, or only on one.
 
-    They can talk all the same. The node that dials opens as many connections as the peer wants.
-    Messages on a channel that the peer lacks take the default one.
+    A mismatch doesn't prevent communication. The dialer opens as many connections as the peer
+    declares, and messages for a channel that the peer lacks use the default channel.
     """
     names = sorted({each.name for each in (*own.channels, *theirs.channels)})
-    here = [_channel(own.channel(name), name) for name in names]
-    there = [_channel(theirs.channel(name), name) for name in names]
+    here = [_describe_channel(own.channel(name), name) for name in names]
+    there = [_describe_channel(theirs.channel(name), name) for name in names]
     differing = [pair for pair in zip(here, there, strict=True) if pair[0] != pair[1]]
     if not differing:
         return []
-    mine, others = (", ".join(texts)[:_LONGEST_LIST] for texts in zip(*differing, strict=True))
+    mine, others = (
+        ", ".join(texts)[:_MAX_CHANNEL_LIST_LENGTH] for texts in zip(*differing, strict=True)
+    )
     return [Mismatched(theirs.name, "channels", mine, others)]
 
 
-def _channel(channel: ChannelSpec | None, name: Atom) -> str:
+def _describe_channel(channel: ChannelSpec | None, name: Atom) -> str:
     if channel is None:
         return f"no {name}"
     count = 1 if channel.parallelism is None else channel.parallelism

@@ -1,24 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node whose neighbors an overlay chooses: what `NodeCore` is for a full mesh.
+"""The core of a node with a partial view; the counterpart of `NodeCore` for overlays.
 
-It takes the same inputs and returns the same effects. Between them stands an `Overlay`, which knows
-nothing of connections. This module makes the connections that the overlay needs, and reports to it
-what happens to them.
+It has the same inputs and effects as `NodeCore`. An `Overlay` selects the neighbors without
+knowing about connections. This module opens the connections that the overlay needs, and reports
+their state changes to it.
 
-| effect         | what follows                                                           |
+| effect         | result                                                                 |
 | -------------- | ---------------------------------------------------------------------- |
-| `Send`         | the message goes by a connection; without one, the node is dialled     |
-| `Connect`      | the node is dialled; the overlay gets `Met` or `Lost`                  |
-| `NeighborUp`   | connections of all channels are dialled, and dialled again when lost   |
+| `Send`         | the message is written, after dialing the node if necessary            |
+| `Connect`      | the node is dialed; the overlay gets `Met` or `Lost`                   |
+| `NeighborUp`   | all channels are connected, and reconnected when they fail             |
 | `NeighborDown` | they are closed                                                        |
 | `Hangup`       | the same, once everything is written                                   |
-| `Peek`         | the node is dialled once more, until it has sent its state             |
+| `Peek`         | a separate connection fetches the node's state                         |
 | `Check`        | all connections to neighbors are pinged, and closed if no answer comes |
 
-A node that is no neighbor has one connection, which is closed when it is not used for a while. Each
-side closes only connections that it has dialled. A peer's last message comes by a connection that
-the peer has dialled, and would be lost if this side closed that first. For the same reason a
-neighbor that disconnects gets a moment to send the reason.
+A non-neighbor gets a single connection, which is closed when idle. Each side only closes the
+connections that it dialed, because a peer's last message arrives on the peer's outbound
+connection and would be lost if this side closed it first. For the same reason, a neighbor that
+disconnects gets a grace period in which to send its reason.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from heliograph.partisan.protocol.heliograph_marks import new_epoch
 from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.node_states import announced, manager_of, other_channels, run_of
 from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.scamp import forgets_all
+from heliograph.partisan.protocol.overlay.scamp import crashes_erlang_v1
 from heliograph.partisan.protocol.peers import ADDRESSES, Partner
 from heliograph.partisan.wire import Atom, NodeSpec
 from heliograph.partisan.wire.messages import (
@@ -71,11 +71,11 @@ if TYPE_CHECKING:
     from heliograph.partisan.wire import Message, Term
 
 _MILLISECOND: Final = 1_000_000
-_PARTED: Final = TimerKey("parted")
-_PARTING: Final = 1_000 * _MILLISECOND  # for others to disconnect a node that left
-_KNOWN: Final = 10_000  # nodes with a `PeerJoined` that are remembered
-# Messages that go by the channel for membership; those of HyParView go by the default one.
-_STRATEGIC: Final = (
+_LEAVE_TIMER: Final = TimerKey("parted")
+_LEAVE_GRACE_NS: Final = 1_000 * _MILLISECOND  # for peers to disconnect after a leave
+_MAX_TRACKED_NODES: Final = 10_000  # limits the `PeerJoined` history and the latency table
+# Messages sent on the membership channel. HyParView's messages use the default channel.
+_MEMBERSHIP_MESSAGES: Final = (
     on.Custom,
     ForwardSubscription,
     ScampPing,
@@ -85,7 +85,7 @@ _STRATEGIC: Final = (
     ReplaceSubscription,
 )
 # Every manager handles these in the same way.
-_COMMON: Final = (
+_COMMON_MESSAGES: Final = (
     Forward,
     AckedForward,
     Ack,
@@ -97,8 +97,8 @@ _COMMON: Final = (
     RawRelay,
     *TREE,
 )
-_WITHOUT_ACKS: Final = frozenset({"hyparview", "list"})  # managers of the original
-_LOST: Final = frozenset({"failure", "timeout", "closed", "refused", "shutdown"})
+_WITHOUT_ACKS: Final = frozenset({"hyparview", "list"})  # Erlang Partisan's managers
+_LOST_REASONS: Final = frozenset({"failure", "timeout", "closed", "refused", "shutdown"})
 _PROMOTION: Final[dict[str, out.Answer]] = {
     "promotions": "requested",
     "accepted": "accepted",
@@ -112,40 +112,39 @@ _OPTIMIZATION: Final[dict[str, out.Answer]] = {
 
 
 class Footing(NamedTuple):
-    """The arguments of a function that makes an overlay."""
+    """The arguments passed to an overlay factory."""
 
     spec: NodeSpec
     """The node's own specification."""
     random: Random
     actor: bytes
-    """The part of a state by which heliograph nodes recognise this run, if the state has an
-    actor."""
+    """Identifies this incarnation to heliograph nodes, for overlays whose state has an actor."""
     epoch: int
-    """The part of a state by which heliograph nodes recognise this run, if the state has an epoch.
-    It is higher than in any former run."""
+    """Identifies this incarnation to heliograph nodes, for overlays whose state has an epoch. It is
+    greater than that of any previous incarnation."""
     system_offset: int
-    """The time of day, in nanoseconds since 1970, when `now` is 0."""
+    """Unix time in nanoseconds at which `now` is 0."""
     distance: Callable[[NodeSpec], float | None]
-    """Returns how many nanoseconds a ping to a node took lately, or None."""
+    """Returns the latest round-trip time to a node in nanoseconds, or None if it is unknown."""
 
 
 class OverlayCore(BaseCore):
-    """One node's protocol, with neighbors that an overlay chooses.
+    """The protocol state of a node whose neighbors are selected by an overlay.
 
     Args:
-        spec: The node's own specification.
-        make: Makes its overlay.
-        config: Pace and bounds.
-        random: For references, waits, and the overlay.
-        system_offset: The time of day, in nanoseconds since 1970, when `now` is 0.
+        spec: The node's own spec.
+        make: The overlay factory.
+        config: Timing and limits.
+        random: Used for references, backoff jitter and the overlay.
+        system_offset: Unix time in nanoseconds at which `now` is 0.
 
     Attributes:
         overlay: The overlay.
-        latencies: Nanoseconds that the last ping to each peer took, or half of a later handshake.
+        latencies: Latest round-trip time to each peer in nanoseconds, from a ping or handshake.
     """
 
     whole: ClassVar[bool] = False
-    peers: dict[Atom, Partner]  # type: ignore[assignment] # a mesh has no other ones than these
+    peers: dict[Atom, Partner]  # type: ignore[assignment] # only holds this subclass
 
     def __init__(
         self,
@@ -167,8 +166,8 @@ class OverlayCore(BaseCore):
         self._kind = manager_of(self.overlay.state())
         self.trees.raw = self._kind == "hyparview"
         self._joins: dict[Atom, tuple[NodeSpec, bool]] = {}
-        """The nodes to join through, and whether each was met since."""
-        self._own_doing = False
+        """Pending contacts, each with whether a handshake with it has completed."""
+        self._closing_locally = False
         self._peeks: set[int] = set()  # connections of `Peek`
         statistics = getattr(self.overlay, "statistics", None)
         self._overlay_tally = Tally(statistics, ("shuffles", *_PROMOTION, *_OPTIMIZATION))
@@ -176,7 +175,7 @@ class OverlayCore(BaseCore):
     # --- for drivers ---
 
     def state(self) -> Term:
-        """Return the state that this node sends when others connect."""
+        """Return the membership state that this node sends in handshakes."""
         return announced(self.overlay.state(), self.identity.actor)
 
     def specs(self) -> list[NodeSpec]:
@@ -193,14 +192,14 @@ class OverlayCore(BaseCore):
 
     @property
     def reaches_all(self) -> bool:
-        """Whether the node may dial any other for a moment."""
+        """Whether the node may open a temporary connection to any other node."""
         return self.overlay.reaches_all
 
     def acknowledges(self, name: Atom) -> bool:
-        """Return whether a peer acknowledges messages, as far as that is known.
+        """Return False if the peer is known not to support acknowledgments.
 
-        The original's managers of HyParView, stars and lists crash when a message asks for an
-        acknowledgement.
+        Erlang Partisan's HyParView, client-server and static managers crash on a message that
+        requests an acknowledgment.
         """
         if self._kind not in _WITHOUT_ACKS or self.is_heliograph(name):
             return True
@@ -212,7 +211,7 @@ class OverlayCore(BaseCore):
         return super().lane_route(peer, channel) if self.acknowledges(peer) else ()
 
     def joined(self, name: Atom) -> bool:
-        """Return whether the node that was joined through has answered, and there is a neighbor."""
+        """Return whether the contact has responded and a neighbor is connected."""
         _, met = self._joins.get(name, (None, True))
         return met and any(peer.neighbor and peer.connected for peer in self.peers.values())
 
@@ -223,7 +222,7 @@ class OverlayCore(BaseCore):
         return [
             out.SetTimer(RETRANSMIT, again),
             *([] if self.detecting is None else self.detecting.start(now)),
-            *self._pass_on(on.Start(), now),
+            *self._notify_overlay(on.Start(), now),
         ]
 
     def _stop(self, now: int) -> list[Effect]:
@@ -240,41 +239,41 @@ class OverlayCore(BaseCore):
             return []
         contact = NodeSpec(join.name, join.listen_addrs, self.spec.channels)
         self._joins[join.name] = (contact, False)
-        return self._join_again(contact, now)
+        return self._attempt_join(contact, now)
 
-    def _join_again(self, contact: NodeSpec, now: int) -> list[Effect]:
+    def _attempt_join(self, contact: NodeSpec, now: int) -> list[Effect]:
         again = out.SetTimer(TimerKey("join", contact.name), now + self.config.connection_interval)
-        return [again, *self._pass_on(on.Join(contact), now)]
+        return [again, *self._notify_overlay(on.Join(contact), now)]
 
     def _leave(self, name: Atom, now: int) -> list[Effect]:
         if name == self.name:
             self._joins.clear()
-            return self._pass_on(on.Leave(), now)
+            return self._notify_overlay(on.Leave(), now)
         joining = self._joins.pop(name, None)
         spec = self.overlay.neighbors.get(name)
         if spec is not None:
-            return self._pass_on(on.Leave(spec), now)
+            return self._notify_overlay(on.Leave(spec), now)
         if joining is None:
             raise UnknownNodeError(
                 f"{name} is not a neighbor of this node; remove it at one of its neighbors"
             )
         partner = self.peers.get(name)
-        return [] if partner is None else self._part_from(partner, "leave", now)
+        return [] if partner is None else self._disconnect_peer(partner, "leave", now)
 
     def _fired(self, key: TimerKey, now: int) -> list[Effect]:
-        if key == _PARTED:
-            return self._parted(now)
+        if key == _LEAVE_TIMER:
+            return self._on_leave_timeout(now)
         if key.kind == "overlay":
-            return self._pass_on(on.Fired(str(key.of)), now)
+            return self._notify_overlay(on.Fired(str(key.of)), now)
         if key.kind == "connect":
             wanted = self.peers.get(Atom(str(key.of)))
             if wanted is None or not (wanted.neighbor or wanted.outbox):
                 return []
         if key.kind not in {"join", "lost", "linger", "forget", "evicted"}:
             return super()._fired(key, now)
-        return self._fired_for(Atom(str(key.of)), key.kind, now)
+        return self._on_peer_timer(Atom(str(key.of)), key.kind, now)
 
-    def _fired_for(self, name: Atom, kind: str, now: int) -> list[Effect]:
+    def _on_peer_timer(self, name: Atom, kind: str, now: int) -> list[Effect]:
         partner = self.peers.get(name)
         if kind == "join":
             contact, _ = self._joins.get(name, (None, True))
@@ -283,7 +282,7 @@ class OverlayCore(BaseCore):
                 return []
             if partner is not None and partner.dialling:
                 return [out.SetTimer(TimerKey("join", name), now + self.config.connection_interval)]
-            return self._join_again(contact, now)
+            return self._attempt_join(contact, now)
         if kind == "lost":
             if partner is None or partner.connected or partner.dialling:
                 return []
@@ -300,17 +299,17 @@ class OverlayCore(BaseCore):
         if partner is None:
             return []
         if kind == "forget":
-            return self._forget_partner(partner)
+            return self._remove_peer(partner)
         return self._linger(partner, now)
 
     def _linger(self, partner: Partner, now: int) -> list[Effect]:
-        """Close the connection to a node that is no neighbor, if it is unused."""
+        """Close the connection to a non-neighbor if it has been idle for long enough."""
         until = partner.used + self.config.linger
         if now < until:
             return [out.SetTimer(TimerKey("linger", partner.name), until)]
-        return self._part_from(partner, "closed", now)
+        return self._disconnect_peer(partner, "closed", now)
 
-    # --- what comes ---
+    # --- incoming messages ---
 
     def _received(self, number: int, messages: tuple[Message, ...], now: int) -> list[Effect]:
         connection = self.connections.get(number)
@@ -324,11 +323,11 @@ class OverlayCore(BaseCore):
     def _note_latency(self, name: Atom, latency: int) -> None:
         self.latencies.pop(name, None)
         self.latencies[name] = latency
-        if len(self.latencies) > _KNOWN:
+        if len(self.latencies) > _MAX_TRACKED_NODES:
             del self.latencies[next(iter(self.latencies))]
 
-    def _in_turn(self, connection: Connection, messages: list[Message]) -> list[Message]:
-        """Keep what a peer sends before its hello: the overlay needs the sender's name."""
+    def _ready_messages(self, connection: Connection, messages: list[Message]) -> list[Message]:
+        """Buffer messages until the peer's hello, because the overlay needs the sender's name."""
         if connection.peer is None:
             connection.early += messages[: self.config.early - len(connection.early)]
             return []
@@ -336,12 +335,12 @@ class OverlayCore(BaseCore):
         return [*early, *messages]
 
     def _message(self, connection: Connection, message: Message, now: int) -> list[Effect]:
-        if isinstance(message, _COMMON):
+        if isinstance(message, _COMMON_MESSAGES):
             return super()._message(connection, message, now)
         if isinstance(message, Gossip):
-            self.statistics.ignored += 1  # it belongs to a full mesh, which this node is not in
+            self.statistics.ignored += 1  # full-mesh gossip doesn't apply to overlays
             return []
-        return self._carry_out(self.overlay.received(connection.peer, message, now), now)
+        return self._apply_effects(self.overlay.received(connection.peer, message, now), now)
 
     def _established(self, connection: Connection, now: int) -> list[Effect]:
         name, channel = connection.peer, connection.channel
@@ -350,12 +349,12 @@ class OverlayCore(BaseCore):
         connected = out.Connected(connection.number, name, channel, connection.dialled)
         partner = self.peers.get(name)
         if not connection.dialled:
-            # A node that this one dials is met then, and its tag is known.
+            # If an outbound dial is pending, `Met` is sent when it completes and the tag is known.
             dialling = partner is not None and partner.dialling
             effects: list[Effect] = [connected]
             if self.detecting is not None and partner is not None:
                 effects += self.detecting.connected(name, now)
-            return effects if dialling else [*effects, *self._pass_on(on.Met(name), now)]
+            return effects if dialling else [*effects, *self._notify_overlay(on.Met(name), now)]
         if connection.number in self._peeks:
             return [connected, *self.hang_up([connection], "closed", now)]
         assert partner is not None
@@ -364,15 +363,15 @@ class OverlayCore(BaseCore):
             mismatch = out.Mismatched(name, "manager", self._kind, theirs)
             return [mismatch, *connection.hangup("protocol_error")]
         run = run_of(connection.state)
-        effects = self._restarted(partner, run, now)
+        effects = self._close_stale_connections(partner, run, now)
         again = self.delivery.met(name, run)
         known = partner.connected
         if not known:
-            # Two round trips: until its hello, and until its state.
+            # The handshake takes two round trips: one for the hello and one for the state.
             self._note_latency(name, (now - connection.began) // 2)
         effects += [connected, *partner.opened(connection.number, channel)]
         if not self.acknowledges(name):
-            effects += self._undelivered(name)  # it would crash on them
+            effects += self._drop_undelivered(name)  # it would crash on them
         first = self._reroute(name, channel) == 1
         partner.tried = 0
         if self.detecting is not None:
@@ -381,11 +380,11 @@ class OverlayCore(BaseCore):
             self._joins[name] = (self._joins[name][0], True)
         effects += self._flush_outbox(partner, now)
         if partner.parting:
-            return [*effects, *self._part_from(partner, partner.parting, now)]
+            return [*effects, *self._disconnect_peer(partner, partner.parting, now)]
         if not known:
-            effects += self._pass_on(on.Met(name, connection.peer_tag), now)
+            effects += self._notify_overlay(on.Met(name, connection.peer_tag), now)
         if name not in self.peers:
-            return effects  # the overlay has no use for it
+            return effects  # the overlay rejected the peer
         if not partner.neighbor:
             at = now + self.config.linger
             return [*effects, out.SetTimer(TimerKey("linger", name), at)]
@@ -396,8 +395,8 @@ class OverlayCore(BaseCore):
             effects += self._resend(name, None if again else channel, now)
         return effects
 
-    def _try_again(self, peer: Peer, reason: str, now: int) -> list[Effect]:
-        if self._own_doing or peer.dialling:
+    def _schedule_reconnect(self, peer: Peer, reason: str, now: int) -> list[Effect]:
+        if self._closing_locally or peer.dialling:
             return []
         assert isinstance(peer, Partner)
         if peer.connected:
@@ -414,25 +413,25 @@ class OverlayCore(BaseCore):
 
     def _give_up(self, partner: Partner, reason: str, now: int) -> list[Effect]:
         partner.outbox.clear()
-        effects = self._pass_on(
-            on.Lost(partner.name, reason if reason in _LOST else "failure"), now
+        effects = self._notify_overlay(
+            on.Lost(partner.name, reason if reason in _LOST_REASONS else "failure"), now
         )
         if self.peers.get(partner.name) is not partner or partner.neighbor:
             return effects
         if partner.connected or partner.dialling:
-            return effects  # the overlay will send it something else
+            return effects  # the overlay is already reconnecting
         return [*effects, *self._retain(partner, now)]
 
-    # --- what the overlay wants ---
+    # --- overlay effects ---
 
-    def _pass_on(self, happened: on.Input, now: int) -> list[Effect]:
+    def _notify_overlay(self, happened: on.Input, now: int) -> list[Effect]:
         """Pass an input to the overlay, and carry out its effects."""
-        return self._carry_out(self.overlay.handle(happened, now), now)
+        return self._apply_effects(self.overlay.handle(happened, now), now)
 
-    def _carry_out(self, wanted: list[on.Effect], now: int) -> list[Effect]:
+    def _apply_effects(self, wanted: list[on.Effect], now: int) -> list[Effect]:
         effects: list[Effect] = []
         for each in wanted:
-            effects += self._do(each, now)
+            effects += self._apply_effect(each, now)
         for name, count in self._overlay_tally.changes():
             if name == "shuffles":
                 effects.append(out.Shuffled())
@@ -442,16 +441,20 @@ class OverlayCore(BaseCore):
                 effects.append(out.Promoted(_PROMOTION[name], count))
         return effects
 
-    def _do(self, wanted: on.Effect, now: int) -> list[Effect]:
+    def _apply_effect(self, wanted: on.Effect, now: int) -> list[Effect]:
         match wanted:
             case on.Send(to, message):
-                return [effect for spec in to for effect in self._say(spec, message, now)]
+                return [
+                    effect
+                    for spec in to
+                    for effect in self._send_overlay_message(spec, message, now)
+                ]
             case on.NeighborUp(spec):
                 return self._neighbor_up(spec, now)
             case on.NeighborDown(spec, reason):
                 return self._neighbor_down(spec, reason, now)
             case on.Hangup(name, reason):
-                return self._finish_with(name, reason, now)
+                return self._disconnect_after_flush(name, reason, now)
             case on.SetTimer(timer, at):
                 return [out.SetTimer(TimerKey("overlay", timer), at)]
             case on.CancelTimer(timer):
@@ -473,12 +476,12 @@ class OverlayCore(BaseCore):
             case on.Dropped(peer, message, why):
                 return [out.Dropped("membership", why, 1, peer, message)]
             case _:
-                return self._left(removed=wanted.removed, now=now)
+                return self._on_left(removed=wanted.removed, now=now)
 
-    def _finish_with(self, name: Atom, reason: str, now: int) -> list[Effect]:
+    def _disconnect_after_flush(self, name: Atom, reason: str, now: int) -> list[Effect]:
         effects: list[Effect] = []
         if reason == "evicted":
-            # If it does not get that message, it will notice the silence.
+            # A peer that misses the disconnect message finds out when its connections close.
             at = now + self.config.linger
             effects.append(out.SetTimer(TimerKey("evicted", name), at))
         partner = self.peers.get(name)
@@ -487,68 +490,72 @@ class OverlayCore(BaseCore):
         if partner.outbox and partner.dialling:
             partner.parting = reason
             return effects
-        return [*effects, *self._part_from(partner, reason, now)]
+        return [*effects, *self._disconnect_peer(partner, reason, now)]
 
-    def _partner(self, spec: NodeSpec, *, neighbor: bool = False) -> Partner | None:
-        """Return the record of a node; None if there are too many and it is no neighbor."""
+    def _get_or_add_peer(self, spec: NodeSpec, *, neighbor: bool = False) -> Partner | None:
+        """Get or create a peer record. Return None for a non-neighbor if the limit is reached."""
         partner = self.peers.get(spec.name)
         if partner is None:
-            most = self.config.partners + len(self.overlay.neighbors)
-            if not neighbor and len(self.peers) >= most:
+            limit = self.config.partners + len(self.overlay.neighbors)
+            if not neighbor and len(self.peers) >= limit:
                 return None
             partner = self.peers[spec.name] = Partner(spec, self.config)
         elif not partner.connected and spec.listen_addrs:
             partner.addresses = spec.listen_addrs[:ADDRESSES]
         return partner
 
-    def _say(self, spec: NodeSpec, message: Message, now: int) -> list[Effect]:
-        partner = self._partner(spec)
+    def _send_overlay_message(self, spec: NodeSpec, message: Message, now: int) -> list[Effect]:
+        partner = self._get_or_add_peer(spec)
         if partner is None or spec.name == self.name:
             return [out.Dropped("membership", "crowded", 1, spec.name)]
         partner.used = now
-        channel = MEMBERSHIP if isinstance(message, _STRATEGIC) else UNDEFINED
+        channel = MEMBERSHIP if isinstance(message, _MEMBERSHIP_MESSAGES) else UNDEFINED
         connections = self.route(spec.name, channel)
         if connections:
             original = self._kind == "scamp_v1" and not self.is_heliograph(spec.name)
-            breaks = original and forgets_all(message, spec.name)
+            breaks = original and crashes_erlang_v1(message, spec.name)
             return [] if breaks else [out.Write(connections[0], message)]
         partner.outbox.append(message)
         partner.parting = ""
-        return self._dial_partner(partner, now)
+        return self._dial_peer(partner, now)
 
     def reach_out(self, spec: NodeSpec, now: int, keep: int = 0) -> list[Effect]:
-        """Connect to a node that need not be a neighbor. Unused, the connection closes again."""
-        partner = self._partner(spec)
+        """Connect to any node. The connection to a non-neighbor closes when it becomes idle."""
+        partner = self._get_or_add_peer(spec)
         if partner is None:
             return []
         partner.used = now + keep
         if partner.connected:
-            return self._pass_on(on.Met(spec.name), now)
-        return self._dial_partner(partner, now)
+            return self._notify_overlay(on.Met(spec.name), now)
+        return self._dial_peer(partner, now)
 
     def _peek(self, spec: NodeSpec, now: int) -> list[Effect]:
         if not spec.listen_addrs or spec.name == self.name:
-            return self._pass_on(on.Peeked(spec.name), now)
+            return self._notify_overlay(on.Peeked(spec.name), now)
         number = self.new_connection()
         self._open(number, spec.name, UNDEFINED)
         self._peeks.add(number)
         return [out.Dial(number, spec.name, UNDEFINED, spec.listen_addrs[0])]
 
-    def _forget(
+    def _remove_connection(
         self, connection: Connection, reason: str, now: int, *, resend: bool = True
     ) -> list[Effect]:
         number, name = connection.number, connection.peer
         if number not in self._peeks:
-            return super()._forget(connection, reason, now, resend=resend)
+            return super()._remove_connection(connection, reason, now, resend=resend)
         assert name is not None
         self._peeks.discard(number)
         del self.connections[number]
-        return [] if self._own_doing else self._pass_on(on.Peeked(name, connection.state), now)
+        return (
+            []
+            if self._closing_locally
+            else self._notify_overlay(on.Peeked(name, connection.state), now)
+        )
 
-    def _dial_partner(self, partner: Partner, now: int) -> list[Effect]:
+    def _dial_peer(self, partner: Partner, now: int) -> list[Effect]:
         dials = partner.dialling.items()
         moved = [self.connections[each] for each, (_, at) in dials if at not in partner.addresses]
-        with self._closing():  # nothing answers at its former address
+        with self._closing():  # cancel dials to the peer's old addresses
             effects = self.hang_up(moved, "failure", now)
         if partner.dialling:
             return effects
@@ -560,10 +567,14 @@ class OverlayCore(BaseCore):
     def _flush_outbox(self, partner: Partner, now: int) -> list[Effect]:
         waiting = [*partner.outbox]
         partner.outbox.clear()
-        return [effect for each in waiting for effect in self._say(partner.spec, each, now)]
+        return [
+            effect
+            for each in waiting
+            for effect in self._send_overlay_message(partner.spec, each, now)
+        ]
 
     def _neighbor_up(self, spec: NodeSpec, now: int) -> list[Effect]:
-        partner = self._partner(spec, neighbor=True)
+        partner = self._get_or_add_peer(spec, neighbor=True)
         assert partner is not None
         name = spec.name
         partner.spec = spec
@@ -573,7 +584,7 @@ class OverlayCore(BaseCore):
         effects: list[Effect] = []
         if name not in self._joined:
             self._joined[name] = spec
-            if len(self._joined) > _KNOWN:
+            if len(self._joined) > _MAX_TRACKED_NODES:
                 del self._joined[next(iter(self._joined))]
             effects.append(out.PeerJoined(spec))
             effects += other_channels(self.spec, spec)
@@ -601,13 +612,13 @@ class OverlayCore(BaseCore):
         if reason == "leave":
             self._joined.pop(name, None)
             effects.append(out.PeerLeft(spec))
-            return effects if partner.parting else [*effects, *self._forget_partner(partner)]
+            return effects if partner.parting else [*effects, *self._remove_peer(partner)]
         if partner.parting:
             return effects
         return [*effects, *self._retain(partner, now)]
 
-    def _part_from(self, partner: Partner, reason: str, now: int) -> list[Effect]:
-        """Close the connections that this node has dialled; forget a node that is no neighbor."""
+    def _disconnect_peer(self, partner: Partner, reason: str, now: int) -> list[Effect]:
+        """Close the outbound connections to a peer, and release it unless it is a neighbor."""
         partner.parting = ""
         effects = self._close(partner, reason, now)
         return effects if partner.neighbor else [*effects, *self._retain(partner, now)]
@@ -618,33 +629,33 @@ class OverlayCore(BaseCore):
             return self.hang_up([self.connections[each] for each in numbers], reason, now)
 
     def _retain(self, partner: Partner, now: int) -> list[Effect]:
-        """Keep acknowledged messages for a while: a neighbor may come back."""
+        """Retain a peer's unacknowledged messages for a while, in case it returns."""
         owed = any(len(stream) for stream in self.delivery.streams_to(partner.name))
         if not owed:
-            return self._forget_partner(partner)
+            return self._remove_peer(partner)
         partner.kept = partner.kept or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.kept)]
 
-    def _forget_partner(self, partner: Partner) -> list[Effect]:
+    def _remove_peer(self, partner: Partner) -> list[Effect]:
         name = partner.name
         if self.peers.get(name) is not partner or partner.connected or partner.dialling:
             return []
         del self.peers[name]
-        effects = self._undelivered(name)
+        effects = self._drop_undelivered(name)
         timers = [out.CancelTimer(TimerKey(kind, name)) for kind in ("connect", "linger", "lost")]
         return [*effects, *timers, out.Forgotten(name)]
 
-    def _left(self, *, removed: bool, now: int) -> list[Effect]:
-        """Disconnect all nodes, and give them some time to do the same."""
+    def _on_left(self, *, removed: bool, now: int) -> list[Effect]:
+        """Disconnect from all peers after leaving, and give them time to do the same."""
         effects: list[Effect] = []
         for partner in list(self.peers.values()):
             if not partner.neighbor and not partner.parting:
-                effects += self._part_from(partner, "leave", now)
-        at = now + _PARTING
-        return [*effects, out.SetTimer(_PARTED, at), out.LeftCluster(removed)]
+                effects += self._disconnect_peer(partner, "leave", now)
+        at = now + _LEAVE_GRACE_NS
+        return [*effects, out.SetTimer(_LEAVE_TIMER, at), out.LeftCluster(removed)]
 
-    def _parted(self, now: int) -> list[Effect]:
-        """Close the connections of nodes that have not disconnected this one though it left."""
+    def _on_leave_timeout(self, now: int) -> list[Effect]:
+        """Close the inbound connections that remain after this node has left."""
         if self._joins or self.overlay.neighbors:
             return []
         accepted = [each for each in self.connections.values() if not each.dialled]
@@ -655,9 +666,9 @@ class OverlayCore(BaseCore):
 
     @contextmanager
     def _closing(self) -> Iterator[None]:
-        """Mark closed connections as closed by this node, so that the overlay gets no `Lost`."""
-        self._own_doing = True
+        """Mark connection closures as intentional, so that the overlay receives no `Lost`."""
+        self._closing_locally = True
         try:
             yield
         finally:
-            self._own_doing = False
+            self._closing_locally = False

@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Messages for nodes without a direct connection, forwarded along the broadcast tree.
+"""Relays messages along the broadcast tree to nodes that have no direct connection.
 
-The sender wraps such a message, `{relay_message, Node, Message, TTL}`, and gives it to its eager
-neighbors. Each forwards it until one is connected to the receiver. The original forwards every copy
-to all eager neighbors, so that one message becomes dozens; here a node forwards a message once. To
-tell two equal messages apart, those sent from here carry a number in a padding. A heliograph node
-that hands a message to its receiver removes the padding. An Erlang node leaves it on, and only the
-original's pluggable manager removes it on arrival. With HyParView the number is in the padding of
-the process reference, which every node removes.
+The sender wraps the message as `{relay_message, Node, Message, TTL}` and sends it to its eager
+neighbors, which forward it until it reaches a node that is connected to the destination. Erlang
+Partisan forwards every copy to all eager neighbors, which turns one message into dozens.
+Heliograph forwards each message only once, and adds a random nonce as padding so that two
+identical messages can be told apart.
+
+A heliograph node strips the padding on the last hop. An Erlang node leaves it in place, and only
+the pluggable manager strips it on arrival. With HyParView, the nonce therefore goes in the
+padding of the process reference, which every node strips.
 """
 
 from __future__ import annotations
@@ -28,26 +30,26 @@ if TYPE_CHECKING:
     from heliograph.partisan.wire import Atom, Term
 
 _SECOND: Final = 1_000_000_000
-_PADDING: Final = 8  # bytes
+_NONCE_BYTES: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class RelayConfig(Timed):
-    """Bounds."""
+    """Limits for relayed messages."""
 
     ttl: int = 4
-    """Hops beyond the first that a message may take; the original's `relay_ttl`, less one."""
+    """Maximum number of hops after the first; Erlang Partisan's `relay_ttl` minus one."""
     most: int = 64
-    """Most hops accepted."""
+    """Maximum TTL accepted in a message."""
     remembered: int = 4_096
-    """Messages remembered so that they are not passed on twice."""
+    """Size of the deduplication cache."""
     window: Nanoseconds = 5 * _SECOND
-    """Nanoseconds that they are remembered: a later one like it was sent on purpose."""
+    """How long a message stays in that cache. An identical message after that counts as new."""
 
 
 @dataclass(slots=True)
 class RelayStatistics:
-    """Counts since the start."""
+    """Cumulative counters."""
 
     delivered: int = 0
     """Messages for this node."""
@@ -56,9 +58,9 @@ class RelayStatistics:
     duplicates: int = 0
     """Messages that had been forwarded already."""
     expired: int = 0
-    """Messages that had no hops left, or no node to go to."""
+    """Messages dropped because their TTL expired or there was no next hop."""
     malformed: int = 0
-    """Messages with an impossible number of hops."""
+    """Messages dropped because of an invalid TTL."""
 
 
 class Delivered(NamedTuple):
@@ -68,14 +70,14 @@ class Delivered(NamedTuple):
 
 
 class Sent(NamedTuple):
-    """Send the message to its receiver, which is connected."""
+    """Send the message directly to its destination node."""
 
     to: Atom
     message: Term
 
 
 class Passed(NamedTuple):
-    """Give the message to other nodes, which may be nearer to the receiver."""
+    """Forward the message to the given neighbors."""
 
     to: tuple[Atom, ...]
     relay: Relay
@@ -85,12 +87,12 @@ Step: TypeAlias = Delivered | Sent | Passed
 
 
 class Relays:
-    """What one node does with relayed messages.
+    """Decides whether to deliver, forward or drop each relayed message.
 
     Args:
         name: The node's name.
-        random: Draws the numbers in paddings.
-        config: Bounds.
+        random: Generates nonces.
+        config: Limits.
 
     Attributes:
         statistics: Counters.
@@ -117,26 +119,26 @@ class Relays:
         """Send a message to a node without a direct connection.
 
         Args:
-            node: The receiver.
-            to: The process there.
-            message: Its contents.
-            eager: This node's eager neighbors for its own broadcasts.
-            now: Nanoseconds of a clock that never goes back.
-            ttl: Hops beyond the first that it may take; those of the configuration if None.
-            by_reference: Whether its number goes in the reference of the process.
+            node: The destination node.
+            to: The destination process on that node.
+            message: The payload.
+            eager: The eager neighbors in this node's own broadcast tree.
+            now: Monotonic time in nanoseconds.
+            ttl: Maximum number of hops after the first. Defaults to `RelayConfig.ttl`.
+            by_reference: Whether to put the nonce in the process reference.
 
         Returns:
-            The effect, or None if there is no node to send it through.
+            The next step, or None if there is no neighbor to relay through.
         """
-        number = self._random.randbytes(_PADDING)
+        nonce = self._random.randbytes(_NONCE_BYTES)
         named = target(to) if by_reference else None
         if named is None:
-            inner = Forward(to, Padded(number, message).term()).term()
+            inner = Forward(to, Padded(nonce, message).term()).term()
         else:
             reference = RemoteRef(node, named.kind, named.id)
-            inner = Forward(reference.padded(number.hex()), message).term()
-        self._is_known(node, inner, now)
-        return self._pass_on(node, inner, self.config.ttl if ttl is None else ttl, eager)
+            inner = Forward(reference.padded(nonce.hex()), message).term()
+        self._check_and_mark_seen(node, inner, now)
+        return self._forward(node, inner, self.config.ttl if ttl is None else ttl, eager)
 
     def received(
         self,
@@ -148,24 +150,24 @@ class Relays:
         eager: Sequence[Atom],
         now: int,
     ) -> Step | None:
-        """Take a relayed message.
+        """Handle an incoming relayed message.
 
         Args:
-            peer: The node that forwarded it; None if that is not known.
-            node: The receiver.
-            message: The frame for the receiver.
-            ttl: Hops that it may still take.
-            connected: Nodes with a direct connection.
+            peer: The previous hop, or None if it is unknown.
+            node: The destination node.
+            message: The frame for the destination.
+            ttl: The number of hops remaining.
+            connected: The directly connected nodes.
             eager: As for `send`.
             now: As for `send`.
 
         Returns:
-            The effect, or None if there is none.
+            The next step, or None if the message is dropped.
         """
         if not 0 <= ttl <= self.config.most:
             self.statistics.malformed += 1
             return None
-        if self._is_known(node, message, now):
+        if self._check_and_mark_seen(node, message, now):
             self.statistics.duplicates += 1
             return None
         if node == self.name:
@@ -175,16 +177,16 @@ class Relays:
             self.statistics.passed += 1
             return Sent(node, message)
         onward = [each for each in eager if each != peer] if ttl else []
-        return self._pass_on(node, message, ttl - 1, onward)
+        return self._forward(node, message, ttl - 1, onward)
 
-    def _pass_on(self, node: Atom, message: Term, ttl: int, to: Sequence[Atom]) -> Step | None:
+    def _forward(self, node: Atom, message: Term, ttl: int, to: Sequence[Atom]) -> Step | None:
         if not to:
             self.statistics.expired += 1
             return None
         self.statistics.passed += 1
         return Passed(tuple(to), Relay(node, message, ttl))
 
-    def _is_known(self, node: Atom, message: Term, now: int) -> bool:
+    def _check_and_mark_seen(self, node: Atom, message: Term, now: int) -> bool:
         key = exact((node, message))
         until = self._seen.pop(key, 0)
         self._seen[key] = now + self.config.window

@@ -11,21 +11,22 @@ Nanoseconds: TypeAlias = int
 
 
 class Timed:
-    """A dataclass of settings, some of which are times."""
+    """Base class for configuration dataclasses that contain durations."""
 
     __slots__ = ()
 
     @classmethod
     def in_seconds(cls, **settings: Any) -> Self:
-        """Return a configuration whose times are given in seconds.
+        """Create a configuration from durations given in seconds.
 
             ProtocolConfig.in_seconds(idle_timeout=2.5, ping_attempts=3)
 
         Args:
-            settings: As for the class itself. Those that are no times stay as they are.
+            settings: The constructor's arguments. Values other than durations are passed
+                unchanged.
 
         Raises:
-            TypeError: There is no such setting, or a time is no number.
+            TypeError: A setting is unknown, or a duration is not a number.
         """
         times = {each.name for each in fields(cls) if "Nanoseconds" in str(each.type)}  # type: ignore[arg-type] # each one is a dataclass
         return cls(

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clusters in simulated time: the very protocol that runs on sockets, and all that can go wrong.
+"""Deterministic simulation of clusters, using the production protocol code with fault injection.
 
-A run depends on its seed alone, so that what went wrong once goes wrong again.
+A run depends only on its seed, so every failure can be reproduced.
 """
 
 from heliograph.partisan.simulator.network import Network, SimulatedNode, Weather

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What scenarios do: build an overlay, let nodes fail, broadcast, and measure.
+"""Runs scenarios: builds an overlay, injects failures, broadcasts and measures the results.
 
-A run depends on its scenario alone. The overlay is built once; each level of failures begins with
-new nodes that have the views it led to, and with chance of its own.
+A run depends only on its scenario. The overlay is built once, and each failure level starts from
+a fresh copy of its views with a separate random number generator.
 """
 
 from __future__ import annotations
@@ -32,16 +32,18 @@ if TYPE_CHECKING:
     from heliograph.partisan.simulator.scenario import Scenario
     from heliograph.partisan.wire import NodeSpec
 
-_FIRST: Final = 10  # broadcasts after a failure that are reported one by one
-_STRIDE: Final = 250  # joins between two reports of progress
-_MEMORY: Final = 16  # messages whose way a simulated node remembers: later ones never matter
+_EARLY_BROADCASTS: Final = 10  # broadcasts after a failure that are reported separately
+_PROGRESS_INTERVAL: Final = 250  # joins between progress reports
+_PLUMTREE_HISTORY_SIZE: Final = (
+    16  # a small Plumtree history is enough, as older messages never matter
+)
 _SECOND: Final = 1_000_000_000
-_PARTS: Final = 10  # of the cycles in which links are made shorter
-_PERIOD: Final = 10_000  # milliseconds between two pings of SCAMP
+_LINK_SAMPLES: Final = 10  # number of measurements in a `links` scenario
+_SCAMP_INTERVAL_MS: Final = 10_000  # SCAMP's ping interval
 _SCAMP: Final[dict[str, type[ScampV1 | ScampV2]]] = {"scamp_v1": ScampV1, "scamp_v2": ScampV2}
 
 Progress = Callable[[str, int, int], None]
-"""Told what is being done, how much of it is done, and how much there is."""
+"""Called with the current phase, the number of completed steps and the total."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,10 +51,10 @@ class Result:
     """The result of a scenario.
 
     Attributes:
-        scenario: What was simulated.
-        columns: What the rows have, in order.
-        rows: The figures.
-        events: How many things have happened: messages delivered, losses noticed, timers fired.
+        scenario: The scenario that was simulated.
+        columns: The column names.
+        rows: The measurements.
+        events: Number of simulated events: deliveries, detected failures and timers.
     """
 
     scenario: Scenario
@@ -62,7 +64,7 @@ class Result:
 
 
 class _Views(NamedTuple):
-    """What a node knows of others."""
+    """A snapshot of one node's views."""
 
     spec: NodeSpec
     active: tuple[NodeSpec, ...]
@@ -71,26 +73,26 @@ class _Views(NamedTuple):
 
 
 def run(scenario: Scenario, progress: Progress | None = None) -> Result:
-    """Simulate.
+    """Run a scenario and return its result.
 
     Args:
-        scenario: What.
-        progress: Called with how far the simulation is.
+        scenario: The scenario to simulate.
+        progress: An optional progress callback.
     """
     with collector_off():
-        return _RUNS[scenario.kind](scenario, progress or _silent)
+        return _RUNNERS[scenario.kind](scenario, progress or _ignore_progress)
 
 
-def _silent(what: str, done: int, total: int) -> None:
+def _ignore_progress(what: str, done: int, total: int) -> None:
     pass
 
 
 # --- clusters ---
 
 
-def _chance(scenario: Scenario, *what: object) -> Random:
-    """Return chance of its own for a part of a run; a text gives the same on every machine."""
-    return random.Random("/".join(map(str, (scenario.seed, *what))))  # noqa: S311 - no secret
+def _rng_for(scenario: Scenario, *what: object) -> Random:
+    """Return a generator for one part of a run. String seeds are stable across machines."""
+    return random.Random("/".join(map(str, (scenario.seed, *what))))  # noqa: S311 - not cryptographic
 
 
 def _config(scenario: Scenario) -> HyParViewConfig:
@@ -115,13 +117,16 @@ def _trees(scenario: Scenario) -> PlumtreeConfig | None:
     if given.kind == "flood":
         return None
     return PlumtreeConfig(
-        shared=given.shared, threshold=given.threshold or None, memory=_MEMORY, announcements=256
+        shared=given.shared,
+        threshold=given.threshold or None,
+        memory=_PLUMTREE_HISTORY_SIZE,
+        announcements=256,
     )
 
 
-def _cluster(scenario: Scenario, chance: Random) -> Cluster:
+def _cluster(scenario: Scenario, rng: Random) -> Cluster:
     return Cluster(
-        random=chance,
+        random=rng,
         latency=scenario.latency,
         detection="reset" if scenario.detection == "reset" else "send",
         keep_alive=scenario.keep_alive,
@@ -129,34 +134,34 @@ def _cluster(scenario: Scenario, chance: Random) -> Cluster:
     )
 
 
-class _Built(NamedTuple):
-    """An overlay whose nodes have joined one by one, and what that took."""
+class _OverlaySnapshot(NamedTuple):
+    """A snapshot of a stabilized overlay, and the traffic that it took to build."""
 
     views: tuple[_Views, ...]
     sent: dict[str, tuple[int, int]]
     events: int
 
 
-def _build(scenario: Scenario, progress: Progress) -> _Built:
-    """Let nodes join one by one through the first, then let the overlay settle.
+def _build(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
+    """Join nodes one by one through the first node, then let the overlay stabilize.
 
-    The last overlay is remembered: scenarios of the same overlay in one process build it once.
+    The last result is cached, so consecutive scenarios with the same overlay only build it once.
     """
-    overlay = replace(scenario.overlay, contacts=0)  # which play no part in it
+    overlay = replace(scenario.overlay, contacts=0)  # contacts don't affect the build
     key = (scenario.nodes, scenario.seed, scenario.settle, scenario.latency, overlay)
-    built = _LAST.get(key)
+    built = _SNAPSHOT_CACHE.get(key)
     if built is None:
-        built = _new(scenario, progress)
-        _LAST.clear()
-        _LAST[key] = built
+        built = _build_uncached(scenario, progress)
+        _SNAPSHOT_CACHE.clear()
+        _SNAPSHOT_CACHE[key] = built
     return built
 
 
-_LAST: Final[dict[object, _Built]] = {}
+_SNAPSHOT_CACHE: Final[dict[object, _OverlaySnapshot]] = {}
 
 
-def _new(scenario: Scenario, progress: Progress) -> _Built:
-    cluster = _joined(scenario, _chance(scenario, "build"), None, progress)
+def _build_uncached(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
+    cluster = _joined(scenario, _rng_for(scenario, "build"), None, progress)
     views = []
     for node in cluster.nodes:
         views_of = node.overlay
@@ -164,23 +169,23 @@ def _new(scenario: Scenario, progress: Progress) -> _Built:
         active, passive = views_of.neighbors.values(), views_of.passive.values()
         known = tuple(views_of.acquaintances)
         views.append(_Views(node.spec, tuple(active), tuple(passive), known))
-    built = _Built(tuple(views), cluster.sent(), cluster.events)
+    built = _OverlaySnapshot(tuple(views), cluster.sent(), cluster.events)
     cluster.close()
     return built
 
 
 def _joined(
-    scenario: Scenario, chance: Random, trees: PlumtreeConfig | None, progress: Progress
+    scenario: Scenario, rng: Random, trees: PlumtreeConfig | None, progress: Progress
 ) -> Cluster:
     """Return a cluster whose nodes have joined one by one and settled."""
-    cluster = _cluster(scenario, chance)
-    make = _maker(scenario, chance)
+    cluster = _cluster(scenario, rng)
+    make = _overlay_factory(scenario, rng)
     for number in range(scenario.nodes):
         node = cluster.add(make, trees)
         if number:
             cluster.tell(node, on.Join(cluster.nodes[0].spec))
             cluster.settle()
-        if number % _STRIDE == 0:
+        if number % _PROGRESS_INTERVAL == 0:
             progress("join", number, scenario.nodes)
     progress("join", scenario.nodes, scenario.nodes)
     for cycle in range(scenario.settle):
@@ -189,26 +194,26 @@ def _joined(
     return cluster
 
 
-def _maker(scenario: Scenario, chance: Random) -> Callable[[NodeSpec], Overlay]:
-    """Return what makes the overlays of nodes that know no others yet."""
+def _overlay_factory(scenario: Scenario, rng: Random) -> Callable[[NodeSpec], Overlay]:
+    """Return an overlay factory for nodes with empty views."""
     kind = _SCAMP.get(scenario.overlay.kind)
     if kind is not None:
-        return lambda spec: kind(spec, random=chance)
+        return lambda spec: kind(spec, random=rng)
     config, places = _config(scenario), Places(scenario.seed)
     return lambda spec: HyParView(
-        spec, random=chance, config=config, distance=places.distance_from(spec)
+        spec, random=rng, config=config, distance=places.distance_from(spec)
     )
 
 
-def _restored(scenario: Scenario, views: Sequence[_Views], chance: Random) -> Cluster:
-    """Return new nodes with the views that others had."""
-    cluster = _cluster(scenario, chance)
+def _restored(scenario: Scenario, views: Sequence[_Views], rng: Random) -> Cluster:
+    """Return a new cluster initialized from a snapshot of views."""
+    cluster = _cluster(scenario, rng)
     config, trees, places = _config(scenario), _trees(scenario), Places(scenario.seed)
     seeds = [each.spec for each in views[: scenario.overlay.contacts]]
     for spec, active, passive, known in views:
         overlay = HyParView(
             spec,
-            random=chance,
+            random=rng,
             config=config,
             neighbors=active,
             passive=passive,
@@ -221,7 +226,7 @@ def _restored(scenario: Scenario, views: Sequence[_Views], chance: Random) -> Cl
 
 
 def _graph(nodes: Sequence[Node]) -> list[list[int]]:
-    """Return the overlay of some nodes, numbered anew, with what leads away from them left out."""
+    """Return the subgraph of the overlay induced by `nodes`, renumbered from 0."""
     numbers = {node.name: at for at, node in enumerate(nodes)}
     return [[numbers[each] for each in node.overlay.neighbors if each in numbers] for node in nodes]
 
@@ -231,14 +236,14 @@ def _graph_of(views: Sequence[_Views]) -> list[list[int]]:
     return [[numbers[each.name] for each in view.active] for view in views]
 
 
-def _spreads(
-    scenario: Scenario, cluster: Cluster, chance: Random, count: int, interval: int | None
+def _run_broadcasts(
+    scenario: Scenario, cluster: Cluster, rng: Random, count: int, interval: int | None
 ) -> Iterator[Spread]:
     living = cluster.living
     sender = living[0]
     for _ in range(count):
         if scenario.senders == "random":
-            sender = living[int(chance.random() * len(living))]
+            sender = living[int(rng.random() * len(living))]
         yield cluster.broadcast(sender, len(living), interval)
 
 
@@ -251,11 +256,11 @@ def _result(scenario: Scenario, rows: Sequence[dict[str, Any]], events: int) -> 
 
 def _broadcasts(scenario: Scenario, progress: Progress) -> Result:
     built = _build(scenario, progress)
-    chance = _chance(scenario, "broadcast")
-    cluster = _restored(scenario, built.views, chance)
+    rng = _rng_for(scenario, "broadcast")
+    cluster = _restored(scenario, built.views, rng)
     rows = []
     total = scenario.warm_up + scenario.broadcasts
-    for at, spread in enumerate(_spreads(scenario, cluster, chance, total, None)):
+    for at, spread in enumerate(_run_broadcasts(scenario, cluster, rng, total, None)):
         progress("broadcast", at + 1, total)
         rows.append(
             {
@@ -275,7 +280,7 @@ def _degrees(scenario: Scenario, progress: Progress) -> Result:
     for number in range(scenario.seeds):
         progress("seeds", number, scenario.seeds)
         seed = scenario.seed + number
-        built = _build(replace(scenario, seed=seed), _silent)
+        built = _build(replace(scenario, seed=seed), _ignore_progress)
         graph = _graph_of(built.views)
         full = sum(len(view) == scenario.overlay.active for view in graph)
         symmetric = {(at, other) for at, view in enumerate(graph) for other in view}
@@ -295,36 +300,38 @@ def _degrees(scenario: Scenario, progress: Progress) -> Result:
 
 def _failures(scenario: Scenario, progress: Progress) -> Result:
     scamp = scenario.overlay.kind in _SCAMP
-    views, _, events = _Built((), {}, 0) if scamp else _build(scenario, progress)
+    views, _, events = _OverlaySnapshot((), {}, 0) if scamp else _build(scenario, progress)
     rows = []
     for done, level in enumerate(scenario.levels):
         progress("levels", done, len(scenario.levels))
-        chance = _chance(scenario, "level", level)
+        rng = _rng_for(scenario, "level", level)
         cluster = (
-            _joined(scenario, chance, _trees(scenario), _silent)
+            _joined(scenario, rng, _trees(scenario), _ignore_progress)
             if scamp
-            else _restored(scenario, views, chance)
+            else _restored(scenario, views, rng)
         )
-        for _ in _spreads(scenario, cluster, chance, scenario.warm_up, None):
+        for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
             pass
-        _fail(cluster, level, scenario.overlay.contacts, chance)
-        hanging = components(_graph(cluster.living))[0] / len(cluster.living)
+        _fail(cluster, level, scenario.overlay.contacts, rng)
+        connected_fraction = components(_graph(cluster.living))[0] / len(cluster.living)
         cut_off = _cut_off(cluster.living)
         interval, count = scenario.interval, scenario.broadcasts
-        spreads = list(_spreads(scenario, cluster, chance, count, interval))
-        later = spreads[_FIRST:] or spreads
+        spreads = list(_run_broadcasts(scenario, cluster, rng, count, interval))
+        later = spreads[_EARLY_BROADCASTS:] or spreads
         cluster.settle()
         for number in range(scenario.cycles):
             _cycle(scenario, cluster, number)
-        healed = list(_spreads(scenario, cluster, chance, _FIRST, interval))
+        healed = list(_run_broadcasts(scenario, cluster, rng, _EARLY_BROADCASTS, interval))
         rows.append(
             {
                 "failed_percent": level,
                 "living": len(cluster.living),
-                "unrepaired": _round(hanging),
+                "unrepaired": _round(connected_fraction),
                 "cut_off": cut_off,
                 "first": _round(spreads[0].reliability),
-                "first_ten": _round(fmean(each.reliability for each in spreads[:_FIRST])),
+                "first_ten": _round(
+                    fmean(each.reliability for each in spreads[:_EARLY_BROADCASTS])
+                ),
                 "later": _round(fmean(each.reliability for each in later)),
                 "rmr": _round(fmean(each.redundancy for each in later)),
                 "last_hop": _round(fmean(each.hops for each in later), 1),
@@ -344,18 +351,18 @@ def _healing(scenario: Scenario, progress: Progress) -> Result:
     rows = []
     for done, level in enumerate(scenario.levels):
         progress("levels", done, len(scenario.levels))
-        chance = _chance(scenario, "healing", level)
-        cluster = _restored(scenario, views, chance)
-        for _ in _spreads(scenario, cluster, chance, scenario.warm_up, None):
+        rng = _rng_for(scenario, "healing", level)
+        cluster = _restored(scenario, views, rng)
+        for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
             pass
-        _fail(cluster, level, scenario.overlay.contacts, chance)
+        _fail(cluster, level, scenario.overlay.contacts, rng)
         cut_off = _cut_off(cluster.living)
         reached = []
         healed: int | None = None
         for cycle in range(scenario.cycles + 1):
             if cycle:
                 _cycle(scenario, cluster, cycle - 1)
-            spread = next(_spreads(scenario, cluster, chance, 1, scenario.interval))
+            spread = next(_run_broadcasts(scenario, cluster, rng, 1, scenario.interval))
             reached.append(_round(spread.reliability))
             if spread.reliability == 1:
                 healed = cycle
@@ -375,10 +382,10 @@ def _healing(scenario: Scenario, progress: Progress) -> Result:
     return _result(scenario, rows, events)
 
 
-def _figures(scenario: Scenario, progress: Progress) -> Result:
+def _graph_metrics(scenario: Scenario, progress: Progress) -> Result:
     built = _build(scenario, progress)
-    chance = _chance(scenario, "sources")
-    measured = figures(_graph_of(built.views), scenario.sources, chance)
+    rng = _rng_for(scenario, "sources")
+    measured = figures(_graph_of(built.views), scenario.sources, rng)
     rows: list[tuple[Any, ...]] = [
         ("clustering", _round(measured.clustering, 5)),
         ("average_path", _round(measured.path, 2)),
@@ -393,18 +400,18 @@ def _figures(scenario: Scenario, progress: Progress) -> Result:
 
 
 def _links(scenario: Scenario, progress: Progress) -> Result:
-    # Until the overlay has settled, no node swaps.
+    # X-BOT is disabled until the overlay has stabilized.
     built = _build(replace(scenario, overlay=replace(scenario.overlay, xbot=False)), progress)
-    chance = _chance(scenario, "links")
-    cluster = _restored(scenario, built.views, chance)
+    rng = _rng_for(scenario, "links")
+    cluster = _restored(scenario, built.views, rng)
     places = Places(scenario.seed)
     rows = []
     for cycle in range(scenario.cycles + 1):
         if cycle:
             _cycle(scenario, cluster, cycle - 1)
-        if cycle % max(1, scenario.cycles // _PARTS) == 0:
+        if cycle % max(1, scenario.cycles // _LINK_SAMPLES) == 0:
             graph = _graph(cluster.nodes)
-            measured = figures(graph, scenario.sources, chance)
+            measured = figures(graph, scenario.sources, rng)
             lengths = [
                 places.distance(node.spec, other)
                 for node in cluster.nodes
@@ -426,17 +433,17 @@ def _links(scenario: Scenario, progress: Progress) -> Result:
     return _result(scenario, rows, built.events + cluster.events)
 
 
-def _fail(cluster: Cluster, level: int, spared: int, chance: Random) -> None:
+def _fail(cluster: Cluster, level: int, spared: int, rng: Random) -> None:
     count = round(len(cluster.nodes) * level / 100)
     nodes = cluster.nodes[spared:]
-    cluster.fail(chance.sample(nodes, min(count, len(nodes) - (not spared))))
+    cluster.fail(rng.sample(nodes, min(count, len(nodes) - (not spared))))
 
 
 def _cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
-    """Run a membership cycle; in every third, nodes probe, too: 30 s are three shuffles."""
+    """Run a membership cycle. Every third one also probes, matching the default intervals."""
     if scenario.overlay.kind in _SCAMP:
         cluster.cycle(("periodic",))
-        cluster.run(_PERIOD)
+        cluster.run(_SCAMP_INTERVAL_MS)
         return
     third = number % 3 == 2
     timers = ["shuffle", "promotion"]
@@ -448,10 +455,7 @@ def _cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
 
 
 def _cut_off(living: Sequence[Node]) -> int:
-    """Return how many nodes neither know one of the others nor are known by one.
-
-    The others are the largest connected part of the living nodes.
-    """
+    """Return the number of live nodes outside the largest component, counting both views."""
     numbers = {node.name: at for at, node in enumerate(living)}
     graph = []
     for node in living:
@@ -467,11 +471,11 @@ def _round(value: float, digits: int = 4) -> float:
     return round(value, digits)
 
 
-_RUNS: Final[dict[str, Callable[[Scenario, Progress], Result]]] = {
+_RUNNERS: Final[dict[str, Callable[[Scenario, Progress], Result]]] = {
     "broadcast": _broadcasts,
     "degree": _degrees,
     "failures": _failures,
     "healing": _healing,
-    "graph": _figures,
+    "graph": _graph_metrics,
     "links": _links,
 }

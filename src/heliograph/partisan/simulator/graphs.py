@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Figures of a graph: degrees, connected parts, clustering, path lengths."""
+"""Graph metrics: degree distribution, connected components, clustering and path lengths."""
 
 from __future__ import annotations
 
@@ -12,38 +12,38 @@ if TYPE_CHECKING:
     from random import Random
 
 Graph = Sequence[Sequence[int]]
-"""For each node, by number, the numbers of its neighbors."""
+"""An adjacency list: the neighbor indexes of each node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """What a graph is like."""
+    """The metrics of a graph."""
 
     degrees: dict[int, int]
-    """How many nodes have how many neighbors."""
+    """Number of nodes by out-degree."""
     in_degrees: dict[int, int]
-    """How many nodes are in how many views."""
+    """Number of nodes by in-degree."""
     asymmetric: int
-    """Neighbors that do not have the node for theirs."""
+    """Number of edges that have no reverse edge."""
     components: int
-    """Connected parts."""
+    """Number of weakly connected components."""
     clustering: float
-    """Of the pairs of neighbors of a node, the part that are neighbors, on the average."""
+    """The average clustering coefficient."""
     path: float
-    """Hops between two nodes, on the average."""
+    """The average shortest path length, in hops."""
     diameter: int
-    """The most hops from one of the sources."""
+    """The longest shortest path from any sampled source, in hops."""
 
 
 def figures(graph: Graph, sources: int, random: Random) -> Figures:
-    """Measure a graph.
+    """Compute the metrics of a graph.
 
     Args:
-        graph: See `Graph`.
-        sources: How many nodes path lengths are measured from.
-        random: Draws them.
+        graph: The adjacency list.
+        sources: Number of nodes from which path lengths are measured.
+        random: Samples those nodes.
     """
-    near = [frozenset(each) for each in graph]
+    neighbor_sets = [frozenset(each) for each in graph]
     into: Counter[int] = Counter([each for view in graph for each in view])
     lengths: Counter[int] = Counter()
     for source in random.sample(range(len(graph)), min(sources, len(graph))):
@@ -52,41 +52,40 @@ def figures(graph: Graph, sources: int, random: Random) -> Figures:
     return Figures(
         degrees=_sorted(Counter([len(view) for view in graph])),
         in_degrees=_sorted(Counter([into[at] for at in range(len(graph))])),
-        asymmetric=sum(at not in near[other] for at, view in enumerate(graph) for other in view),
+        asymmetric=sum(
+            at not in neighbor_sets[other] for at, view in enumerate(graph) for other in view
+        ),
         components=len(components(graph)),
-        clustering=sum(_clustering(near, view) for view in graph) / len(graph),
+        clustering=sum(_clustering(neighbor_sets, view) for view in graph) / len(graph),
         path=sum(hops * count for hops, count in lengths.items()) / paths if paths else 0.0,
         diameter=max(lengths, default=0),
     )
 
 
 def components(graph: Graph) -> list[int]:
-    """Return the sizes of the connected parts, the largest first.
-
-    A neighbor counts for both, whichever of them has the other in its view.
-    """
-    both: list[list[int]] = [[*view] for view in graph]
+    """Return the sizes of the weakly connected components, largest first."""
+    undirected: list[list[int]] = [[*view] for view in graph]
     for at, view in enumerate(graph):
         for other in view:
-            both[other].append(at)
+            undirected[other].append(at)
     sizes = []
     seen = bytearray(len(graph))
     for start in range(len(graph)):
         if seen[start]:
             continue
         seen[start] = 1
-        part = [start]
-        for at in part:
-            for other in both[at]:
+        component = [start]
+        for at in component:
+            for other in undirected[at]:
                 if not seen[other]:
                     seen[other] = 1
-                    part.append(other)
-        sizes.append(len(part))
+                    component.append(other)
+        sizes.append(len(component))
     return sorted(sizes, reverse=True)
 
 
 def _distances(graph: Graph, source: int) -> list[int]:
-    """Return how many hops away each node is that can be reached."""
+    """Return the hop count from `source` to each reachable node."""
     hops = {source: 0}
     reached = [source]
     for at in reached:
@@ -97,10 +96,10 @@ def _distances(graph: Graph, source: int) -> list[int]:
     return list(hops.values())
 
 
-def _clustering(near: Sequence[frozenset[int]], view: Sequence[int]) -> float:
+def _clustering(neighbor_sets: Sequence[frozenset[int]], view: Sequence[int]) -> float:
     if len(view) < 2:
         return 0.0
-    linked = sum(other in near[one] for one in view for other in view if one != other)
+    linked = sum(other in neighbor_sets[one] for one in view for other in view if one != other)
     return linked / (len(view) * (len(view) - 1))
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where simulated nodes are: scattered evenly in a square of side 1, each by its name."""
+"""Node coordinates for link costs: uniformly distributed in the unit square, seeded by name."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ if TYPE_CHECKING:
 
 
 class Places:
-    """The places of one cluster's nodes.
+    """The coordinates of one cluster's nodes.
 
     Args:
-        seed: Decides, with a node's name, where it is.
+        seed: Determines each node's position, together with its name.
     """
 
     def __init__(self, seed: int) -> None:
@@ -24,17 +24,17 @@ class Places:
         self._places: dict[Atom, complex] = {}
 
     def distance(self, one: NodeSpec, other: NodeSpec) -> float:
-        """Return how far two nodes are from each other."""
+        """Return the Euclidean distance between two nodes."""
         return abs(self._place(one.name) - self._place(other.name))
 
     def distance_from(self, one: NodeSpec) -> Callable[[NodeSpec], float]:
-        """Return a function that returns how far other nodes are from a node."""
+        """Return a function that computes the distance from `one` to another node."""
         return lambda other: self.distance(one, other)
 
     def _place(self, name: Atom) -> complex:
         place = self._places.get(name)
         if place is None:
-            # A text gives the same place on every machine.
-            chance = random.Random(f"{self._seed}/place/{name}")  # noqa: S311 - no secret
-            place = self._places[name] = complex(chance.random(), chance.random())
+            # String seeds are stable across machines.
+            rng = random.Random(f"{self._seed}/place/{name}")  # noqa: S311 - simulation
+            place = self._places[name] = complex(rng.random(), rng.random())
         return place

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Plots of reports as SVG: lines over the first column, bars of a distribution."""
+"""SVG charts of simulation results: line charts over the first column, and histograms."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ if TYPE_CHECKING:
     from heliograph.partisan.simulator.experiments import Result
 
 _WIDTH, _HEIGHT, _MARGIN = 640, 360, 56
-_COLORS: Final = ("#2563eb", "#dc2626", "#059669", "#7c3aed")  # apart for most eyes, and in print
-_TICKS: Final = 5
+# Easy to tell apart, even in print.
+_COLORS: Final = ("#2563eb", "#dc2626", "#059669", "#7c3aed")
+_TICK_COUNT: Final = 5
 _FONT: Final = 'font-family="sans-serif" font-size="12"'
-_BAR: Final = 24
+_BAR_PX: Final = 24
 
 
 @dataclass(frozen=True, slots=True)
 class _Plot:
-    """What is drawn of a kind of scenario."""
+    """A chart's title, axis labels and the columns to plot."""
 
     title: str
     x: str
@@ -32,27 +33,29 @@ class _Plot:
 _FAILED: Final = "percent of nodes failed"
 _PLOTS: Final = {
     "broadcast": {
-        "": _Plot("Redundancy of each broadcast", "broadcast", "copies too many, each", ("rmr",)),
-        "hops": _Plot("Hops of the last delivery", "broadcast", "hops", ("last_hop",)),
+        "": _Plot(
+            "Redundancy of each broadcast", "broadcast", "redundant copies per node", ("rmr",)
+        ),
+        "hops": _Plot("Last delivery hop", "broadcast", "hops", ("last_hop",)),
     },
     "degree": {
-        "": _Plot("Nodes with a full active view", "seed", "part of all nodes", ("full",)),
+        "": _Plot("Nodes with a full active view", "seed", "fraction of nodes", ("full",)),
     },
     "failures": {
         "": _Plot(
             "Reliability after simultaneous failures",
             _FAILED,
-            "part of the living reached",
+            "fraction of live nodes reached",
             ("first", "first_ten", "later", "after_cycles"),
         ),
         "redundancy": _Plot(
-            "Redundancy after failures", _FAILED, "copies too many, each", ("rmr",)
+            "Redundancy after failures", _FAILED, "redundant copies per node", ("rmr",)
         ),
-        "hops": _Plot("Hops of the last delivery", _FAILED, "hops", ("last_hop",)),
+        "hops": _Plot("Last delivery hop", _FAILED, "hops", ("last_hop",)),
         "control": _Plot(
-            "Announcements, answers, grafts and prunes",
+            "Plumtree control traffic",
             _FAILED,
-            "bytes a broadcast",
+            "bytes per broadcast",
             ("control_bytes",),
         ),
     },
@@ -60,21 +63,23 @@ _PLOTS: Final = {
         "": _Plot("Healing", _FAILED, "membership cycles", ("cycles",)),
     },
     "links": {
-        "": _Plot("Length of links", "membership cycle", "of a square's side", ("link_length",)),
+        "": _Plot(
+            "Length of links", "membership cycle", "mean length (unit square)", ("link_length",)
+        ),
         "clustering": _Plot(
-            "Clustering", "membership cycle", "neighbors that are neighbors", ("clustering",)
+            "Clustering", "membership cycle", "clustering coefficient", ("clustering",)
         ),
     },
 }
 
 
 def svg(result: Result) -> str:
-    """Draw what matters most of a result."""
+    """Render the primary chart of a result."""
     return next(iter(charts(result).values()))
 
 
 def charts(result: Result) -> dict[str, str]:
-    """Draw all that there is to draw of a result, each by a name; that of the first is empty."""
+    """Render all charts of a result, by name. The primary chart's name is empty."""
     if result.scenario.kind == "graph":
         return {"": _distribution(result)}
     drawn = {}
@@ -95,7 +100,7 @@ def _distribution(result: Result) -> str:
         for name, count in result.rows
         if name.startswith("in_degree_")
     ]
-    plot = _Plot("In-degree of the active views", "views a node is in", "nodes", ("nodes",))
+    plot = _Plot("In-degree of the active views", "in-degree", "nodes", ("nodes",))
     return _draw(plot, [bars], bars=True)
 
 
@@ -116,15 +121,15 @@ def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: 
         f'<rect width="{_WIDTH}" height="{_HEIGHT}" fill="#fff"/>',
         _label(_WIDTH / 2, 24, plot.title, size=15),
         _label(_WIDTH / 2, _HEIGHT - 12, plot.x),
-        _label(16, _HEIGHT / 2, plot.y, turned=True),
+        _label(16, _HEIGHT / 2, plot.y, rotated=True),
     ]
-    for tick in range(_TICKS + 1):
-        x, y = left + (right - left) * tick / _TICKS, top * tick / _TICKS
+    for tick in range(_TICK_COUNT + 1):
+        x, y = left + (right - left) * tick / _TICK_COUNT, top * tick / _TICK_COUNT
         (across, bottom), (_, up) = at(x, 0), at(left, y)
         parts += [
             f'<path d="M{_MARGIN} {up}h{wide}" stroke="#ddd"/>',
             _label(across, bottom + 18, f"{x:g}"),
-            _label(_MARGIN - 8, up + 4, _short(y), anchor="end"),
+            _label(_MARGIN - 8, up + 4, _format_si(y), anchor="end"),
         ]
     for number, (name, line) in enumerate(zip(plot.lines, lines, strict=True)):
         color = _COLORS[number % len(_COLORS)]
@@ -133,7 +138,7 @@ def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: 
                 across, up = at(x, y)
                 height = round(_HEIGHT - _MARGIN - up, 1)
                 parts.append(
-                    f'<rect x="{across - _BAR / 2}" y="{up}" width="{_BAR}" height="{height}"'
+                    f'<rect x="{across - _BAR_PX / 2}" y="{up}" width="{_BAR_PX}" height="{height}"'
                     f' fill="{color}"/>'
                 )
             continue
@@ -144,7 +149,7 @@ def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: 
     return "\n".join([*parts, "</svg>", ""])
 
 
-def _short(value: float) -> str:
+def _format_si(value: float) -> str:
     for size, sign in ((1_000_000, " M"), (1_000, " k")):
         if value >= size:
             return f"{value / size:.3g}{sign}"
@@ -163,9 +168,9 @@ def _label(
     size: int = 12,
     anchor: str = "middle",
     color: str = "#333",
-    turned: bool = False,
+    rotated: bool = False,
 ) -> str:
-    turn = f' transform="rotate(-90 {x} {y})"' if turned else ""
+    turn = f' transform="rotate(-90 {x} {y})"' if rotated else ""
     return (
         f'<text x="{x}" y="{y}" font-size="{size}" text-anchor="{anchor}" fill="{color}"{turn}>'
         f"{escape(text)}</text>"

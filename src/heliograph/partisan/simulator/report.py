@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The results of a simulation, for programs and for people."""
+"""Formats simulation results as JSON documents, tables and Markdown."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def document(result: Result) -> dict[str, Any]:
-    """Return everything in a form for JSON: the scenario, and a row for each thing measured."""
+    """Return the scenario and all measurements as a JSON-serializable dictionary."""
     return {
         "scenario": asdict(result.scenario),
         "events": result.events,
@@ -20,7 +20,7 @@ def document(result: Result) -> dict[str, Any]:
 
 
 def table(result: Result) -> tuple[tuple[str, ...], list[tuple[str, ...]]]:
-    """Return the names of the columns, and the rows as texts."""
+    """Return the column names and the rows as strings."""
     return result.columns, [tuple(map(_text, row)) for row in result.rows]
 
 

@@ -1,14 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Thousands of nodes with partial views in simulated time: the very classes that run on sockets.
+"""A fast simulator for overlays with thousands of nodes, using the production state machines.
 
-Time is counted in ticks of a millisecond, and what is to come lies in a ring of buckets, one for
-each tick: nothing is sorted. A message to several nodes lies there once. Whatever is drawn is drawn
-from one generator, and nothing that is iterated over depends on hashes, so a seed means one run.
+Time advances in ticks of one millisecond. Pending events are stored in a timing wheel with one
+bucket per tick, so nothing needs sorting, and a multicast takes a single entry if the latency is
+fixed. All randomness comes from one generator and no iteration order depends on hashes, so a seed
+fully determines a run.
 
-A connection is not modelled as such. What is sent to a node that has failed comes back as the loss
-of its connection after as long as the message took; idle connections are pinged now and then, which
-shows it, too. With `detection="reset"` all neighbors of a node that fails learn of it at once, as
-they do on sockets when a process is killed and its host closes its connections.
+Connections are not modeled. Sending to a failed node produces a connection loss one latency
+later, and keep-alive pings detect failures on idle links. With `detection="reset"`, all neighbors
+of a failed node notice after one latency, as they do when a process is killed and its host closes
+the sockets.
 """
 
 from __future__ import annotations
@@ -49,11 +50,11 @@ MILLISECOND: Final = 1_000_000
 MODULE: Final = Atom("simulated")
 """The handler's name on the wire."""
 _PAYLOAD: Final = b"x" * 100
-_RING: Final = 1 << 11  # ticks that lie in the ring: more than a lazy tick
+_WHEEL_SIZE: Final = 1 << 11  # must span more than a lazy tick
 
 
 def _size(message: Message) -> int:
-    """Return how many bytes a message is on the wire, its length prefix included."""
+    """Return a message's size on the wire in bytes, including its length prefix."""
     return 4 + len(encode(message.term()))
 
 
@@ -69,8 +70,8 @@ def _tree_sizes() -> dict[type, int]:
     return {type(message): _size(message) for message in messages}
 
 
-_TREE: Final = _tree_sizes()
-"""The messages of the trees, with their sizes."""
+_TREE_MESSAGE_SIZES: Final = _tree_sizes()
+"""The wire size of each Plumtree message type."""
 
 _EXCHANGING: Final = frozenset(
     {Shuffle, ShuffleReply, NeighborRequest, NeighborAccepted, NeighborRejected}
@@ -81,7 +82,7 @@ Detection: TypeAlias = Literal["send", "reset"]
 
 
 class Name(Atom):
-    """A node's name that knows where the node is, so that it need not be looked up."""
+    """A node name that references its node, which saves a lookup."""
 
     __slots__ = ("node",)
 
@@ -89,7 +90,7 @@ class Name(Atom):
 
 
 def spec_of(index: int) -> NodeSpec:
-    """Return the specification of a node by its number: names of one length, an address each."""
+    """Return the spec for a node index, with a zero-padded name and a unique address."""
     name = Name(f"n{index:05}@10.{index >> 16}.{index >> 8 & 255}.{index & 255}")
     address = ListenAddr(f"10.{index >> 16}.{index >> 8 & 255}.{index & 255}", 10_200)
     return NodeSpec(name, (address,), ())
@@ -97,7 +98,7 @@ def spec_of(index: int) -> NodeSpec:
 
 @contextmanager
 def collector_off() -> Iterator[None]:
-    """Switch the cyclic garbage collector off: it would look at every node again and again."""
+    """Disable the cyclic garbage collector, which would repeatedly traverse every node."""
     was = gc.isenabled()
     gc.disable()
     try:
@@ -109,35 +110,35 @@ def collector_off() -> Iterator[None]:
 
 @dataclass(slots=True)
 class Spread:
-    """How many nodes one broadcast reached."""
+    """The measurements of one broadcast."""
 
     id: int
     living: int
-    """Nodes that ran when it was sent."""
+    """Number of live nodes when the broadcast was sent."""
     reached: int = 0
-    """Of them, those that have it, its sender included."""
+    """Number of nodes that received it, including the sender."""
     payloads: int = 0
-    """Times it was sent from a node to another."""
+    """Number of times that its payload was transmitted."""
     hops: int = 0
-    """Of the last delivery, hence the longest way."""
+    """The last delivery hop: the length of the longest delivery path."""
     control: int = 0
-    """Other messages of the trees, sent while it spread."""
+    """Number of Plumtree control messages sent during the broadcast."""
     control_bytes: int = 0
     """Their size on the wire."""
 
     @property
     def reliability(self) -> float:
-        """The part of the living that have it."""
+        """The fraction of live nodes that received the broadcast."""
         return self.reached / self.living
 
     @property
     def redundancy(self) -> float:
-        """Relative message redundancy: payloads beyond the one that each needs, for each."""
+        """Relative message redundancy (RMR): the number of redundant payloads per receiver."""
         return self.payloads / (self.reached - 1) - 1 if self.reached > 1 else 0.0
 
 
 class _Handler(BroadcastHandler):
-    """Knows which of the messages, numbered from 0, a node has."""
+    """Tracks a node's received messages, which are numbered from 0, in a bitmask."""
 
     __slots__ = ("_cluster", "_seen")
 
@@ -169,7 +170,7 @@ class _Handler(BroadcastHandler):
 
 
 class Flood:
-    """Sends each new message to all neighbors: what `Plumtree` is compared with."""
+    """Floods each new message to all neighbors. This is the baseline for `Plumtree`."""
 
     def __init__(self, name: Atom, handler: BroadcastHandler) -> None:
         self.name = name
@@ -177,7 +178,7 @@ class Flood:
         self._handler = handler
 
     def neighbor_up(self, peer: Atom, now: int) -> list[TreeEffect]:  # noqa: ARG002 - as Plumtree
-        """Take in a new neighbor."""
+        """Add a neighbor."""
         self.neighbors = (*self.neighbors, peer)
         return []
 
@@ -191,7 +192,7 @@ class Flood:
         broadcast: Any,
         now: int,  # noqa: ARG002 - as Plumtree
     ) -> list[TreeEffect]:
-        """Broadcast something from here."""
+        """Broadcast a value from this node."""
         message_id, payload = self._handler.broadcast_data(broadcast)
         message = Broadcast(message_id, payload, module, 0, self.name, self.name)
         return [Push(self.neighbors, message, UNDEFINED)]
@@ -202,7 +203,7 @@ class Flood:
         message: Any,
         now: int,  # noqa: ARG002 - as Plumtree
     ) -> list[TreeEffect]:
-        """Take a message."""
+        """Handle a broadcast message, and forward it if it is new."""
         if not self._handler.merge(message.id, message.payload):
             return []
         onward = tuple([each for each in self.neighbors if each != peer])
@@ -229,20 +230,20 @@ class Node:
 
 
 class Cluster:
-    """Simulated nodes and what is on its way between them.
+    """Simulated nodes and the messages in flight between them.
 
     Args:
-        random: All chance of the run.
-        latency: The shortest and the longest way of a message, in milliseconds, drawn evenly.
-        detection: How the failure of a node is noticed.
-        keep_alive: Milliseconds between two pings of an idle connection; 0 for none.
-        exchanged: How many of the latest messages are announced to a new neighbor.
+        random: The run's random number generator.
+        latency: Minimum and maximum one-way latency in milliseconds, uniformly distributed.
+        detection: How node failures are detected.
+        keep_alive: Ping interval of idle connections in milliseconds; 0 disables pings.
+        exchanged: Number of recent messages announced to a new neighbor.
 
     Attributes:
-        nodes: By number.
-        now: The tick.
-        events: How many things have happened: messages delivered, losses noticed, timers fired.
-        broadcasts: How many there were.
+        nodes: The nodes, by index.
+        now: The current tick.
+        events: Number of simulated events: deliveries, detected failures and timers.
+        broadcasts: Number of broadcasts so far.
     """
 
     def __init__(
@@ -263,13 +264,13 @@ class Cluster:
         self._latency = latency
         self._detection = detection
         self._keep_alive = keep_alive
-        self._ring: list[list[tuple[Any, ...]]] = [[] for _ in range(_RING)]
-        self._far: dict[int, list[tuple[Any, ...]]] = {}  # what is further away than the ring
+        self._wheel: list[list[tuple[Any, ...]]] = [[] for _ in range(_WHEEL_SIZE)]
+        self._overflow: dict[int, list[tuple[Any, ...]]] = {}  # events beyond the wheel's span
         self._pending = 0
         self._spread = Spread(-1, 0)
         self._round = 0
         self._sizes: dict[tuple[type, int], int] = {}
-        self._tree_sent: dict[type, int] = dict.fromkeys(_TREE, 0)
+        self._tree_sent: dict[type, int] = dict.fromkeys(_TREE_MESSAGE_SIZES, 0)
         self._sent: dict[tuple[type, int], int] = {}
 
     # --- nodes ---
@@ -281,12 +282,12 @@ class Cluster:
         *,
         spec: NodeSpec | None = None,
     ) -> Node:
-        """Add a node that knows no other, or those that its overlay begins with.
+        """Add a node, whose initial neighbors are those of its overlay.
 
         Args:
-            make_overlay: Makes its overlay.
-            tree: How it broadcasts; None floods.
-            spec: Its own specification, which a former cluster's node of the same number had.
+            make_overlay: The overlay factory.
+            tree: The Plumtree settings, or None for flooding.
+            spec: The spec to reuse from the node with the same index in a previous cluster.
         """
         if spec is None:
             spec = spec_of(len(self.nodes))
@@ -305,11 +306,11 @@ class Cluster:
 
     @property
     def living(self) -> list[Node]:
-        """The nodes that run."""
+        """The live nodes."""
         return [node for node in self.nodes if node.alive]
 
     def fail(self, nodes: Sequence[Node]) -> None:
-        """Let nodes fail at once."""
+        """Crash the given nodes simultaneously."""
         for node in nodes:
             node.alive = False
         for node in self.living:
@@ -317,17 +318,17 @@ class Cluster:
                 if _named(name).node.alive:
                     continue
                 if self._detection == "reset":
-                    self._lose(node, name)
+                    self._schedule_loss(node, name)
                 elif self._keep_alive:
                     wait = int(self.random.random() * self._keep_alive)
                     self._schedule(self.now + self._latency[0] + wait, (node, name, None))
 
     def tell(self, node: Node, happened: on.Input) -> None:
         """Give a node's overlay an input."""
-        self._overlay(node, node.overlay.handle(happened, self.now * MILLISECOND))
+        self._apply_overlay_effects(node, node.overlay.handle(happened, self.now * MILLISECOND))
 
     def cycle(self, timers: Sequence[str] = ("shuffle", "promotion")) -> None:
-        """Let every living node once do what it does periodically, all at once."""
+        """Fire each of the periodic timers on all live nodes, and wait for quiescence."""
         for timer in timers:
             for node in self.living:
                 self.tell(node, on.Fired(timer))
@@ -340,14 +341,14 @@ class Cluster:
 
         Args:
             sender: The node that sends it.
-            living: How many nodes live.
-            interval: Milliseconds that it has; None waits until nothing happens any more.
+            living: The number of live nodes.
+            interval: Milliseconds to simulate, or None to run until quiescence.
         """
         spread = self._spread = Spread(self.broadcasts, living, reached=1)
         self.broadcasts += 1
         before = dict(self._tree_sent)
         now = self.now * MILLISECOND
-        self._push(sender, sender.tree.broadcast(MODULE, spread.id, now))
+        self._apply_tree_effects(sender, sender.tree.broadcast(MODULE, spread.id, now))
         if interval is None:
             self.settle()
         else:
@@ -358,11 +359,11 @@ class Cluster:
                 spread.payloads += more
             else:
                 spread.control += more
-                spread.control_bytes += more * _TREE[kind]
+                spread.control_bytes += more * _TREE_MESSAGE_SIZES[kind]
         return spread
 
     def delivered(self, message_id: int) -> None:
-        """Note that a node has got a message for the first time."""
+        """Record the first delivery of a message to a node."""
         spread = self._spread
         if message_id == spread.id:
             spread.reached += 1
@@ -370,36 +371,36 @@ class Cluster:
                 spread.hops = self._round + 1
 
     def close(self) -> None:
-        """Forget all nodes, so that their memory is given back without a search for cycles."""
+        """Break the reference cycles, so that memory is freed without the garbage collector."""
         for node in self.nodes:
             del _named(node.name).node
         self.nodes.clear()
-        self._ring.clear()
-        self._far.clear()
+        self._wheel.clear()
+        self._overflow.clear()
 
     # --- time ---
 
     def settle(self) -> None:
-        """Go on until nothing is on its way and no timer is set."""
+        """Run until no message is in flight and no timer is pending."""
         while self._pending:
             self.step()
 
     def run(self, ticks: int) -> None:
-        """Go on for some milliseconds."""
+        """Run for the given number of milliseconds."""
         for _ in range(ticks):
             self.step()
 
     def step(self) -> None:
-        """Let everything happen that is due in the next tick."""
+        """Advance by one tick and process its events."""
         self.now += 1
-        at = self.now & (_RING - 1)
-        bucket, self._ring[at] = self._ring[at], []
-        bucket += self._far.pop(self.now, ())
+        at = self.now & (_WHEEL_SIZE - 1)
+        bucket, self._wheel[at] = self._wheel[at], []
+        bucket += self._overflow.pop(self.now, ())
         self._pending -= len(bucket)
         now = self.now * MILLISECOND
         for to, sender, message in bucket:
             if message is None:
-                self._due(to, sender, now)
+                self._on_timer(to, sender, now)
                 self.events += 1
                 continue
             self.events += len(to)
@@ -409,33 +410,33 @@ class Cluster:
             for name in to:
                 node = name.node
                 if not node.alive:
-                    self._lose(sender.node, name)
-                elif kind in _TREE:
-                    self._push(node, node.take(sender, message, now))
+                    self._schedule_loss(sender.node, name)
+                elif kind in _TREE_MESSAGE_SIZES:
+                    self._apply_tree_effects(node, node.take(sender, message, now))
                 else:
-                    self._overlay(node, node.hear(sender, message, now))
+                    self._apply_overlay_effects(node, node.hear(sender, message, now))
 
-    def _due(self, node: Node, lost: Atom | None, now: int) -> None:
+    def _on_timer(self, node: Node, lost: Atom | None, now: int) -> None:
         if not node.alive:
             return
         if lost is None:
-            assert isinstance(node.tree, Plumtree)  # floods never ask to be woken
-            self._push(node, node.tree.lazy_tick(now))
+            assert isinstance(node.tree, Plumtree)  # flooding never sets a timer
+            self._apply_tree_effects(node, node.tree.lazy_tick(now))
         else:
-            self._overlay(node, node.overlay.handle(on.Lost(lost), now))
+            self._apply_overlay_effects(node, node.overlay.handle(on.Lost(lost), now))
 
-    # --- what nodes want done ---
+    # --- node effects ---
 
-    def _push(self, node: Node, effects: Iterable[TreeEffect]) -> None:
+    def _apply_tree_effects(self, node: Node, effects: Iterable[TreeEffect]) -> None:
         for effect in effects:
             if isinstance(effect, Push):
                 self._tree_sent[type(effect.message)] += len(effect.to)
                 self._post(node.name, effect.to, effect.message)
             else:
-                assert isinstance(effect, Wake)  # nothing is dropped: no node here is hostile
+                assert isinstance(effect, Wake)  # simulated nodes send no invalid messages
                 self._schedule(-(-effect.at // MILLISECOND), (node, None, None))
 
-    def _overlay(self, node: Node, effects: list[Effect]) -> None:
+    def _apply_overlay_effects(self, node: Node, effects: list[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, on.Send):
                 self._send(node.name, effect.to, effect.message)
@@ -443,7 +444,7 @@ class Cluster:
                 self._check(node, effect.peers)
             elif isinstance(effect, on.NeighborUp):
                 up = effect.spec.name
-                self._push(node, node.tree.neighbor_up(up, self.now * MILLISECOND))
+                self._apply_tree_effects(node, node.tree.neighbor_up(up, self.now * MILLISECOND))
             elif isinstance(effect, on.NeighborDown):
                 node.tree.neighbor_down(effect.spec.name)
 
@@ -461,39 +462,39 @@ class Cluster:
     def _post(self, sender: Atom, to: tuple[Atom, ...], message: Message) -> None:
         shortest, longest = self._latency
         if shortest == longest:
-            self._ring[self.now + shortest & (_RING - 1)].append((to, sender, message))
+            self._wheel[self.now + shortest & (_WHEEL_SIZE - 1)].append((to, sender, message))
             self._pending += 1
             return
         span = longest - shortest + 1
         for name in to:
             at = self.now + shortest + int(self.random.random() * span)
-            self._ring[at & (_RING - 1)].append(((name,), sender, message))
+            self._wheel[at & (_WHEEL_SIZE - 1)].append(((name,), sender, message))
             self._pending += 1
 
     def _check(self, node: Node, peers: tuple[Atom, ...]) -> None:
         for name in peers:
             if not _named(name).node.alive:
-                self._lose(node, name)
+                self._schedule_loss(node, name)
 
-    def _lose(self, node: Node, peer: Atom) -> None:
-        """Let a node notice, after as long as a message takes, that another is gone."""
+    def _schedule_loss(self, node: Node, peer: Atom) -> None:
+        """Schedule `node` to detect the failure of `peer` after the minimum latency."""
         self._schedule(self.now + self._latency[0], (node, peer, None))
 
     def _schedule(self, at: int, entry: tuple[Any, ...]) -> None:
         self._pending += 1
-        if at - self.now < _RING:
-            self._ring[at & (_RING - 1)].append(entry)
+        if at - self.now < _WHEEL_SIZE:
+            self._wheel[at & (_WHEEL_SIZE - 1)].append(entry)
         else:
-            self._far.setdefault(at, []).append(entry)
+            self._overflow.setdefault(at, []).append(entry)
 
-    # --- figures ---
+    # --- statistics ---
 
     def sent(self) -> dict[str, tuple[int, int]]:
-        """Return messages and bytes sent so far, by the kind of message, in order of the names."""
+        """Return the number of messages and bytes sent so far, sorted by message type."""
         totals: dict[str, tuple[int, int]] = {}
         for kind, count in self._tree_sent.items():
             if count:
-                totals[kind.__name__] = (count, count * _TREE[kind])
+                totals[kind.__name__] = (count, count * _TREE_MESSAGE_SIZES[kind])
         for (kind, length), count in self._sent.items():
             messages, size = totals.get(kind.__name__, (0, 0))
             more = count * self._sizes[kind, length]

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scenarios: TOML files that describe a simulation.
+"""Loads and validates scenarios: TOML files that describe a simulation.
 
-`load` reads one. Each error names the key and the fix. Only `kind` is required; all other keys have
-defaults.
+Only `kind` is required. Each validation error names the key and how to fix it.
 """
 
 from __future__ import annotations
@@ -23,22 +22,22 @@ if TYPE_CHECKING:
 
 KINDS: Final = {
     "broadcast": "broadcasts without failures, and what they cost",
-    "degree": "views after joining, by several seeds",
-    "failures": "how many of the living broadcasts reach after many nodes fail at once",
-    "healing": "how many membership cycles it takes until they reach all again",
+    "degree": "active view sizes after joining, for several seeds",
+    "failures": "broadcast reliability after many nodes fail simultaneously",
+    "healing": "membership cycles needed until broadcasts reach all live nodes again",
     "graph": "clustering, path lengths and in-degree of the overlay",
-    "links": "how long links are while far neighbors are swapped for nearer ones",
+    "links": "link lengths while X-BOT replaces distant neighbors with closer ones",
 }
-"""What can be simulated."""
+"""The scenario kinds, with their descriptions."""
 
-_LARGEST_SEED: Final = 2**63 - 1
+_MAX_SEED: Final = 2**63 - 1
 
 
 class ScenarioError(ValueError):
-    """A scenario is not what it should be.
+    """A scenario is invalid.
 
     Attributes:
-        key: Where, as `overlay.active`; empty for the file as a whole.
+        key: The offending key, such as `overlay.active`, or empty if the whole file is invalid.
     """
 
     def __init__(self, key: str, message: str) -> None:
@@ -48,10 +47,10 @@ class ScenarioError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Overlay:
-    """Settings of HyParView; the paper's by default."""
+    """Overlay settings; see `HyParViewConfig`. The defaults follow the HyParView paper."""
 
     kind: str = "hyparview"
-    """`hyparview`, `scamp_v1` or `scamp_v2`; the latter for `failures`, with their own settings."""
+    """`hyparview`, `scamp_v1` or `scamp_v2`. SCAMP only supports `failures`, with its defaults."""
     active: int = 5
     passive: int = 30
     active_walk: int = 6
@@ -60,21 +59,20 @@ class Overlay:
     shuffle_passive: int = 4
     attempts: int = 5
     check: bool = True
-    """Whether nodes that are asked for room check if their neighbors live."""
+    """Whether a node that rejects a neighbor request checks that its neighbors are alive."""
     look_over: bool = True
-    """Whether nodes that have lost most of their neighbors tell their replacements that they live,
-    and forget those that do not."""
+    """Whether a node that loses most of its neighbors announces itself to all passive peers and
+    removes the unreachable ones."""
     acquaintances: int = 128
-    """Nodes that have given way to others in the views, which a node remembers."""
+    """Number of nodes evicted from the passive view that are remembered."""
     probes: bool = True
-    """Whether nodes try, in every third membership cycle, to reach nodes that they have lost."""
+    """Whether nodes try to reach lost neighbors in every third membership cycle."""
     xbot: bool = False
-    """Whether nodes, which lie scattered in a square, swap far neighbors for nearer ones by X-BOT,
-    in every third membership cycle."""
+    """Whether X-BOT runs in every third membership cycle, with nodes placed in a unit square."""
     unbiased: int = 1
-    """Neighbors that each node keeps however far they are."""
+    """Number of most distant neighbors that X-BOT never replaces."""
     contacts: int = 0
-    """The first so many nodes never fail, and all know them, as those behind a name in DNS."""
+    """Number of seed nodes, which never fail and are known to all nodes, as with DNS discovery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,46 +82,46 @@ class Tree:
     kind: str = "plumtree"
     """`plumtree` or `flood`."""
     shared: bool = True
-    """One tree for all roots, as in the paper, or one for each, as in the original."""
+    """Whether all roots share one tree, as in the paper. Erlang Partisan has one per root."""
     threshold: int = 7
-    """Hops by which another way must be shorter; 0 never changes the tree for that."""
+    """Number of hops that a path must save for the tree to switch to it; 0 disables this."""
     exchanged: int = 2
-    """Latest messages that are announced to a new neighbor."""
+    """Number of recent messages announced to a new neighbor."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """What is simulated."""
+    """The parameters of a simulation."""
 
     kind: str
     """One of `KINDS`."""
     name: str = ""
-    """What the report is called."""
+    """The name of the report."""
     nodes: int = 1_000
     seed: int = 1
     seeds: int = 1
-    """For `degree`: how many seeds, from `seed` on."""
+    """For `degree`: the number of consecutive seeds, starting at `seed`."""
     settle: int = 50
-    """Membership cycles after joining; the paper's."""
+    """Number of membership cycles after all nodes have joined, as in the paper."""
     warm_up: int = 5
-    """Broadcasts before anything is measured or fails."""
+    """Number of broadcasts before measurements or failures start."""
     broadcasts: int = 100
-    """Broadcasts measured, at each level."""
+    """Number of measured broadcasts per failure level."""
     senders: str = "random"
-    """`random` nodes, or `one` and the same."""
+    """`random` for a random sender per broadcast, or `one` for a fixed sender."""
     levels: tuple[int, ...] = (10, 20, 30, 40, 50, 60, 70, 80, 90, 95)
     """For `failures` and `healing`: percent of the nodes that fail."""
     cycles: int = 2
-    """Membership cycles after which is measured once more; for `healing`, the most that are run;
-    for `links`, all of them, in ten parts."""
+    """Number of membership cycles before the final measurement. For `healing`, this is the maximum.
+    For `links`, it is the total, which is sampled ten times."""
     interval: int = 2_500
     """Milliseconds between two broadcasts."""
     latency: tuple[int, int] = (10, 10)
-    """Milliseconds that a message takes, the least and the most."""
+    """Minimum and maximum one-way latency in milliseconds."""
     detection: str = "send"
-    """`send` if a failed node is noticed by what is sent to it, `reset` if at once."""
+    """`send` to detect a failed node when sending to it, or `reset` to detect it immediately."""
     keep_alive: int = 20_000
-    """Milliseconds between two pings of an idle connection; 0 for none."""
+    """Ping interval of idle connections in milliseconds; 0 disables pings."""
     sources: int = 30
     """For `graph`: nodes that path lengths are measured from."""
     overlay: Overlay = field(default_factory=Overlay)
@@ -173,7 +171,7 @@ _SCENARIO: Final = Record(
         *_keys(
             name=Text(),
             nodes=Whole(2, 99_999),
-            seed=Whole(0, _LARGEST_SEED),
+            seed=Whole(0, _MAX_SEED),
             seeds=Whole(1, 10_000),
             settle=Whole(0, 10_000),
             warm_up=Whole(0, 10_000),
@@ -194,16 +192,16 @@ _SCENARIO: Final = Record(
 
 
 def load(path: Path, changes: Sequence[str] = ()) -> Scenario:
-    """Read a scenario.
+    """Load a scenario from a file.
 
     Args:
-        path: Its file.
-        changes: What to change of it, as `nodes=1000` or `tree.kind="flood"`. A text needs no
-            quotes.
+        path: The TOML file.
+        changes: Overrides such as `nodes=1000` or `tree.kind="flood"`. Quotes around strings are
+            optional.
 
     Raises:
         OSError: The file cannot be read.
-        ScenarioError: It is no scenario, or will be none.
+        ScenarioError: The scenario is invalid after the overrides are applied.
     """
     try:
         given = {"name": path.stem, **parse_toml(read_bytes(path))}
@@ -216,13 +214,16 @@ def load(path: Path, changes: Sequence[str] = ()) -> Scenario:
         table, _, name = key.strip().rpartition(".")
         if table:
             inner = given.get(table, {})
-            given[table] = {**(inner if isinstance(inner, dict) else {}), name: _changed(text)}
+            given[table] = {
+                **(inner if isinstance(inner, dict) else {}),
+                name: _parse_override(text),
+            }
         else:
-            given[name] = _changed(text)
+            given[name] = _parse_override(text)
     return parse(given)
 
 
-def _changed(text: str) -> Any:
+def _parse_override(text: str) -> Any:
     try:
         return parse_toml(f"value = {text}".encode())["value"]
     except ValueError:
@@ -230,10 +231,10 @@ def _changed(text: str) -> Any:
 
 
 def parse(given: Mapping[str, Any]) -> Scenario:
-    """Make a scenario from a file's content.
+    """Validate the parsed contents of a file and build a scenario.
 
     Raises:
-        ScenarioError: It is no scenario.
+        ScenarioError: The scenario is invalid.
     """
     problems = FileProblems()
     found = check_values(dict(given), _SCENARIO, problems).plain()
@@ -245,11 +246,11 @@ def parse(given: Mapping[str, Any]) -> Scenario:
     if scenario.overlay.kind != "hyparview" and scenario.kind != "failures":
         raise ScenarioError("overlay.kind", f"must be hyparview to simulate {scenario.kind}")
     if scenario.overlay.contacts >= scenario.nodes:
-        least = f"is {scenario.overlay.contacts}; it must be less than nodes, {scenario.nodes}"
-        raise ScenarioError("overlay.contacts", least)
+        problem = f"is {scenario.overlay.contacts}; it must be less than nodes, {scenario.nodes}"
+        raise ScenarioError("overlay.contacts", problem)
     if "sources" in given and scenario.sources > scenario.nodes:
-        most = f"is {scenario.sources}; it must be at most nodes, {scenario.nodes}"
-        raise ScenarioError("sources", most)
+        problem = f"is {scenario.sources}; it must be at most nodes, {scenario.nodes}"
+        raise ScenarioError("sources", problem)
     if scenario.latency[0] > scenario.latency[1]:
         raise ScenarioError("latency", f"is {[*scenario.latency]}; give the minimum first")
     return scenario

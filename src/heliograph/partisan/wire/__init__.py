@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What goes over a connection: frames, terms in the External Term Format, Partisan's messages."""
+"""The wire format: framing, Erlang's External Term Format and Partisan's messages."""
 
 import sys
 from importlib import import_module
@@ -56,7 +56,7 @@ __all__ = [
     "same",
 ]
 
-# Programs find modules that have moved at their former place, too.
+# Keep modules that were moved importable under their old names.
 for _moved in ("decode", "encode", "frames", "limits", "order", "terms", "text"):
     sys.modules[f"{__name__}.{_moved}"] = import_module(f"heliograph.erlang.{_moved}")
 sys.modules[f"{__name__}.shapes"] = import_module(f"{__name__}.messages")

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The messages of Partisan 5, each a class; the one place that knows their shapes.
+"""The message types of Partisan 5 and their wire format.
 
-`parse` makes a message of a term, `message.term()` a term of a message. The tag of a message and
-what it is wrapped in stand before its class; how its fields are read and written follows from their
-types.
+`parse` converts a term to a message, and `message.term()` does the reverse. Each class's
+decorator specifies its tag and envelope, and its field annotations select the codecs.
 
-| sent                        | form, X being the message's own tuple                            |
+| sent                        | format, where X is the message's tuple                           |
 | --------------------------- | ---------------------------------------------------------------- |
 | on a connection             | `X`                                                              |
 | to the manager              | `{forward_message, partisan_pluggable_peer_service_manager, X}`  |
@@ -42,24 +41,24 @@ if TYPE_CHECKING:
     from heliograph.erlang.terms import Term
 
 MANAGER: Final = Atom("partisan_pluggable_peer_service_manager")
-"""The receiver of a full mesh's messages."""
+"""The server that receives full-mesh membership messages."""
 PLUMTREE: Final = Atom("partisan_plumtree_broadcast")
-"""The receiver of broadcast trees' messages."""
+"""The server that receives Plumtree messages."""
 RPC_BACKEND: Final = Atom("partisan_rpc_backend")
-"""The receiver of remote calls."""
+"""The server that receives remote procedure calls."""
 MONITOR: Final = Atom("partisan_monitor")
-"""The receiver of requests to monitor."""
+"""The server that receives monitor requests."""
 
 FORWARD: Final = Atom("forward_message")
 STRATEGY: Final = Atom("membership_strategy")
 _CAST: Final = Atom("$gen_cast")
 _CALL: Final = Atom("$gen_call")
 UNDEFINED: Final = Atom("undefined")
-"""No tag, no label; also the name of the channel of messages that name none."""
+"""Erlang's value for a missing tag or label, and the name of the default channel."""
 
 
-class _Misfit(Exception):
-    """A field is not what its message has there."""
+class _FieldTypeError(Exception):
+    """A field has the wrong type."""
 
 
 class Message:
@@ -69,13 +68,13 @@ class Message:
     _shape: ClassVar[_Shape]
 
     def term(self) -> Term:
-        """Return the message as it goes on the wire, wrapped as the receiver expects it."""
+        """Return the message in wire format, including its envelope."""
         return _WRAPPERS[self._shape.where](self, self._shape.write(self))
 
 
 @dataclass(frozen=True, slots=True)
 class Unknown(Message):
-    """A term that is none of the messages here."""
+    """A term that is not a known message."""
 
     received: Term
     reason: str
@@ -85,42 +84,42 @@ class Unknown(Message):
 
 
 Counts: TypeAlias = tuple[tuple[Atom, int], ...]
-"""A vector clock: nodes, and how many messages of each."""
+"""A vector clock, as pairs of node and counter."""
 
 
 class Clock(NamedTuple):
-    """What an acknowledgement repeats: `{Label, [{Node, Number}]}`."""
+    """The message ID that an acknowledgment echoes: `{Label, [{Node, Number}]}`."""
 
     label: Atom
     counts: Counts
 
 
 class Disconnection(NamedTuple):
-    """How often a node dropped its neighbours: `{Epoch, Number}`."""
+    """A HyParView disconnect ID: `{Epoch, Number}`."""
 
     epoch: int
     number: int
 
 
-# -- How fields are read and written ---------------------------------------------------------------
+# -- Field codecs ----------------------------------------------------------------------------------
 
 
 class _Codec(NamedTuple):
     read: Callable[[Any], Any]
-    """Makes a field of a term, or raises `_Misfit`, `ValueError` or `TypeError`."""
+    """Converts a term to a value, or raises `_FieldTypeError`, `ValueError` or `TypeError`."""
     write: Callable[[Any], Term]
 
 
-def _only(kind: type) -> _Codec:
+def _exact_type(kind: type) -> _Codec:
     def read(term: Term) -> Term:
         if type(term) is not kind:
-            raise _Misfit(f"{kind.__name__} expected")
+            raise _FieldTypeError(f"{kind.__name__} expected")
         return term
 
-    return _Codec(read, _as_it_is)
+    return _Codec(read, _identity)
 
 
-def _as_it_is(term: Term) -> Term:
+def _identity(term: Term) -> Term:
     return term
 
 
@@ -132,11 +131,11 @@ def _write_specs(specs: tuple[NodeSpec, ...]) -> Term:
     return [spec.term() for spec in specs]
 
 
-def _read_spec_if_any(term: Term) -> NodeSpec | None:
+def _read_optional_spec(term: Term) -> NodeSpec | None:
     return None if term == UNDEFINED else NodeSpec.parse(term)
 
 
-def _write_spec_if_any(spec: NodeSpec | None) -> Term:
+def _write_optional_spec(spec: NodeSpec | None) -> Term:
     return UNDEFINED if spec is None else spec.term()
 
 
@@ -158,17 +157,17 @@ def _read_disconnection(term: Any) -> Disconnection:
     return Disconnection(_INT.read(epoch), _INT.read(count))
 
 
-_ATOM: Final = _only(Atom)
-_INT: Final = _only(int)
-_LIST: Final = _only(list)
+_ATOM: Final = _exact_type(Atom)
+_INT: Final = _exact_type(int)
+_LIST: Final = _exact_type(list)
 _CODECS: Final[dict[str, _Codec]] = {
-    "Term": _Codec(_as_it_is, _as_it_is),
+    "Term": _Codec(_identity, _identity),
     "Atom": _ATOM,
     "int": _INT,
-    "bool": _only(bool),
+    "bool": _exact_type(bool),
     "list[Term]": _LIST,
     "NodeSpec": _Codec(NodeSpec.parse, NodeSpec.term),
-    "NodeSpec | None": _Codec(_read_spec_if_any, _write_spec_if_any),
+    "NodeSpec | None": _Codec(_read_optional_spec, _write_optional_spec),
     "tuple[NodeSpec, ...]": _Codec(_read_specs, _write_specs),
     "Counts": _Codec(_read_counts, list),
     "Clock": _Codec(_read_clock, _write_clock),
@@ -177,7 +176,7 @@ _CODECS: Final[dict[str, _Codec]] = {
 
 
 class Where(Enum):
-    """What a message is wrapped in."""
+    """The envelope in which a message is sent."""
 
     CONNECTION = auto()
     MANAGER = auto()
@@ -190,7 +189,7 @@ class Where(Enum):
 
 
 class _Shape(NamedTuple):
-    """How a message is laid out: tag, and name and codec of each field."""
+    """The layout of a message: its envelope, tag, and the name and codec of each field."""
 
     where: Where
     tag: Atom
@@ -202,7 +201,7 @@ class _Shape(NamedTuple):
 
 _Kind = TypeVar("_Kind", bound=Message)
 _SHAPES: Final[dict[tuple[Where, str, int], type[Message]]] = {}
-"""All messages, by what they are wrapped in, tag, and size of the tuple."""
+"""All message classes, by envelope, tag and tuple size."""
 
 
 @dataclass_transform(frozen_default=True)
@@ -214,14 +213,14 @@ def shared(given: type[_Kind]) -> type[_Kind]:
 
 @dataclass_transform(frozen_default=True)
 def message(where: Where, tag: str) -> Callable[[type[_Kind]], type[_Kind]]:
-    """Declare the decorated class a message: where it belongs, and the atom it begins with."""
+    """Register the decorated class as a message with the given envelope and tag."""
 
     def declare(given: type[_Kind]) -> type[_Kind]:
         kind = shared(given)
-        declared = fields(cast("Any", kind))  # a data class since the line above
+        declared = fields(cast("Any", kind))  # `shared` has made it a dataclass
         given_fields = [(each.name, _CODECS[str(each.type)]) for each in declared]
         if where is Where.MONITOR_CALL:
-            given_fields.pop(0)  # the wrapper names the sender
+            given_fields.pop(0)  # the caller is part of the envelope
         shape = _Shape(where, Atom(tag), tuple(given_fields))
         kind._shape = shape
         _SHAPES[where, tag, 1 + len(shape.fields)] = kind
@@ -231,24 +230,24 @@ def message(where: Where, tag: str) -> Callable[[type[_Kind]], type[_Kind]]:
 
 
 def parsed(where: Where, term: Term, whole: Term, *first: Term) -> Message:
-    """Return the message that `term` is, or `Unknown`.
+    """Parse an unwrapped term as a message, or return `Unknown`.
 
     Args:
-        where: Where it was found.
-        term: Its own tuple.
-        whole: What was received.
-        first: Fields that stand outside of its tuple.
+        where: The envelope in which the term was found.
+        term: The message's own tuple.
+        whole: The complete term, including the envelope.
+        first: Leading fields that were taken from the envelope.
     """
     if not isinstance(term, tuple) or not term or not isinstance(term[0], Atom):
-        return Unknown(whole, "no tuple that begins with an atom")
+        return Unknown(whole, "expected a tuple that begins with an atom")
     kind = _SHAPES.get((where, term[0], len(term)))
     if kind is None:
-        return Unknown(whole, f"no message {term[0]} of {len(term)} elements is known here")
+        return Unknown(whole, f"unknown message {term[0]} with {len(term)} elements")
     values = [*first]
     for (name, codec), value in zip(kind._shape.fields, term[1:], strict=True):
         try:
             values.append(codec.read(value))
-        except (_Misfit, TypeError, ValueError) as error:
+        except (_FieldTypeError, TypeError, ValueError) as error:
             return Unknown(whole, f"{kind.__name__}: {name}: {error}")
     return kind(*values)
 
@@ -263,7 +262,7 @@ _WRAPPERS: Final[dict[Where, Callable[[Any, Term], Term]]] = {
     Where.MONITOR_CAST: lambda _, term: (FORWARD, MONITOR, (_CAST, term)),
     Where.MONITOR_CALL: lambda call, term: (FORWARD, MONITOR, (_CALL, call.caller, term)),
 }
-"""What stands around a message, by where it belongs."""
+"""Functions that wrap a message's tuple in each kind of envelope."""
 
 
 _HELLO: Final = Atom("hello")
@@ -282,7 +281,7 @@ class Hello(Message):
 
 @message(Where.CONNECTION, "hello")
 class ClientHello(Message):
-    """The dialler's answer: its name, and the channel that the connection is for."""
+    """The dialer's response: its name and the connection's channel."""
 
     node: Atom
     channel: Atom
@@ -290,7 +289,7 @@ class ClientHello(Message):
 
 @dataclass(frozen=True, slots=True)
 class HelloRefused(Message):
-    """The acceptor will not talk: `{hello, {error, pang}}` if it cannot reach back."""
+    """The acceptor rejects the connection, with `pang` as the reason if it can't connect back."""
 
     reason: Term
 
@@ -308,17 +307,17 @@ class State(Message):
 
 @message(Where.CONNECTION, "ping")
 class Ping(Message):
-    """Is the connection alive?"""
+    """A keep-alive ping."""
 
     node: Atom
     id: Term
     timestamp: int
-    """In milliseconds, by the clock of the node that pings."""
+    """The sender's wall-clock time in milliseconds."""
 
 
 @message(Where.CONNECTION, "pong")
 class Pong(Message):
-    """The answer to a `Ping`, with the same content but for the node's name."""
+    """The response to a `Ping`, which echoes its ID and timestamp."""
 
     node: Atom
     id: Term
@@ -330,7 +329,7 @@ class Pong(Message):
 
 @message(Where.CONNECTION, "forward_message")
 class Forward(Message):
-    """A message for a process: a registered name, or any other form of `destination`."""
+    """A message for a process, addressed by registered name or another destination term."""
 
     to: Term
     message: Term
@@ -338,7 +337,7 @@ class Forward(Message):
 
 @message(Where.CONNECTION, "forward_message")
 class AckedForward(Message):
-    """A message whose receipt is to be acknowledged; it is sent again until it is."""
+    """A message that is retransmitted until it is acknowledged."""
 
     source: Atom
     clock: Clock
@@ -348,14 +347,14 @@ class AckedForward(Message):
 
 @message(Where.MANAGER, "ack")
 class Ack(Message):
-    """The message with this clock has come."""
+    """Acknowledges the message with this clock."""
 
     clock: Clock
 
 
 @message(Where.MANAGER, "relay_message")
 class Relay(Message):
-    """A message for a node that the sender has no connection to, by way of others."""
+    """A message relayed through other nodes because there is no direct connection."""
 
     node: Atom
     message: Term
@@ -364,7 +363,7 @@ class Relay(Message):
 
 @message(Where.CONNECTION, "relay_message")
 class RawRelay(Message):
-    """A `Relay` in the form of HyParView's manager, without a wrapper."""
+    """A `Relay` without an envelope, as used by the HyParView manager."""
 
     node: Atom
     message: Term
@@ -382,14 +381,14 @@ class Causal(Message):
     node: Atom
     to: Term
     order: list[Term]
-    """The messages before it: nothing, or `[{Node, Counts}]`."""
+    """The order buffer: a possibly empty list of `{Node, Counts}`."""
     clock: Counts
     message: Term
 
 
 @message(Where.PAYLOAD, "$partisan_padded")
 class Padded(Message):
-    """A message with something before it that the receiver throws away."""
+    """A message with padding that the receiver discards."""
 
     padding: Term
     message: Term
@@ -397,9 +396,9 @@ class Padded(Message):
 
 @message(Where.PAYLOAD, "$heliograph_run")
 class Run(Message):
-    """Several messages for one process at once, numbered from the frame's number on.
+    """A batch of messages for one process, numbered consecutively from the frame's number.
 
-    Not of the original: heliograph nodes send it to each other in place of one message.
+    This is a heliograph extension, which is only sent to heliograph nodes.
     """
 
     messages: list[Term]
@@ -407,23 +406,23 @@ class Run(Message):
 
 @message(Where.PAYLOAD, "$gen_cast")
 class Cast(Message):
-    """A request to a server that does not answer it."""
+    """A `gen_server` cast: a request that gets no reply."""
 
     request: Term
 
 
 @message(Where.PAYLOAD, "$gen_call")
 class Call(Message):
-    """A request to a server that answers with a `Reply`."""
+    """A `gen_server` call: a request that gets a `Reply`."""
 
     caller: Term
-    """`{Process, Tag}`: the receiver of the answer, and the answer's first element."""
+    """`{Process, Tag}`: the process to reply to, and the tag that the reply must carry."""
     request: Term
 
 
 @dataclass(frozen=True, slots=True)
 class Reply(Message):
-    """The answer to a `Call`: `{Tag, Reply}`, to the caller's process."""
+    """The reply to a `Call`, `{Tag, Reply}`, sent to the calling process."""
 
     tag: Term
     reply: Term
@@ -434,7 +433,7 @@ class Reply(Message):
 
 @message(Where.PAYLOAD, "rpc_response")
 class RpcResponse(Message):
-    """What a remote call gave, or `{badrpc, Reason}`; to the caller's process."""
+    """The result of an RPC, or `{badrpc, Reason}`, sent to the calling process."""
 
     result: Term
 
@@ -444,7 +443,7 @@ class RpcResponse(Message):
 
 @dataclass(frozen=True, slots=True)
 class Gossip(Message):
-    """All the sender knows of the cluster: `{Spec, State}`."""
+    """The sender's full membership state: `{Spec, State}`."""
 
     sender: NodeSpec
     state: Term
@@ -455,7 +454,7 @@ class Gossip(Message):
 
 @message(Where.MANAGER, "ping")
 class DistancePing(Message):
-    """How far away is the receiver?"""
+    """A ping that measures the round-trip time to a node."""
 
     source: NodeSpec
     destination: Term
@@ -464,7 +463,7 @@ class DistancePing(Message):
 
 @message(Where.MANAGER, "pong")
 class DistancePong(Message):
-    """The answer to a `DistancePing`."""
+    """The response to a `DistancePing`."""
 
     source: NodeSpec
     destination: Term
@@ -476,7 +475,7 @@ class DistancePong(Message):
 
 @message(Where.RPC, "call")
 class RpcCall(Message):
-    """Call a function of the receiver's."""
+    """A remote procedure call."""
 
     module: Atom
     function: Atom
@@ -488,7 +487,7 @@ class RpcCall(Message):
 
 @message(Where.MONITOR_CALL, "monitor")
 class Monitor(Message):
-    """Tell when a process ends; the reply is `{ok, Reference}` or `{error, Reason}`."""
+    """Monitor a process. The reply is `{ok, Reference}` or `{error, Reason}`."""
 
     caller: Term
     target: Term
@@ -497,7 +496,7 @@ class Monitor(Message):
 
 @message(Where.MONITOR_CALL, "demonitor")
 class Demonitor(Message):
-    """Tell it no more; the reply is `{ok, true}`."""
+    """Remove a monitor. The reply is `{ok, true}`."""
 
     caller: Term
     reference: Term
@@ -506,7 +505,7 @@ class Demonitor(Message):
 
 @message(Where.MONITOR_CAST, "DOWN")
 class Down(Message):
-    """A process that is monitored has ended."""
+    """A monitored process has exited."""
 
     reference: Term
     kind: Atom
@@ -532,15 +531,15 @@ class Broadcast(Message):
 
 @message(Where.BROADCAST, "prune")
 class Prune(Message):
-    """The message was known: push no more of that root's to the sender."""
+    """The sender received a duplicate and requests lazy push for this root."""
 
     root: Atom
     sender: Atom
 
 
 @shared
-class _Announced(Message):
-    """What names a message without its payload."""
+class _BroadcastHeader(Message):
+    """The fields that identify a broadcast message without its payload."""
 
     id: Term
     module: Atom
@@ -550,18 +549,18 @@ class _Announced(Message):
 
 
 @message(Where.BROADCAST, "i_have")
-class IHave(_Announced):
-    """The sender has this message, should the receiver miss it."""
+class IHave(_BroadcastHeader):
+    """Announces that the sender has a message (lazy push)."""
 
 
 @message(Where.BROADCAST, "ignored_i_have")
-class IgnoredIHave(_Announced):
-    """The answer to an `IHave` whose messages have all arrived."""
+class IgnoredIHave(_BroadcastHeader):
+    """The response to an `IHave` for a message that the receiver doesn't need."""
 
 
 @message(Where.BROADCAST, "graft")
-class Graft(_Announced):
-    """Push the message, and that root's from now on."""
+class Graft(_BroadcastHeader):
+    """Requests a missing message, and eager push for this root from now on."""
 
 
 # -- Partial views: SCAMP --------------------------------------------------------------------------
@@ -569,7 +568,7 @@ class Graft(_Announced):
 
 @message(Where.STRATEGY, "forward_subscription")
 class ForwardSubscription(Message):
-    """A node would like to be in the receiver's view."""
+    """A subscription: a request to add `spec` to the receiver's view."""
 
     spec: NodeSpec
 
@@ -615,7 +614,7 @@ class ReplaceSubscription(Message):
 
 @message(Where.CONNECTION, "join")
 class Join(Message):
-    """A new node. Sent to the nodes that it knows."""
+    """A new node's request to its contact node."""
 
     spec: NodeSpec
     tag: Atom
@@ -624,7 +623,7 @@ class Join(Message):
 
 @message(Where.CONNECTION, "forward_join")
 class ForwardJoin(Message):
-    """A node came; passed on at random."""
+    """Propagates a join along a random walk."""
 
     joiner: NodeSpec
     tag: Atom
@@ -645,7 +644,7 @@ class Neighbor(Message):
 
 @message(Where.CONNECTION, "disconnect")
 class Disconnect(Message):
-    """The sender has it there no more."""
+    """The sender has removed the receiver from its active view."""
 
     spec: NodeSpec
     disconnection: Disconnection
@@ -653,7 +652,7 @@ class Disconnect(Message):
 
 @message(Where.CONNECTION, "neighbor_request")
 class NeighborRequest(Message):
-    """May the sender be in the receiver's active view?"""
+    """A request to add the sender to the receiver's active view."""
 
     spec: NodeSpec
     priority: Atom
@@ -664,7 +663,7 @@ class NeighborRequest(Message):
 
 @message(Where.CONNECTION, "neighbor_accepted")
 class NeighborAccepted(Message):
-    """It may."""
+    """Accepts a `NeighborRequest`."""
 
     spec: NodeSpec
     tag: Atom
@@ -674,7 +673,7 @@ class NeighborAccepted(Message):
 
 @message(Where.CONNECTION, "neighbor_rejected")
 class NeighborRejected(Message):
-    """It may not."""
+    """Rejects a `NeighborRequest`."""
 
     spec: NodeSpec
     exchange: tuple[NodeSpec, ...]
@@ -682,14 +681,14 @@ class NeighborRejected(Message):
 
 @message(Where.CONNECTION, "neighbor_rejected")
 class NeighborRejectedPlainly(Message):
-    """Refuses a request. The original sends this form, but understands only the other one."""
+    """A rejection with no exchange list. Erlang Partisan sends this form but can't parse it."""
 
     spec: NodeSpec
 
 
 @message(Where.CONNECTION, "shuffle")
 class Shuffle(Message):
-    """Nodes that the sender knows, for some that the receiver knows; passed on at random."""
+    """A sample of the sender's views, sent on a random walk in exchange for passive peers."""
 
     exchange: tuple[NodeSpec, ...]
     ttl: int
@@ -698,7 +697,7 @@ class Shuffle(Message):
 
 @message(Where.CONNECTION, "shuffle_reply")
 class ShuffleReply(Message):
-    """Nodes in return."""
+    """The sample of passive peers returned for a `Shuffle`."""
 
     exchange: tuple[NodeSpec, ...]
     sender: NodeSpec
@@ -709,7 +708,7 @@ class ShuffleReply(Message):
 
 @shared
 class _Swap(Message):
-    """The nodes of an optimization, which each of its messages names."""
+    """The fields of all X-BOT messages, which name the four nodes involved in a swap."""
 
     flag: Term
     old: NodeSpec
@@ -720,39 +719,39 @@ class _Swap(Message):
 
 @message(Where.CONNECTION, "optimization")
 class Optimization(_Swap):
-    """The initiator would rather have the candidate, its receiver, than the old neighbour."""
+    """The initiator asks the candidate to replace its old neighbor."""
 
 
 @message(Where.CONNECTION, "optimization_reply")
 class OptimizationReply(_Swap):
-    """Whether the candidate is the initiator's neighbour now."""
+    """Reports whether the candidate has accepted the initiator as a neighbor."""
 
 
 @message(Where.CONNECTION, "replace")
 class Replace(_Swap):
-    """The candidate would give its receiver up, if that one took the old neighbour."""
+    """The candidate asks a neighbor to replace it with the initiator's old neighbor."""
 
 
 @message(Where.CONNECTION, "replace_reply")
 class ReplaceReply(_Swap):
-    """Whether it has."""
+    """Reports whether the `Replace` succeeded."""
 
 
 @message(Where.CONNECTION, "switch")
 class Switch(_Swap):
-    """The node to be given up would have the old neighbour, its receiver, for its own."""
+    """The candidate's neighbor asks the old neighbor to link to it instead of the initiator."""
 
 
 @message(Where.CONNECTION, "switch_reply")
 class SwitchReply(_Swap):
-    """Whether it has it."""
+    """Reports whether the `Switch` succeeded."""
 
 
-# -- From terms ------------------------------------------------------------------------------------
+# -- Parsing ---------------------------------------------------------------------------------------
 
 
 def parse(term: Term) -> Message:
-    """Return the message that a frame's term is; `Unknown` if it is none, never an error."""
+    """Parse a frame's term as a message. Invalid terms produce `Unknown` instead of an error."""
     match term:
         case ("forward_message", to, message):
             return parse_forward(to, message)
@@ -765,9 +764,10 @@ def parse(term: Term) -> Message:
 
 
 def parse_forward(to: Term, message: Term) -> Message:
-    """Return the message that `{forward_message, To, Message}` is.
+    """Parse `{forward_message, To, Message}`.
 
-    It is a `Forward`, unless it is addressed to one of the original's own processes.
+    The result is a `Forward` unless the message is addressed to one of Partisan's built-in
+    servers.
     """
     whole = (FORWARD, to, message)
     match whole:
@@ -788,9 +788,9 @@ def parse_forward(to: Term, message: Term) -> Message:
 
 
 def parse_payload(message: Term) -> Message:
-    """Return what a message for a process is: one of those that go inside others, or `Unknown`.
+    """Parse the payload of a message for a process, or return `Unknown`.
 
-    A `Reply` has no tag of its own: the caller compares the tag with the call's.
+    This never returns a `Reply`, which has no fixed tag. The caller must match the call's tag.
     """
     return parsed(Where.PAYLOAD, message, message)
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How nodes describe themselves: name, addresses, channels.
+"""Node specs: the name, listen addresses and channels that a node advertises.
 
-On the wire a specification is a map, and two of them are one member only if they are the same term.
-So everything in it is kept as it came: options that are missing, and keys that are unknown here.
+On the wire, a spec is a map, and two specs only denote the same member if they are identical
+terms. Parsing therefore preserves everything, including omitted options and unknown keys.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ _COMPRESSION: Final = Atom("compression")
 
 @dataclass(frozen=True, slots=True)
 class ListenAddr:
-    """An address that a node listens at.
+    """An address on which a node listens.
 
     Raises:
-        ValueError: The host is no IP address, or the port is not between 1 and 65535.
+        ValueError: The host is not an IP address, or the port is not between 1 and 65535.
     """
 
     host: str
@@ -43,13 +43,13 @@ class ListenAddr:
     def __post_init__(self) -> None:
         object.__setattr__(self, "host", str(ip_address(self.host)))
         if not 1 <= self.port <= 65535:
-            raise ValueError(f"a port is 1 to 65535, not {self.port}")
+            raise ValueError(f"port must be between 1 and 65535, got {self.port}")
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
     def term(self) -> Term:
-        """Return its form on the wire: `#{ip => {127,0,0,1},port => 10200}`."""
+        """Return the address in wire format: `#{ip => {127,0,0,1},port => 10200}`."""
         packed = ip_address(self.host).packed
         if len(packed) == 4:
             return {_IP: tuple(packed), _PORT: self.port}
@@ -58,10 +58,10 @@ class ListenAddr:
 
     @classmethod
     def parse(cls, term: Term) -> ListenAddr:
-        """Read what `term` gives.
+        """Parse an address from its wire format.
 
         Raises:
-            ValueError: It is no address.
+            ValueError: The term is not a valid address.
         """
         match term:
             case {"ip": tuple(numbers), "port": int(port), **more} if not more and port is not True:
@@ -73,18 +73,18 @@ class ListenAddr:
 def _address(numbers: tuple[Term, ...]) -> IPv4Address | IPv6Address:
     size = {4: 1, 8: 2}.get(len(numbers))
     if size is None:
-        raise ValueError(f"an IP address has 4 or 8 numbers, not {len(numbers)}")
+        raise ValueError(f"an IP address must have 4 or 8 components, got {len(numbers)}")
     packed = b""
     for number in numbers:
         if type(number) is not int or not 0 <= number < 1 << 8 * size:
-            raise ValueError(f"not a number of an IP address: {number!r:.40}")
+            raise ValueError(f"invalid IP address component: {number!r:.40}")
         packed += number.to_bytes(size)
     return ip_address(packed)
 
 
 @dataclass(frozen=True, slots=True)
 class ChannelSpec:
-    """A channel as its node declares it. None stands for an option that is not given.
+    """A channel as declared by its node. An option that was omitted is None.
 
     Raises:
         ValueError: Parallelism is below 1.
@@ -95,16 +95,16 @@ class ChannelSpec:
     monotonic: bool | None = False
     compression: bool | int | None = False
     extra: tuple[tuple[Term, Term], ...] = ()
-    """Options that are unknown here."""
+    """Unrecognized options."""
 
     def __post_init__(self) -> None:
         if self.parallelism is not None and self.parallelism < 1:
             raise ValueError(
-                f"channel {self.name}: parallelism is at least 1, not {self.parallelism}"
+                f"channel {self.name}: parallelism must be at least 1, got {self.parallelism}"
             )
 
     def term(self) -> Term:
-        """Return its options' form on the wire."""
+        """Return the channel's options in wire format."""
         options: dict[Term, Term] = {}
         if self.compression is not None:
             options[_COMPRESSION] = self.compression
@@ -116,10 +116,10 @@ class ChannelSpec:
 
     @classmethod
     def parse(cls, name: Term, options: Term) -> ChannelSpec:
-        """Read what `term` gives.
+        """Parse a channel from its name and its options in wire format.
 
         Raises:
-            ValueError: It is no channel.
+            ValueError: The name or an option is invalid.
         """
         match name, options:
             case Atom(), dict():
@@ -129,16 +129,16 @@ class ChannelSpec:
         parallelism = given.pop(_PARALLELISM, None)
         monotonic = given.pop(_MONOTONIC, None)
         compression = given.pop(_COMPRESSION, None)
-        if type(parallelism) not in _COUNTS or type(monotonic) not in _FLAGS:
-            raise ValueError(f"channel {name}: parallelism or monotonic have invalid values")
-        if type(compression) not in _LEVELS:
-            raise ValueError(f"channel {name}: compression is neither true, false, nor a level")
+        if type(parallelism) not in _PARALLELISM_TYPES or type(monotonic) not in _MONOTONIC_TYPES:
+            raise ValueError(f"channel {name}: invalid value for parallelism or monotonic")
+        if type(compression) not in _COMPRESSION_TYPES:
+            raise ValueError(f"channel {name}: compression must be true, false or a level")
         return cls(name, parallelism, monotonic, compression, tuple(given.items()))
 
 
-_COUNTS: Final = frozenset({int, type(None)})
-_FLAGS: Final = frozenset({bool, type(None)})
-_LEVELS: Final = frozenset({bool, int, type(None)})
+_PARALLELISM_TYPES: Final = frozenset({int, type(None)})
+_MONOTONIC_TYPES: Final = frozenset({bool, type(None)})
+_COMPRESSION_TYPES: Final = frozenset({bool, int, type(None)})
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -151,9 +151,9 @@ class NodeSpec:
     name: Atom
     listen_addrs: tuple[ListenAddr, ...]
     channels: tuple[ChannelSpec, ...]
-    """In the order of their names."""
+    """Sorted by name."""
     extra: tuple[tuple[Term, Term], ...] = ()
-    """Keys that are unknown here."""
+    """Unrecognized keys."""
     _exact: bytes = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
@@ -174,7 +174,7 @@ class NodeSpec:
         return next((channel for channel in self.channels if channel.name == name), None)
 
     def term(self) -> Term:
-        """Return its form on the wire."""
+        """Return the spec in wire format."""
         channels: dict[Term, Term] = {each.name: each.term() for each in self.channels}
         return {
             _CHANNELS: channels,
@@ -185,10 +185,10 @@ class NodeSpec:
 
     @classmethod
     def parse(cls, term: Term) -> NodeSpec:
-        """Read what `term` gives.
+        """Parse a spec from its wire format.
 
         Raises:
-            ValueError: It is no specification of a node.
+            ValueError: The term is not a valid node spec.
         """
         match term:
             case {

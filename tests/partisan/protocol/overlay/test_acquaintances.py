@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from heliograph.partisan.protocol.overlay import interface as on
+from heliograph.partisan.protocol.overlay.history import LEAVING
 from heliograph.partisan.protocol.overlay.hyparview import HIGH, LOW, HyParView
-from heliograph.partisan.protocol.overlay.past import LEAVING
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import (
@@ -406,7 +406,7 @@ class Lives(RuleBasedStateMachine):
         for name in self.living():
             views = self.views(name)
             known = {each.name for each in views.acquaintances}
-            assert not known & {each for each in self.left if views._past.avoids(each, 0)}
+            assert not known & {each for each in self.left if views._history.avoids(each, 0)}
 
 
 TestLives = pytest.mark.thorough(Lives.TestCase)

@@ -10,8 +10,8 @@ from collections.abc import Callable
 import pytest
 
 from heliograph.partisan.protocol.overlay import interface as on
+from heliograph.partisan.protocol.overlay.history import LEAVING
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.past import LEAVING
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.simulator.graphs import components
 from heliograph.partisan.wire import Atom

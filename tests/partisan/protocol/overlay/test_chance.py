@@ -7,7 +7,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay.chance import draw
+from heliograph.partisan.protocol.overlay.sampling import draw
 
 
 @given(st.lists(st.integers(), unique=True, max_size=20), st.integers(0, 25), st.integers(0, 99))

@@ -4,7 +4,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay.past import LEAVING, NEVER, Past
+from heliograph.partisan.protocol.overlay.history import LEAVING, NEVER, Past
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import Disconnection
@@ -76,5 +76,5 @@ def test_whatever_is_forgotten_numbers_to_one_node_only_grow(
             last[node] = number
             past.hear(name, number)
 
-    assert max(len(past._sent), len(past._owed), len(past._received)) <= 3
+    assert max(len(past._sent), len(past._expected), len(past._received)) <= 3
     assert max(len(past.denied), len(past.departed)) <= 2

@@ -159,7 +159,7 @@ def test_what_is_remembered_of_subscriptions_is_bounded() -> None:
     for number in range(10, 20):
         receive(tired, 1, ForwardSubscription(spec(number)))
 
-    assert len(tired._passed) == 3
+    assert len(tired._forward_counts) == 3
 
 
 @pytest.mark.parametrize("kind", VERSIONS)

@@ -1,2 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Overlays decide which nodes are connected. State machines without sockets, clocks and chance."""
+"""Overlays: sans-I/O state machines that decide which nodes connect to each other."""
+
+import sys
+from importlib import import_module
+
+# Keep modules that were renamed importable under their old names.
+for _old, _new in {"chance": "sampling", "past": "history"}.items():
+    globals()[_old] = sys.modules[f"{__name__}.{_old}"] = import_module(f"{__name__}.{_new}")

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an overlay is: it decides which nodes a node is connected to, and nothing else.
+"""The interface of an overlay, which decides which nodes a node connects to.
 
-`Overlay` is the interface of all overlays, a user's own included. It gets inputs (`Start`, `Join`,
-`Received`, `Lost`, ...) and returns effects (`Send`, `Hangup`, `NeighborUp`, ...), in order. Its
-driver, on sockets or in the simulator, connects to the nodes that it sends to, and keeps the
-connections to its neighbors until it returns `NeighborDown` or `Hangup`.
+All overlays, including custom ones, implement `Overlay`. An overlay takes inputs (`Start`,
+`Join`, `Received`, `Lost`, ...) and returns ordered effects (`Send`, `Hangup`, `NeighborUp`,
+...). Its driver, on sockets or in the simulator, connects to the nodes that it sends to, and
+maintains the connections to its neighbors until it returns `NeighborDown` or `Hangup`.
 
-Time is in nanoseconds of a clock that never goes back, and the source of chance is an argument, so
-the same inputs give the same effects. No message of a peer may raise an exception: an overlay
-counts and drops what it cannot use.
+Times are monotonic nanoseconds and randomness is injected, so an overlay is deterministic. A
+peer's message must never cause an exception: an overlay counts and drops invalid messages.
 """
 
 from __future__ import annotations
@@ -31,51 +30,51 @@ _STRATEGY: Final = Atom("membership_strategy")
 _CAPITAL: Final = re.compile(r"(?<!^)(?=[A-Z])")
 
 
-# --- what happens: inputs ---
+# --- inputs ---
 
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The node listens now. The first input."""
+    """The node has started listening. This is always the first input."""
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """The application joins the cluster that a node belongs to."""
+    """Join a cluster through a contact node."""
 
     contact: NodeSpec
     state: Term = None
-    """The contact's own state, as of its handshake; None if it is not connected yet."""
+    """The contact's handshake state, or None if it is not connected yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """The application removes a node from the cluster: this one if no other is named."""
+    """Remove a node from the cluster. If `node` is None, this node leaves."""
 
     node: NodeSpec | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Met:
-    """A new connection to or from a node has completed its handshake, so it lives."""
+    """A handshake with a node has completed in either direction, so the node is alive."""
 
     peer: Atom
     tag: Atom = UNDEFINED
-    """What kind of node it is, in the original's sense; only the node that dialled knows it."""
+    """The peer's Partisan tag, which is only known on an outbound connection."""
 
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A message of another node has come."""
+    """A message has arrived from another node."""
 
     peer: Atom | None
-    """The sender, as of the connection's handshake; None where that is not known."""
+    """The sender according to the connection's handshake, or None if it is unknown."""
     message: Message
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The connection to a node is lost, or could not be made."""
+    """The connection to a node was lost or could not be established."""
 
     peer: Atom
     reason: str = "failure"
@@ -84,11 +83,11 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class Peeked:
-    """The answer to `Peek`."""
+    """The result of a `Peek`."""
 
     peer: Atom
     state: Term = None
-    """The node's state, as it sends it on each connection; None if it could not be reached."""
+    """The node's handshake state, or None if it was unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,22 +100,22 @@ class Fired:
 Input: TypeAlias = Start | Join | Leave | Met | Received | Lost | Peeked | Fired
 
 
-# --- what is to be done: effects ---
+# --- effects ---
 
 Kind = TypeVar("Kind")
 
 
 @dataclass_transform(frozen_default=True)
-def _cheap(kind: type[Kind]) -> type[Kind]:
-    """Make a class that only type checkers take as frozen: freezing makes instances slower."""
+def _fast_dataclass(kind: type[Kind]) -> type[Kind]:
+    """Create a dataclass that is only frozen for type checkers, since freezing is slow."""
     return dataclass(slots=True, unsafe_hash=True)(kind)
 
 
-@_cheap
+@_fast_dataclass
 class Send:
-    """Send a message, over a new connection if there is none.
+    """Send a message, connecting first if necessary.
 
-    `Lost` is the answer if that is not possible.
+    If a node is unreachable, the overlay receives `Lost`.
     """
 
     to: tuple[NodeSpec, ...]
@@ -125,18 +124,18 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """Connect to nodes without sending them anything; the answer is `Met` or `Lost`."""
+    """Connect to nodes without sending anything. Each attempt results in `Met` or `Lost`."""
 
     to: tuple[NodeSpec, ...]
     keep: int = 0
-    """Nanoseconds for which the connection stays at least, though it is not used."""
+    """Minimum time in nanoseconds for which the connection stays open, even if it is idle."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peek:
-    """Fetch a node's present state, over a connection for that alone.
+    """Fetch a node's current state over a dedicated connection.
 
-    `Peeked` is the answer in any case.
+    This always results in `Peeked`.
     """
 
     spec: NodeSpec
@@ -144,7 +143,7 @@ class Peek:
 
 @dataclass(frozen=True, slots=True)
 class Hangup:
-    """Close the connections with a node once all that was sent has gone out."""
+    """Flush and close the connections to a node."""
 
     peer: Atom
     reason: str
@@ -160,23 +159,23 @@ class Check:
 
 @dataclass(frozen=True, slots=True)
 class NeighborUp:
-    """A node is a neighbor now: stay connected to it, send it broadcasts."""
+    """A node has become a neighbor. The driver stays connected and sends it broadcasts."""
 
     spec: NodeSpec
 
 
 @dataclass(frozen=True, slots=True)
 class NeighborDown:
-    """A node is no neighbor any more."""
+    """A node is no longer a neighbor."""
 
     spec: NodeSpec
     reason: str
-    """`evicted` if one of the two had no room, `leave` if one of them left, else as of `Lost`."""
+    """`evicted` if either view was full, `leave` if either node left, or the reason from `Lost`."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetTimer:
-    """Return `Fired` at a time. If the timer is set already, only the new time counts."""
+    """Schedule a `Fired` input, replacing any timer with the same name."""
 
     timer: str
     at: int
@@ -191,10 +190,10 @@ class CancelTimer:
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """This node belongs to no cluster any more."""
+    """This node has left its cluster."""
 
     removed: bool = False
-    """Whether another node removed it; otherwise it left by itself."""
+    """True if another node removed it, False if it left voluntarily."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,12 +201,12 @@ class Dropped:
     """A message of another node was dropped. This is only for telemetry."""
 
     peer: Atom | None
-    """The sender, as of the connection's handshake."""
+    """The sender according to the connection's handshake."""
     message: str
-    """What kind of message it was, such as `forward_join`."""
+    """The message type, such as `forward_join`."""
     reason: str
-    """`forged` if it names another node as its sender, `malformed` if its content is impossible,
-    `unknown` if its kind has no use here."""
+    """`forged` if the sender field doesn't match the peer, `malformed` if the content is invalid,
+    or `unknown` if the overlay doesn't handle this type."""
 
 
 Effect: TypeAlias = (
@@ -232,11 +231,11 @@ class Overlay(ABC):
     """Decides which nodes a node is connected to.
 
     Attributes:
-        spec: The node's own specification.
-        neighbors: The nodes that it is connected to, by name, without itself. `NeighborUp` and
-            `NeighborDown` announce changes.
-        reaches_all: Whether its nodes may dial any other for a moment. Failure detection does so to
-            ask about a suspect. It is off where a user has decided which nodes are connected.
+        spec: The node's own spec.
+        neighbors: The current neighbors by name, excluding this node. `NeighborUp` and
+            `NeighborDown` report changes.
+        reaches_all: Whether a node may open a temporary connection to any other, as the failure
+            detector does to query witnesses. False for topologies that the user defines.
     """
 
     reaches_all: ClassVar[bool] = False
@@ -246,27 +245,27 @@ class Overlay(ABC):
 
     @abstractmethod
     def handle(self, happened: Input, now: int) -> list[Effect]:
-        """Take an input and return the effects, in order.
+        """Process one input and return the resulting effects, in order.
 
         Args:
-            happened: One input.
-            now: Nanoseconds of a clock that never goes back.
+            happened: The input.
+            now: Monotonic time in nanoseconds.
         """
 
     def received(self, peer: Atom | None, message: Message, now: int) -> list[Effect]:
-        """Do the same as `handle` with `Received`, faster."""
+        """Handle a `Received` input. Subclasses can override this as a fast path."""
         return self.handle(Received(peer, message), now)
 
     def replacements(self) -> Iterable[NodeSpec] | None:
-        """Return the nodes that may become neighbors; None if it has no use for more of them."""
+        """Return the candidate neighbors (the passive view), or None if no more are needed."""
         return None
 
-    def found(self, node: NodeSpec, now: int) -> None:  # noqa: B027 - few overlays have a use for it
-        """Take note of a node that lives, though this one need not be connected to it."""
+    def found(self, node: NodeSpec, now: int) -> None:  # noqa: B027 - optional hook
+        """Record a live node, such as one reported by discovery, without connecting to it."""
 
     @abstractmethod
     def state(self) -> Term:
-        """Return the state that the node sends on each connection."""
+        """Return the state that the node sends in handshakes."""
 
 
 def kind_of(message: Message) -> str:
@@ -276,7 +275,7 @@ def kind_of(message: Message) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Custom(Message):
-    """A message of a user's own overlay: any term, wrapped so that other nodes ignore it."""
+    """A message of a custom overlay: any term, wrapped so that other overlays ignore it."""
 
     content: Term
 
@@ -285,7 +284,7 @@ class Custom(Message):
 
     @classmethod
     def of(cls, message: Message) -> Custom | None:
-        """Return the message that was sent as a `Custom`, or None if it is none."""
+        """Return `message` as a `Custom`, or None if it was not sent as one."""
         if isinstance(message, cls):
             return message
         match message:

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How a node notices that it lives on an island: all views are full, and none leads to the others.
+"""Detects islands: groups of nodes whose active views are full but only contain each other.
 
-No single view is wrong there. If each view has two places, six nodes may form two rings of three.
-If each has `a` places, `a` + 1 nodes may be neighbors of each other and of no other node. All of
-them know the other nodes as replacements, and need none. In the paper and the original they stay
-like this until one fails.
+Each view in an island is valid on its own. With an active view size of two, six nodes can form
+two rings of three. With size `a`, `a` + 1 nodes can form a clique. They have other nodes in their
+passive views but no reason to promote them, so in the paper and in Erlang Partisan the island
+persists until a member fails.
 
-Now and then a node follows connections: from its neighbors to their neighbors, and so on. Each node
-sends its active view to a node that dials it, and Erlang nodes do so, too. If that leads to many
-nodes, there is no island. If it ends at the same few nodes twice within seconds, and the node knows
-another one, then one node of the island asks such a node to be its neighbor, even if its view is
-full. A draw decides which node asks: if all did, they would lose each other.
+Each node periodically runs a breadth-first survey of the overlay, using the active view that
+every node, including an Erlang node, sends in its handshake. If the survey finds many nodes,
+there is no island. If two surveys within seconds end at the same small set, and a node outside it
+is known, one member sends that node a high-priority neighbor request. That member is chosen at
+random, because the island would fall apart if all members did so.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from heliograph.partisan.protocol.node_states import run_of
-from heliograph.partisan.protocol.overlay.chance import draw
 from heliograph.partisan.protocol.overlay.interface import Peek, SetTimer
+from heliograph.partisan.protocol.overlay.sampling import draw
 from heliograph.partisan.wire import NodeSpec, TermMap
 
 if TYPE_CHECKING:
@@ -30,79 +30,88 @@ if TYPE_CHECKING:
 
 
 class Islands:
-    """What one node has seen. Each method takes the node's views."""
+    """The state of one node's island survey. Each method takes the node's views."""
 
-    __slots__ = ("_asked", "_found", "_heliograph", "_left", "_near", "_seen")
+    __slots__ = (
+        "_frontier",
+        "_heliograph_count",
+        "_initial_neighbors",
+        "_last_island",
+        "_seen",
+        "_visiting",
+    )
 
     def __init__(self) -> None:
-        self._near: frozenset[Atom] = frozenset()  # the neighbors when it began to look
+        self._initial_neighbors: frozenset[Atom] = (
+            frozenset()
+        )  # the neighbors at the start of the survey
         self._seen: dict[Atom, NodeSpec] = {}
-        self._left: deque[NodeSpec] = deque()  # nodes that are still to be looked at
-        self._asked: Atom | None = None  # the node that is being looked at
-        self._heliograph = 0  # how many other heliograph nodes were found
-        self._found: frozenset[Atom] = frozenset()  # the island that was seen last
+        self._frontier: deque[NodeSpec] = deque()  # nodes left to visit
+        self._visiting: Atom | None = None  # the node being visited
+        self._heliograph_count = 0  # how many other heliograph nodes were found
+        self._last_island: frozenset[Atom] = frozenset()  # the result of the previous survey
 
     def fired(self, views: Neighborhood) -> list[Effect]:
-        """Begin to look, if there are other nodes."""
-        self._near = frozenset(views.neighbors)
+        """Start a survey if any node outside the active view is known."""
+        self._initial_neighbors = frozenset(views.neighbors)
         self._seen = dict(views.neighbors)
-        self._left = deque(views.neighbors.values())
-        self._asked, self._heliograph = None, 0
-        return self._look_on() if self._left and self._beyond(views) else []
+        self._frontier = deque(views.neighbors.values())
+        self._visiting, self._heliograph_count = None, 0
+        return self._visit_next() if self._frontier and self._outside_nodes(views) else []
 
     def peeked(self, views: Neighborhood, peer: Atom, state: Term, now: int) -> list[Effect]:
-        """Take the active view of a node."""
-        if peer != self._asked:
+        """Continue the survey with the active view in a visited node's state."""
+        if peer != self._visiting:
             return []
-        self._asked = None
-        theirs = _members(state, views.config.exchange)
-        if theirs is None or self._near != views.neighbors.keys():
-            return self._nothing()  # the views are changing
-        self._heliograph += run_of(state) is not None
+        self._visiting = None
+        theirs = _parse_active_view(state, views.config.exchange)
+        if theirs is None or self._initial_neighbors != views.neighbors.keys():
+            return self._abort()  # the views are changing
+        self._heliograph_count += run_of(state) is not None
         for spec in theirs:
             if spec.name != views.name and spec.name not in self._seen:
                 self._seen[spec.name] = spec
-                self._left.append(spec)
+                self._frontier.append(spec)
         if len(self._seen) >= views.config.island:
-            return self._nothing()
-        return self._look_on() if self._left else self._ended(views, now)
+            return self._abort()
+        return self._visit_next() if self._frontier else self._finish(views, now)
 
-    def _nothing(self) -> list[Effect]:
-        self._found = frozenset()
+    def _abort(self) -> list[Effect]:
+        self._last_island = frozenset()
         return []
 
-    def _look_on(self) -> list[Effect]:
-        spec = self._left.popleft()
-        self._asked = spec.name
+    def _visit_next(self) -> list[Effect]:
+        spec = self._frontier.popleft()
+        self._visiting = spec.name
         return [Peek(spec)]
 
-    def _ended(self, views: Neighborhood, now: int) -> list[Effect]:
-        """Decide what to do: no node outside is connected to those that were found."""
-        former, self._found = self._found, frozenset(self._seen)
-        beyond = self._beyond(views)
-        if not beyond:
-            return self._nothing()
-        if former != self._found:
+    def _finish(self, views: Neighborhood, now: int) -> list[Effect]:
+        """Handle a survey that has found a closed set of nodes."""
+        former, self._last_island = self._last_island, frozenset(self._seen)
+        outside = self._outside_nodes(views)
+        if not outside:
+            return self._abort()
+        if former != self._last_island:
             return [SetTimer("survey", now + views.config.promotion_interval)]
         views.statistics.islands += 1
-        if views.random.random() * (self._heliograph + 1) >= 1:
+        if views.random.random() * (self._heliograph_count + 1) >= 1:
             return []
-        return [views.request(draw(views.random, beyond, 1)[0], now, high=True)]
+        return [views.request(draw(views.random, outside, 1)[0], now, high=True)]
 
-    def _beyond(self, views: Neighborhood) -> list[NodeSpec]:
-        """Return the nodes that this one knows and has not found; replacements come first."""
+    def _outside_nodes(self, views: Neighborhood) -> list[NodeSpec]:
+        """Return known nodes that the survey didn't reach, preferring the passive view."""
         for known in (views.passive.values(), views.far()):
             found = {each.name: each for each in known if each.name not in self._seen}
-            beyond = [each for each in found.values() if views.may_ask(each.name)]
-            if beyond:
-                return beyond
+            outside = [each for each in found.values() if views.may_ask(each.name)]
+            if outside:
+                return outside
         return []
 
 
-def _members(state: Term, most: int) -> list[NodeSpec] | None:
-    """Return the nodes in the active view of a state; None if it is not a state."""
+def _parse_active_view(state: Term, limit: int) -> list[NodeSpec] | None:
+    """Return the active view in a HyParView state, or None if the state is invalid."""
     match state:
-        case ("state", dict() | TermMap() as active, int()) if len(active) <= most:
+        case ("state", dict() | TermMap() as active, int()) if len(active) <= limit:
             try:
                 return [NodeSpec.parse(each) for each in active]
             except ValueError:

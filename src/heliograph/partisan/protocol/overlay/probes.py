@@ -1,32 +1,33 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How a node finds its way back to a cluster that it, or its part of it, has lost.
+"""Recovery from isolation, mass failures and network partitions in HyParView.
 
-None of this is in the paper. Erlang nodes see ordinary joins, requests and shuffles.
+These mechanisms are not in the paper. Erlang nodes only see ordinary joins, neighbor requests and
+shuffles.
 
-*   A node without neighbors and replacements joins again through a seed.
-*   A node that lacks neighbors and has no replacements asks acquaintances: nodes that were once
-    among them and gave way to others. It asks in random order, as many at once as it has free
-    places, until one answers. After many failures at once, a few nodes have lost all of their views
-    before another node could name one that lives.
-*   A neighbor that was lost is asked again now and then: when a partition heals, the halves meet.
-*   A node whose view is less than half full asks a replacement now and then, which has to make room
-    for it. Rarely, nodes with a full view do so, too: two parts of full views that know each other
-    become one.
-*   A node that knows few others swaps replacements with a seed or an acquaintance now and then. If
-    the answer names only unknown nodes, the seed lives in another part of the cluster, and is asked
-    to be a neighbor.
-*   A node that has lost most of its neighbors within seconds tells all its replacements, one after
-    another, that it lives. Replacements that have failed, too, are forgotten in time, before other
-    nodes get their names. And a node that knows no living node gets to know one.
+*   A node with no neighbors and no passive peers rejoins through a seed.
+*   A node with free active slots and no usable passive peers tries its acquaintances, which are
+    nodes that were evicted from the passive view. It tries them in random order, one per free
+    slot. This is needed because a mass failure can wipe out both views of a few nodes before they
+    learn of a live peer.
+*   Lost neighbors are retried periodically, so that the sides of a healed partition reconnect.
+*   A node whose active view is less than half full periodically sends a high-priority request to
+    a passive peer. Nodes with a full view rarely do the same, which merges components in which
+    all views are full.
+*   A node whose passive view is not full periodically shuffles with a seed or an acquaintance. If
+    the reply only contains unknown nodes, the sender is in another component and is sent a
+    neighbor request.
+*   A node that loses most of its neighbors within seconds announces itself to each passive peer
+    in turn. This purges failed peers before they are gossiped further, and gives isolated nodes a
+    live contact.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from heliograph.partisan.protocol.overlay.chance import draw
+from heliograph.partisan.protocol.overlay.history import keep
 from heliograph.partisan.protocol.overlay.interface import Send
-from heliograph.partisan.protocol.overlay.past import keep
+from heliograph.partisan.protocol.overlay.sampling import draw
 from heliograph.partisan.wire.messages import Join, Shuffle
 
 if TYPE_CHECKING:
@@ -36,28 +37,28 @@ if TYPE_CHECKING:
     from heliograph.partisan.protocol.overlay.views import Neighborhood
     from heliograph.partisan.wire import Atom, NodeSpec
 
-_FEWEST = 2  # lost neighbors that count as a mass failure, however small the view is
+_MIN_MASS_FAILURE_LOSSES = 2  # minimum number of lost neighbors that counts as a mass failure
 
 
 class Probes:
-    """The attempts of one node. Each method takes the node's views.
+    """The recovery state of one node. Each method takes the node's views.
 
     Args:
         name: The node's name.
-        seeds: Nodes to join through when no other is left.
+        seeds: Nodes to rejoin through when the node is isolated.
 
     Attributes:
-        seeds: Those, and every node that was joined through.
-        lost: Neighbors that failed, to be asked again.
+        seeds: The configured seeds and all previous contact nodes.
+        lost: Failed neighbors to retry.
     """
 
     __slots__ = (
-        "_asked",
-        "_called",
         "_losses",
+        "_pending_acquaintances",
         "_recall_again",
         "_seed",
         "_since",
+        "_sweep_peer",
         "_to_announce",
         "_to_ask",
         "lost",
@@ -67,14 +68,14 @@ class Probes:
     def __init__(self, name: Atom, seeds: Iterable[NodeSpec]) -> None:
         self.seeds: dict[Atom, NodeSpec] = {each.name: each for each in seeds if each.name != name}
         self.lost: dict[Atom, NodeSpec] = {}
-        self._losses = 0  # neighbors that were lost lately
+        self._losses = 0  # neighbors lost since `_since`
         self._since: int | None = None
-        self._to_announce: list[NodeSpec] = []  # replacements that are still to be told
-        self._asked: Atom | None = None  # the last one told, which has not answered
-        self._seed: Atom | None = None  # the seed that has not answered a shuffle yet
-        self._to_ask: list[NodeSpec] = []  # acquaintances that are still to be asked
-        self._called: set[Atom] = set()  # acquaintances that were asked and have not answered
-        self._recall_again: int | None = None  # when all of them may be asked once more
+        self._to_announce: list[NodeSpec] = []  # passive peers left in the current sweep
+        self._sweep_peer: Atom | None = None  # the passive peer whose reply is pending
+        self._seed: Atom | None = None  # the seed whose shuffle reply is pending
+        self._to_ask: list[NodeSpec] = []  # acquaintances left to try
+        self._pending_acquaintances: set[Atom] = set()  # acquaintances whose response is pending
+        self._recall_again: int | None = None  # when all acquaintances may be retried
 
     def clear(self) -> None:
         """Forget all nodes."""
@@ -82,30 +83,30 @@ class Probes:
         self.lost.clear()
         self._to_announce.clear()
         self._to_ask.clear()
-        self._called.clear()
-        self._asked = self._seed = None
+        self._pending_acquaintances.clear()
+        self._sweep_peer = self._seed = None
 
     def forget(self, name: Atom) -> None:
-        """Stop asking a node."""
+        """Stop probing a node."""
         self.seeds.pop(name, None)
         self.lost.pop(name, None)
         self._to_ask = [each for each in self._to_ask if each.name != name]
 
-    # --- what happens ---
+    # --- events ---
 
     def heard(self, name: Atom) -> None:
-        """Note that a node has answered."""
-        self._called.discard(name)
+        """Record that a node has responded."""
+        self._pending_acquaintances.discard(name)
 
     def neighbor_lost(self, views: Neighborhood, spec: NodeSpec, now: int) -> list[Effect]:
-        """Remember a neighbor that failed, and count how many did lately."""
+        """Record a failed neighbor, and sweep the passive view if this is a mass failure."""
         config = views.config
         keep(self.lost, spec.name, spec, config.remembered)
         if self._since is None or now >= self._since + config.deny_for:
             self._since, self._losses = now, 0
         self._losses += 1
-        most = max(_FEWEST, (config.active + 1) // 2)
-        if not config.look_over or self._losses != most or self._to_announce:
+        threshold = max(_MIN_MASS_FAILURE_LOSSES, (config.active + 1) // 2)
+        if not config.look_over or self._losses != threshold or self._to_announce:
             return []
         views.statistics.looked_over += 1
         passive = list(views.passive.values())
@@ -113,15 +114,15 @@ class Probes:
         return self._announce_next(views)
 
     def unreachable(self, views: Neighborhood, name: Atom) -> list[Effect]:
-        """Tell the next replacement, if this one has answered."""
-        return self._announce_next(views) if name == self._asked else []
+        """Continue the sweep if the unreachable node is the one whose reply was pending."""
+        return self._announce_next(views) if name == self._sweep_peer else []
 
     def answered(
         self, views: Neighborhood, sender: NodeSpec, exchange: tuple[NodeSpec, ...], now: int
     ) -> list[Effect]:
-        """Look at the answer to a shuffle, before its replacements are stored."""
+        """Inspect a shuffle reply before it is merged into the passive view."""
         name = sender.name
-        if name == self._asked:
+        if name == self._sweep_peer:
             return self._announce_next(views)
         if name != self._seed:
             return []
@@ -130,16 +131,16 @@ class Probes:
         return [views.request(sender, now, high=True)] if strangers else []
 
     def fired(self, views: Neighborhood, now: int) -> list[Effect]:
-        """Do what is done now and then."""
-        effects = [*self.alone(views), *self._ask(views, list(self.lost.values()), now)]
+        """Run the periodic probes."""
+        effects = [*self.alone(views), *self._request_one(views, list(self.lost.values()), now)]
         config = views.config
         restless = config.restless and views.random.random() * config.restless < 1
         if restless or 2 * len(views.neighbors) < config.active:
-            effects += self._ask(views, list(views.passive.values()), now)
-        return [*effects, *self._swap(views)]
+            effects += self._request_one(views, list(views.passive.values()), now)
+        return [*effects, *self._shuffle_with_seed(views)]
 
     def alone(self, views: Neighborhood) -> list[Effect]:
-        """Join again through a seed, if no other node is left."""
+        """Rejoin through a random seed if the node is isolated."""
         if views.neighbors or views.is_asking or not self.seeds:
             return []
         views.statistics.probes += 1
@@ -147,15 +148,15 @@ class Probes:
         return [Send(tuple(seed), Join(views.spec, views.tag, views.epoch))]
 
     def recalled(self, views: Neighborhood, count: int, now: int) -> list[NodeSpec]:
-        """Return some acquaintances to ask, each at most once between two probes."""
+        """Return up to `count` acquaintances to try, each at most once per probe interval."""
         if not views.is_at_a_loss:
             return []
         if self._recall_again is None or now >= self._recall_again:
             self._recall_again = now + views.config.probe_interval
             if views.neighbors:
-                # Others have answered since, so this node itself was reachable.
-                views.lose_sight(self._called)
-            self._called.clear()
+                # Other nodes have responded, so the problem was not this node's connectivity.
+                views.lose_sight(self._pending_acquaintances)
+            self._pending_acquaintances.clear()
             known = list({each.name: each for each in views.acquaintances}.values())
             self._to_ask = draw(views.random, known, len(known))
         chosen: list[NodeSpec] = []
@@ -163,26 +164,26 @@ class Probes:
             spec = self._to_ask.pop()
             if views.may_recall(spec.name, now):
                 chosen.append(spec)
-        self._called.update([each.name for each in chosen])
+        self._pending_acquaintances.update([each.name for each in chosen])
         views.statistics.recalled += len(chosen)
         return chosen
 
     def resumed(self, views: Neighborhood) -> list[Effect]:
-        """Tell the next replacement, though the last one has not answered in time."""
-        return self._announce_next(views) if self._asked is not None else []
+        """Continue a sweep whose current peer has not replied in time."""
+        return self._announce_next(views) if self._sweep_peer is not None else []
 
-    # --- what is done ---
+    # --- actions ---
 
-    def _ask(self, views: Neighborhood, nodes: list[NodeSpec], now: int) -> list[Effect]:
-        """Ask one of some nodes to be a neighbor, though its view and this node's may be full."""
+    def _request_one(self, views: Neighborhood, nodes: list[NodeSpec], now: int) -> list[Effect]:
+        """Send a high-priority neighbor request to a random one of `nodes`."""
         free = [each for each in nodes if views.may_ask(each.name)]
         if not free:
             return []
         views.statistics.probes += 1
         return [views.request(draw(views.random, free, 1)[0], now, high=True)]
 
-    def _swap(self, views: Neighborhood) -> list[Effect]:
-        """Swap replacements with a seed or an acquaintance, if there are few."""
+    def _shuffle_with_seed(self, views: Neighborhood) -> list[Effect]:
+        """Shuffle with a seed or an acquaintance if the passive view is not full."""
         if not views.neighbors or len(views.passive) >= views.config.passive:
             return []
         far = [each for name, each in self.seeds.items() if name not in views.neighbors]
@@ -196,11 +197,11 @@ class Probes:
         return [_announce(views, seed)]
 
     def _announce_next(self, views: Neighborhood) -> list[Effect]:
-        self._asked = None
+        self._sweep_peer = None
         while self._to_announce:
             spec = self._to_announce.pop()
             if views.may_ask(spec.name):
-                self._asked = spec.name
+                self._sweep_peer = spec.name
                 return [_announce(views, spec)]
         return []
 

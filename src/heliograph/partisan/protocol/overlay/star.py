@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Overlays without negotiation: clients around servers, and lists of nodes that a user wrote."""
+"""Fixed topologies: a client-server star and a static list of nodes."""
 
 from __future__ import annotations
 
@@ -29,29 +29,29 @@ if TYPE_CHECKING:
     from heliograph.partisan.wire.messages import Message
 
 _SECOND: Final = 1_000_000_000
-_INTERVAL: Final = 10 * _SECOND
+_RECONNECT_INTERVAL_NS: Final = 10 * _SECOND
 _CLIENT: Final = Atom("client")
-_CLIENTS: Final = 10_000
+_MAX_CLIENTS: Final = 10_000
 
 
-class _Wanted(Overlay):
-    """Stays connected to the nodes it wants, and dials those it has lost again and again."""
+class _FixedTopology(Overlay):
+    """Maintains connections to a fixed set of nodes, and periodically reconnects to lost ones."""
 
     def __init__(self, spec: NodeSpec, interval: int) -> None:
         self.spec = spec
         self.neighbors: dict[Atom, NodeSpec] = {}
-        self._wanted: dict[Atom, NodeSpec] = {}
+        self._targets: dict[Atom, NodeSpec] = {}
         self._interval = interval
 
     def state(self) -> Term:
-        """Return the state that a connecting node gets: the node itself and its neighbors."""
+        """Return the handshake state: the set of this node and its neighbors."""
         return term_map([(each.term(), []) for each in (self.spec, *self.neighbors.values())])
 
     def handle(self, happened: Input, now: int) -> list[Effect]:
         match happened:
             case on.Join(contact) if contact.name != self.spec.name:
-                self._wanted[contact.name] = contact
-                return self._missing()
+                self._targets[contact.name] = contact
+                return self._connect_missing()
             case on.Leave(node):
                 return (
                     self._depart() if node is None or node == self.spec else self._drop(node.name)
@@ -61,16 +61,16 @@ class _Wanted(Overlay):
             case on.Lost(peer, reason):
                 return self._lost(peer, reason)
             case on.Start() | on.Fired("retry"):
-                return [SetTimer("retry", now + self._interval), *self._missing()]
+                return [SetTimer("retry", now + self._interval), *self._connect_missing()]
             case _:
                 return []
 
-    def _missing(self) -> list[Effect]:
-        missing = [each for name, each in self._wanted.items() if name not in self.neighbors]
+    def _connect_missing(self) -> list[Effect]:
+        missing = [each for name, each in self._targets.items() if name not in self.neighbors]
         return [Connect(tuple(missing))] if missing else []
 
     def _met(self, peer: Atom) -> list[Effect]:
-        spec = self._wanted.get(peer)
+        spec = self._targets.get(peer)
         if spec is None or peer in self.neighbors:
             return []
         self.neighbors[peer] = spec
@@ -81,45 +81,49 @@ class _Wanted(Overlay):
         return [] if spec is None else [NeighborDown(spec, reason)]
 
     def _drop(self, peer: Atom) -> list[Effect]:
-        self._wanted.pop(peer, None)
+        self._targets.pop(peer, None)
         return [*self._lost(peer, "leave"), Hangup(peer, "leave")]
 
     def _depart(self) -> list[Effect]:
-        effects = [effect for peer in list(self._wanted) for effect in self._drop(peer)]
+        effects = [effect for peer in list(self._targets) for effect in self._drop(peer)]
         return [*effects, CancelTimer("retry"), Left()]
 
 
-class Static(_Wanted):
-    """A list of nodes, the same until a user changes it.
+class Static(_FixedTopology):
+    """A static list of nodes, which only changes through explicit joins and leaves.
 
     Args:
         spec: The node's own specification.
         nodes: The nodes to stay connected to; the node itself may be among them.
-        interval: Nanoseconds between two attempts to reach a node that is not connected.
+        interval: Interval between reconnect attempts, in nanoseconds.
     """
 
     def __init__(
-        self, spec: NodeSpec, nodes: Iterable[NodeSpec] = (), *, interval: int = _INTERVAL
+        self,
+        spec: NodeSpec,
+        nodes: Iterable[NodeSpec] = (),
+        *,
+        interval: int = _RECONNECT_INTERVAL_NS,
     ) -> None:
         super().__init__(spec, interval)
-        self._wanted = {each.name: each for each in nodes if each.name != spec.name}
+        self._targets = {each.name: each for each in nodes if each.name != spec.name}
 
 
-class ClientServer(_Wanted):
-    """A star: clients know servers, servers know each other and their clients.
+class ClientServer(_FixedTopology):
+    """A star topology: clients connect to servers, and servers to each other and their clients.
 
-    A node's tag says which of the two it is. The acceptor of a connection sends its tag to the node
-    that dialled. So the original's server does not know its clients' addresses. Heliograph clients
-    send theirs in a message, which Erlang servers drop. A heliograph server then connects to them.
+    A node's tag specifies its role. Only the acceptor of a connection sends its tag and state, so
+    an Erlang server doesn't learn its clients' addresses. Heliograph clients send their spec in a
+    separate message, which Erlang servers drop and heliograph servers use to connect back.
 
     Args:
         spec: The node's own specification.
         tag: `server` or `client`.
         introduce: Whether a client sends its address to servers.
-        interval: Nanoseconds between two attempts to reach a node that is not connected.
+        interval: Interval between reconnect attempts, in nanoseconds.
 
     Attributes:
-        tag: As above, in the form that is sent.
+        tag: The node's role as an atom.
     """
 
     def __init__(
@@ -128,7 +132,7 @@ class ClientServer(_Wanted):
         tag: Literal["client", "server"],
         *,
         introduce: bool = True,
-        interval: int = _INTERVAL,
+        interval: int = _RECONNECT_INTERVAL_NS,
     ) -> None:
         super().__init__(spec, interval)
         self.tag: Atom = Atom(tag)
@@ -137,14 +141,14 @@ class ClientServer(_Wanted):
     def handle(self, happened: Input, now: int) -> list[Effect]:
         match happened:
             case on.Met(peer, tag):
-                return self._found(peer, tag)
+                return self._on_tagged_peer(peer, tag)
             case on.Received(peer, message):
-                return self._introduced(peer, message)
+                return self._on_introduction(peer, message)
             case _:
                 return super().handle(happened, now)
 
-    def _found(self, peer: Atom, tag: Atom) -> list[Effect]:
-        spec = self._wanted.get(peer)
+    def _on_tagged_peer(self, peer: Atom, tag: Atom) -> list[Effect]:
+        spec = self._targets.get(peer)
         if spec is None:
             return []
         if self.tag == _CLIENT == tag:
@@ -154,7 +158,7 @@ class ClientServer(_Wanted):
             effects.append(Send((spec,), Custom((_CLIENT, self.spec.term()))))
         return effects
 
-    def _introduced(self, peer: Atom | None, message: Message) -> list[Effect]:
+    def _on_introduction(self, peer: Atom | None, message: Message) -> list[Effect]:
         custom = Custom.of(message)
         if custom is None or self.tag == _CLIENT:
             return []
@@ -166,7 +170,7 @@ class ClientServer(_Wanted):
                     return []
             case _:
                 return []
-        if peer is None or spec.name != peer or len(self._wanted) >= _CLIENTS:
+        if peer is None or spec.name != peer or len(self._targets) >= _MAX_CLIENTS:
             return []
-        self._wanted[peer] = spec
+        self._targets[peer] = spec
         return [Connect((spec,))]

@@ -1,22 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""X-BOT: swaps far neighbors for nearer ones, and no node gets more or fewer of them.
+"""X-BOT overlay optimization: replaces distant neighbors with closer ones at constant degree.
 
-Leitão, Marques, Pereira, Rodrigues, "X-BOT: a protocol for resilient optimization of unstructured
-overlay networks" (IEEE TPDS 2012). Four nodes take part. The initiator prefers the candidate to its
-old neighbor. If the candidate's view is full, it disconnects its own farthest neighbor, which takes
-the initiator's old neighbor in turn, if that one is nearer to it. Each node measures distances
-itself. It connects to nodes that it has not measured, which measures them, and decides the next
-time.
+This implements Leitão, Marques, Pereira and Rodrigues, "X-BOT: a protocol for resilient
+optimization of unstructured overlay networks" (IEEE TPDS 2012). A swap involves four nodes. The
+initiator wants to replace its old neighbor with a candidate. If the candidate's view is full, it
+disconnects a distant neighbor, which in turn adopts the initiator's old neighbor if that is
+closer. Each node measures distances itself. If a distance is unknown, the node connects to
+measure it and decides on a later attempt.
 
-Where several such exchanges overlap, one of two neighbors may disconnect without the other knowing.
-So each node now and then tells one of its neighbors that it is one.
+Overlapping swaps can leave a link asymmetric, so each node periodically sends `neighbor` to a
+random neighbor.
 
 ```text
 initiator ── optimization ──► candidate ── replace ──► disconnected ── switch ──► old
 initiator ◄─ optimization_reply ─ candidate ◄─ replace_reply ─ disconnected ◄─ switch_reply ─ old
 ```
 
-The messages have the original's shapes. The original itself stops with an error at each attempt.
+The wire format is Erlang Partisan's, although its own implementation crashes on every attempt.
 """
 
 from __future__ import annotations
@@ -52,16 +52,16 @@ SPEAKERS: Final[dict[type, str]] = {
     Switch: "disconnected",
     SwitchReply: "old",
 }
-"""Message class -> which of the four nodes sends it."""
+"""Maps each message class to the field that names its sender."""
 
 
 class XBot:
-    """The optimization of one node's active view.
+    """Optimizes one node's active view.
 
     Args:
         views: The node's views.
-        config: How hard to try.
-        distance: Returns how far away a node is; None if that is not known.
+        config: X-BOT settings.
+        distance: Returns the link cost to a node, or None if it is unknown.
     """
 
     def __init__(
@@ -83,19 +83,19 @@ class XBot:
         }
 
     def fired(self, now: int) -> list[Effect]:
-        """Try to swap far neighbors, each for a nearer replacement."""
+        """Try to replace distant neighbors with closer peers from the passive view."""
         views = self._views
         effects: list[Effect] = [SetTimer("xbot", now + self.config.interval), *views.assure()]
         if not views.is_full:
             return effects
-        far = self._far()
+        far = self._replaceable()
         candidates = views.some_passive(self.config.candidates)
         effects += self._measure(candidates)
         for candidate in candidates:
             if not far:
                 break
             old = far[0]
-            if self._nearer(candidate, old):
+            if self._is_closer(candidate, old):
                 far.pop(0)
                 views.statistics.optimizations += 1
                 message = Optimization(UNDEFINED, old, views.spec, candidate, None)
@@ -109,9 +109,9 @@ class XBot:
         if not views.is_full:
             reply = OptimizationReply(True, message.old, initiator, views.spec, None)
             return [Send((initiator,), reply), *views.adopt(initiator, now)]
-        # An old neighbor of this node, too, would lose two neighbors.
-        far = [each for each in self._far() if each.name != message.old.name]
-        if not far or not self._nearer(initiator, far[0]):
+        # Skip the initiator's old neighbor, which would otherwise lose two links.
+        far = [each for each in self._replaceable() if each.name != message.old.name]
+        if not far or not self._is_closer(initiator, far[0]):
             reply = OptimizationReply(False, message.old, initiator, views.spec, None)
             return [Send((initiator,), reply)]
         replace = Replace(UNDEFINED, message.old, initiator, views.spec, far[0])
@@ -128,13 +128,13 @@ class XBot:
 
     # --- as the candidate's neighbor ---
 
-    def _replace(self, message: Replace, now: int) -> list[Effect]:  # noqa: ARG002 - as all others
+    def _replace(self, message: Replace, now: int) -> list[Effect]:  # noqa: ARG002
         views = self._views
         is_other = message.old.name not in {views.spec.name, *views.neighbors}
         if (
             is_other
             and message.candidate.name in views.neighbors
-            and self._nearer(message.old, message.candidate)
+            and self._is_closer(message.old, message.candidate)
         ):
             switch = Switch(
                 UNDEFINED, message.old, message.initiator, message.candidate, views.spec
@@ -175,20 +175,20 @@ class XBot:
             views.statistics.unoptimized += 1
             return []
         views.statistics.optimized += 1
-        # If the candidate had room, the old neighbor does not know yet.
+        # If the candidate had a free slot, the old neighbor has not been notified yet.
         disconnect = views.drop if message.disconnected is None else views.release
         return [*disconnect(message.old, now), *views.adopt(message.candidate, now)]
 
-    # --- what is nearer ---
+    # --- distances ---
 
-    def _far(self) -> list[NodeSpec]:
-        """Return the neighbors that may be swapped, the farthest first.
+    def _replaceable(self) -> list[NodeSpec]:
+        """Return the neighbors that may be replaced, most distant first.
 
-        The very farthest are not among them, nor those without a measured distance.
+        This excludes the unbiased neighbors and those whose distance is unknown.
         """
         views = self._views
         measured = [
-            (distance, views.random.random(), spec)  # chance decides among equals
+            (distance, views.random.random(), spec)  # break ties randomly
             for spec in views.neighbors.values()
             if (distance := self._distance(spec)) is not None
         ]
@@ -196,10 +196,10 @@ class XBot:
         return [spec for _, _, spec in measured[self.config.unbiased :]]
 
     def _measure(self, nodes: list[NodeSpec]) -> list[Effect]:
-        """Connect to those nodes that have no measured distance yet, for the next time."""
+        """Connect to the nodes whose distance is unknown, to measure it for the next attempt."""
         unmeasured = tuple([each for each in nodes if self._distance(each) is None])
         return [Connect(unmeasured)] if unmeasured else []
 
-    def _nearer(self, one: NodeSpec, other: NodeSpec) -> bool:
+    def _is_closer(self, one: NodeSpec, other: NodeSpec) -> bool:
         a, b = self._distance(one), self._distance(other)
         return a is not None and b is not None and a < b

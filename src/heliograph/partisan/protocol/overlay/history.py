@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a node of HyParView remembers of nodes outside its views: disconnections, failures, leaves.
+"""HyParView's history of nodes outside its views: disconnect IDs, failures and departures.
 
-Nodes number their disconnections, `{Epoch, Number}`. A node that asks to be a neighbor, or says
-that it is one, repeats the last number that it got. So a receiver can tell messages sent before the
-disconnection from those sent after it. Our addition: a lost node owes a number, too, though it got
-none. What it sent before it was lost never counts, however late it arrives. If the node lives after
-all, it gets the number and may ask again.
+Each disconnect has an ID, `{Epoch, Number}`. A node that requests or claims to be a neighbor
+echoes the last ID it received, so the receiver can recognize messages sent before the disconnect.
+Heliograph also allocates an ID when it loses a node, although none is sent. Messages from before
+the loss are then rejected no matter how late they arrive. If the node turns out to be alive, it
+is sent the ID and can retry.
 """
 
 from __future__ import annotations
@@ -19,13 +19,12 @@ if TYPE_CHECKING:
     from heliograph.partisan.wire import Atom
 
 NEVER: Final = Disconnection(1, 0)
-"""What the original repeats where no node ever disconnected."""
+"""The ID that Erlang Partisan echoes if there has been no disconnect."""
 LEAVING: Final = 1 << 40
-"""The number of a disconnection by a node that leaves. The original only sees that it
-is large."""
+"""The disconnect number that signals a leave. Erlang nodes just see a large number."""
 _NONE: Final = Disconnection(0, 0)
 
-Kept = TypeVar("Kept")
+_Value = TypeVar("_Value")
 
 
 class _Departure(NamedTuple):
@@ -34,63 +33,62 @@ class _Departure(NamedTuple):
 
 
 class Past:
-    """One node's memory of others. All of it is bounded.
+    """A bounded record of disconnects, failures and departures.
 
     Args:
-        config: How much is remembered, and for how long.
+        config: Size limits and retention times.
 
     Attributes:
-        denied: Nodes that failed lately, and until when other nodes' word that they live is
-            ignored.
-        departed: Nodes that left, in which of their epochs, and until when that is remembered.
+        denied: Recently failed nodes, and until when gossip about them is ignored.
+        departed: Nodes that have left, with their epoch and the entry's expiry time.
     """
 
-    __slots__ = ("_config", "_floor", "_owed", "_received", "_sent", "denied", "departed")
+    __slots__ = ("_config", "_expected", "_floor", "_received", "_sent", "denied", "departed")
 
     def __init__(self, config: HyParViewConfig) -> None:
         self.denied: dict[Atom, int] = {}
         self.departed: dict[Atom, _Departure] = {}
         self._config = config
         self._sent: dict[Atom, Disconnection] = {}
-        self._owed: dict[Atom, Disconnection] = {}
+        self._expected: dict[Atom, Disconnection] = {}
         self._received: dict[Atom, Disconnection] = {}
-        self._floor = _NONE  # the largest number that was forgotten
+        self._floor = _NONE  # the highest ID evicted from `_sent`
 
-    # --- disconnections from here ---
+    # --- outgoing disconnects ---
 
     def part(self, name: Atom, epoch: int) -> Disconnection:
-        """Return the number of a new disconnection from a node, which it has to repeat."""
+        """Allocate the next disconnect ID for `name`, which it must echo when it reconnects."""
         number = self._next(name, epoch)
-        self._keep_sent(name, number)
-        keep(self._owed, name, number, self._config.disconnections)
+        self._record_sent(name, number)
+        keep(self._expected, name, number, self._config.disconnections)
         return number
 
     def remind(self, name: Atom, epoch: int) -> Disconnection:
-        """Return the number that a node still has to repeat."""
-        number = self._owed.get(name)
+        """Return the ID that a node must echo, allocating one if there is none."""
+        number = self._expected.get(name)
         if number is None:
             return self.part(name, epoch)
-        self._keep_sent(name, number)
+        self._record_sent(name, number)
         return number
 
     def knows(self, name: Atom, repeated: Disconnection) -> bool:
-        """Return whether a node knows that this one disconnected or lost it."""
-        return repeated >= self._owed.get(name, NEVER)
+        """Return whether an echoed ID shows that the node knows of its latest disconnect."""
+        return repeated >= self._expected.get(name, NEVER)
 
     def _next(self, name: Atom, epoch: int) -> Disconnection:
         last = self._sent.get(name, self._floor)
         return Disconnection(epoch, last.number + 1 if last.epoch == epoch else 1)
 
-    def _keep_sent(self, name: Atom, number: Disconnection) -> None:
+    def _record_sent(self, name: Atom, number: Disconnection) -> None:
         limit = self._config.disconnections
         if name not in self._sent and len(self._sent) >= limit:
             self._floor = max(self._floor, self._sent.pop(next(iter(self._sent))))
         keep(self._sent, name, number, limit)
 
-    # --- disconnections of others ---
+    # --- incoming disconnects ---
 
     def hear(self, name: Atom, number: Disconnection) -> bool:
-        """Store the number of a node's disconnection; return whether it is new."""
+        """Record a disconnect ID received from a node, and return whether it is new."""
         if number <= self.heard(name):
             return False
         if number.number < LEAVING:
@@ -98,42 +96,42 @@ class Past:
         return True
 
     def heard(self, name: Atom) -> Disconnection:
-        """Return the number of the last disconnection that a node sent."""
+        """Return the last disconnect ID received from a node."""
         return self._received.get(name, NEVER)
 
     # --- failures and departures ---
 
     def lose(self, name: Atom, epoch: int, now: int) -> None:
-        """Note that a node cannot be reached."""
-        keep(self._owed, name, self._next(name, epoch), self._config.disconnections)
+        """Record that a node is unreachable, which invalidates its earlier messages."""
+        keep(self._expected, name, self._next(name, epoch), self._config.disconnections)
         self.deny(name, now)
 
     def deny(self, name: Atom, now: int) -> None:
-        """Ignore for a while that other nodes say that a node lives."""
+        """Ignore gossip about a node for `deny_for`."""
         keep(self.denied, name, now + self._config.deny_for, self._config.denied)
 
     def depart(self, name: Atom, of: int, epoch: int, now: int) -> None:
-        """Note that a node left in an epoch of its own."""
-        keep(self._owed, name, self._next(name, epoch), self._config.disconnections)
+        """Record that a node left during its epoch `of`. `epoch` is this node's epoch."""
+        keep(self._expected, name, self._next(name, epoch), self._config.disconnections)
         until = now + self._config.departed_for
         keep(self.departed, name, _Departure(of, until), self._config.departed)
 
     def met(self, name: Atom) -> None:
-        """Note that a node lives."""
+        """Record that a node is alive."""
         self.denied.pop(name, None)
 
     def returned(self, name: Atom) -> None:
-        """Note that a node has joined again after it left, or was invited."""
+        """Clear the failure and departure records of a node that has reconnected."""
         self.denied.pop(name, None)
         self.departed.pop(name, None)
 
     def joined(self, name: Atom) -> None:
-        """Forget what a node should know: it has started anew."""
+        """Clear all restrictions on a node that has joined, including the ID it had to echo."""
         self.returned(name)
-        self._owed.pop(name, None)
+        self._expected.pop(name, None)
 
     def avoids(self, name: Atom, now: int, epoch: int = 0) -> bool:
-        """Return whether to ignore that other nodes name a node, in some epoch, as living."""
+        """Return whether to ignore gossip about a node, optionally about a specific epoch of it."""
         until = self.denied.get(name)
         if until is not None:
             if now < until:
@@ -148,8 +146,8 @@ class Past:
         return False
 
 
-def keep(remembered: dict[Atom, Kept], name: Atom, kept: Kept, limit: int) -> None:
-    """Remember something of a node as the newest, and forget the oldest beyond a limit."""
+def keep(remembered: dict[Atom, _Value], name: Atom, kept: _Value, limit: int) -> None:
+    """Insert an item as the newest, evicting the oldest one beyond `limit`."""
     remembered.pop(name, None)
     remembered[name] = kept
     if len(remembered) > limit:
