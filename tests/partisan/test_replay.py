@@ -80,7 +80,7 @@ def test_nor_does_a_broken_one_of_views_that_change(name: str) -> None:
     assert passed == []
 
 
-def test_what_the_original_sends_by_its_faults_is_told_apart(
+def test_frames_caused_by_erlang_partisan_bugs_are_recognized(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     # It has a node twice in its view, and pings it twice.

@@ -162,7 +162,7 @@ def test_whoever_turns_out_to_be_an_erlang_node_hears_nothing() -> None:
     assert {number for number, _ in it.told()}.isdisjoint({it.connections[N3]})
 
 
-def test_nobody_is_dialled_where_somebody_else_decides_who_is_connected() -> None:
+def test_witnesses_are_not_dialed_in_a_fixed_topology() -> None:
     it = Scene(reaches_all=False)
     it.say(N2, NEIGHBORS, [S4.term()])
     it.miss()
@@ -172,7 +172,7 @@ def test_nobody_is_dialled_where_somebody_else_decides_who_is_connected() -> Non
     assert it.all(Suspected) == [Suspected(N2, 4 * SECOND)]
 
 
-def test_who_asks_is_dialled_for_the_answer() -> None:
+def test_querying_node_is_dialed_for_the_response() -> None:
     it = Scene()
     it.say(N5, SUSPECT, N2, S5.term())
     pings = [each for each in it.all(Write) if isinstance(each.message, Ping)]  # type: ignore[attr-defined]
@@ -191,7 +191,7 @@ def test_of_a_stranger_it_says_so() -> None:
     assert it.told() == [(it.connections[N2], (STRANGER, N4))]
 
 
-def test_who_says_it_is_somebody_else_is_not_heeded() -> None:
+def test_query_with_a_forged_sender_is_ignored() -> None:
     it = Scene()
     it.say(N5, SUSPECT, N2, S4.term())
     it.say(N5, NEIGHBORS, [S4.term()])  # no neighbor

@@ -35,7 +35,7 @@ def test_the_first_message_waits_for_nothing_and_the_next_for_it() -> None:
     assert parse_payload(decode(encode(second.term()))) == second
 
 
-def test_what_came_too_early_is_held_back() -> None:
+def test_early_message_is_held_back() -> None:
     sender, receiver = order(A), order(B)
     first, second, third = (sender.emit(B, SINK, each) for each in (1, 2, 3))
 
@@ -45,7 +45,7 @@ def test_what_came_too_early_is_held_back() -> None:
     assert (receiver.statistics.held, len(receiver)) == (2, 0)
 
 
-def test_what_a_third_node_has_caused_is_waited_for() -> None:
+def test_dependency_through_a_third_node_is_awaited() -> None:
     a, b, c = order(A), order(B), order(C)
     cause = a.emit(C, SINK, "cause")
     b.received(a.emit(B, SINK, "go"), 0)
@@ -122,7 +122,7 @@ def test_a_clock_of_too_many_is_dropped() -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(seed=st.integers(0, 100_000))
-def test_whatever_way_messages_take_no_effect_comes_before_its_cause(seed: int) -> None:
+def test_causal_order_holds_for_any_arrival_order(seed: int) -> None:
     chance = random.Random(seed)
     names = [Atom(f"n{number}") for number in range(4)]
     orders = {name: order(name) for name in names}

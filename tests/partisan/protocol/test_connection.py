@@ -98,7 +98,7 @@ class TestDialling:
         assert of(Hangup, node.effects) == [Hangup(number, "protocol_error")]
         assert node.core.statistics.malformed == 1
 
-    def test_it_ends_when_the_peer_is_slow(self) -> None:
+    def test_slow_handshake_times_out(self) -> None:
         node = play()
         number = node.dial(N2).connection
         node.do(inputs.Dialled(number))
@@ -118,7 +118,7 @@ class TestDialling:
 
 
 class TestAccepting:
-    def test_it_greets_and_answers_the_hello_with_its_state(self) -> None:
+    def test_acceptor_sends_hello_and_responds_with_its_state(self) -> None:
         node = play()
         number = node.accept()
         assert written(node.effects) == [Hello(N1)]
@@ -143,7 +143,7 @@ class TestAccepting:
         assert of(Hangup, node.effects) == [Hangup(number, "refused")]
 
     @pytest.mark.parametrize("message", [Hello(N2), State(UNDEFINED, 1), HelloRefused(1)])
-    def test_what_only_an_acceptor_says_ends_it(self, message: Message) -> None:
+    def test_acceptor_message_from_the_dialer_closes_the_connection(self, message: Message) -> None:
         node = play()
         number = node.accept()
 

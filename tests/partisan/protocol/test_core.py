@@ -94,7 +94,7 @@ class TestSending:
 
         assert len(written(effects, number)) == 1
 
-    def test_nobody_sends_to_a_stranger(self) -> None:
+    def test_sending_to_an_unknown_node_fails(self) -> None:
         for ack in (False, True):
             with pytest.raises(UnknownNodeError, match="join it, or check the name"):
                 connected().do(inputs.Send(N3, SINK, 1, ack=ack))
@@ -132,7 +132,7 @@ class TestAcknowledgedSending:
         assert [payload for _, payload in transmit.messages] == [(SINK, 0), (SINK, 1), (SINK, 2)]
         assert node.core.delivery.outgoing(N2, DATA, 0).retransmitted == 0
 
-    def test_what_is_not_acknowledged_is_sent_again(self) -> None:
+    def test_unacknowledged_message_is_retransmitted(self) -> None:
         node = connected(run=None)
         (message,) = written(node.do(inputs.Send(N2, SINK, 1, ack=True)))
         assert isinstance(message, AckedForward)
@@ -151,7 +151,7 @@ class TestAcknowledgedSending:
 
         assert of(Transmit, node.fire("retransmit", after=SECOND)) == []
 
-    def test_what_waits_for_a_peer_that_is_gone_keeps_nothing_else_waiting(self) -> None:
+    def test_messages_for_an_unreachable_peer_do_not_block_others(self) -> None:
         node = connected(run=None)
         node.do(inputs.Send(N2, SINK, 1, ack=True))
         node.core.delivery.outgoing(Atom("gone@127.0.0.1"), UNDEFINED, 0).offer((SINK, 2), 7, 0)
@@ -277,7 +277,7 @@ class TestOddities:
 
         assert node.hear(node.accept(N2), Ack(clock(5))) == []
 
-    def test_what_comes_on_a_connection_that_is_gone_is_ignored(self) -> None:
+    def test_input_for_a_closed_connection_is_ignored(self) -> None:
         node = connected()
         messages: list[Message] = [Forward(SINK, 1)]
 

@@ -191,7 +191,7 @@ def test_confirmed_by_others_and_declared_down() -> None:
     assert it.judge(X, 99 * SECOND) == []
 
 
-def test_what_others_suspected_before_confirms_as_well_unless_it_is_old_or_not_asked_for() -> None:
+def test_earlier_suspicions_confirm_unless_stale_or_unsolicited() -> None:
     it = detector(suspicion=4 * SECOND, longest=6, confirmations=3)
 
     assert it.told(B, (SUSPECT, X), 0) == [Probe(X)]
@@ -223,7 +223,7 @@ def test_rumours_end_when_the_peer_is_heard_or_gone_and_are_bounded() -> None:
     assert len(it._remote_suspicions) == 1024
 
 
-def test_who_is_told_of_a_suspect_asks_it_and_says_so_when_it_answers() -> None:
+def test_witness_probes_the_suspect_and_reports_its_response() -> None:
     it = detector()
 
     assert it.told(B, (SUSPECT, X), 0) == [Probe(X)]

@@ -85,7 +85,7 @@ def test_an_erlang_node_is_told_nothing() -> None:
     assert len(tells(play)) == 1
 
 
-def test_it_is_let_go_when_the_suspicion_has_run_out() -> None:
+def test_suspect_is_disconnected_when_the_suspicion_expires() -> None:
     play, connections = playing()
     miss(play, connections[N2])
     play.hear(play.accept(N3), Forward(DETECTOR, (SUSPECT, N2)))
@@ -100,7 +100,7 @@ def test_it_is_let_go_when_the_suspicion_has_run_out() -> None:
     assert {each.reason for each in of(Hangup, play.effects)} == {"timeout"}
 
 
-def test_whatever_comes_of_the_suspect_ends_the_suspicion() -> None:
+def test_any_data_from_the_suspect_ends_the_suspicion() -> None:
     play, connections = playing()
     miss(play, connections[N2])
     ping = next(m for m in written(play.effects) if isinstance(m, Ping))
@@ -143,7 +143,7 @@ def test_a_connection_that_is_silent_while_another_is_not_suspects_nobody() -> N
     assert of(Hangup, play.effects) == [Hangup(first, "timeout")]
 
 
-def test_who_fires_late_reads_first() -> None:
+def test_late_timer_defers_the_decision() -> None:
     play, connections = playing()
     detector = play.core.detecting.detector  # type: ignore[union-attr]
     number = connections[N2][0]
@@ -199,7 +199,7 @@ def test_and_judge_sooner() -> None:
     assert len(play.do(inputs.Fired(HEALTH))) == 1
 
 
-def test_it_asks_whom_others_suspect_and_says_so_if_it_answers() -> None:
+def test_witness_pings_a_reported_suspect_and_reports_its_response() -> None:
     play, connections = playing()
     number = play.accept(N3)
     play.core.connections[connections[N2][0]].touched = play.now
@@ -219,7 +219,7 @@ def test_it_asks_whom_others_suspect_and_says_so_if_it_answers() -> None:
     assert [message.message for _, message in tells(play)] == [(ALIVE, N2)]
 
 
-def test_what_is_said_by_strangers_or_of_strangers_or_nonsense() -> None:
+def test_invalid_messages_and_unknown_nodes() -> None:
     play, _ = playing()
     stranger = play.accept(Atom("nx@127.0.0.1"))
     unknown = play.accept()

@@ -189,7 +189,7 @@ class TestHostileStates:
             ),
         ],
     )
-    def test_what_is_no_set_is_refused(self, term: Term, reason: str) -> None:
+    def test_invalid_set_is_rejected(self, term: Term, reason: str) -> None:
         with pytest.raises(StateError, match=reason):
             OrSet.parse(term, entries=2, tokens=2)
 

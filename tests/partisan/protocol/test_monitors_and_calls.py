@@ -92,7 +92,7 @@ class TestMonitorsOfOthers:
             Atom("sink"),
         ],
     )
-    def test_what_is_no_process_here_is_a_bad_argument(self, target: Term) -> None:
+    def test_monitoring_an_invalid_target_returns_badarg(self, target: Term) -> None:
         assert replies(play(), Monitor(FROM, target, [])) == [(Atom("error"), Atom("badarg"))]
 
     def test_a_process_that_has_ended_is_told_at_once(self) -> None:
@@ -107,14 +107,14 @@ class TestMonitorsOfOthers:
         assert answer.message == Reply(TAG, (Atom("ok"), down.reference)).term()
         assert down.reason == "noproc"
 
-    def test_there_is_a_limit(self) -> None:
+    def test_inbound_monitors_are_limited(self) -> None:
         node = play(ProtocolConfig(monitors=1))
         replies(node, Monitor(FROM, HERE.term(), []))
 
         limit = (Atom("error"), Atom("system_limit"))
         assert replies(node, Monitor(FROM, HERE.term(), [])) == [limit]
 
-    def test_they_end_with_the_connection(self) -> None:
+    def test_inbound_monitors_are_removed_with_the_connection(self) -> None:
         node = play()
         replies(node, Monitor(FROM, HERE.term(), []))
         for numbers in list(node.core.routes.values()):
@@ -134,7 +134,7 @@ class TestMonitorsOfOthers:
             Down(TAG, Atom("process"), HERE.term(), KILLED),
         ],
     )
-    def test_who_says_not_who_asks_gets_no_answer(self, message: Message) -> None:
+    def test_request_with_an_invalid_caller_gets_no_reply(self, message: Message) -> None:
         node = play()
 
         assert node.hear(node.accept(N2), message) == []
@@ -168,7 +168,7 @@ class TestOwnMonitors:
         assert effects == [Deliver(HERE.term(), notice, N2)]
         assert len(node.core.remote) == 0
 
-    def test_there_may_be_no_such_process(self) -> None:
+    def test_monitored_process_may_not_exist(self) -> None:
         node = play()
 
         answered = self.answer(node, self.ask(node), (Atom("error"), Atom("badarg")))
@@ -231,7 +231,7 @@ class TestCalls:
 
         assert written(effects) == [Forward(THERE.target.term(), RpcResponse(2).term())]
 
-    def test_nobody_is_asked_without_a_connection(self) -> None:
+    def test_call_fails_without_a_connection(self) -> None:
         node = Play(known=BOTH)
 
         with pytest.raises(NotConnectedError):

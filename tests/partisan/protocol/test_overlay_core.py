@@ -170,7 +170,7 @@ class TestSaying:
         stage.want(on.Send((S2,), HELLO))
         assert stage.effects == [Write(number, HELLO)]
 
-    def test_who_cannot_be_reached_is_lost_after_all_addresses_were_tried(self) -> None:
+    def test_unreachable_node_is_lost_after_all_addresses_were_tried(self) -> None:
         stage = Stage()
         stage.want(on.Send((spec(N2, 7, 8),), HELLO))
         for port in (7, 8):
@@ -195,7 +195,7 @@ class TestSaying:
         number = stage.answered()
         assert {Write(number, HELLO), Write(number, CUSTOM)} <= {*stage.all(Write)}
 
-    def test_who_has_no_address_is_lost_at_once(self) -> None:
+    def test_node_without_an_address_is_lost_immediately(self) -> None:
         stage = Stage()
         stage.want(on.Send((NodeSpec(N2, (), ()),), HELLO))
 
@@ -210,7 +210,7 @@ class TestSaying:
         assert len(stage.dials) == 1
         assert N2 in stage.core.peers
 
-    def test_nothing_is_said_to_oneself_nor_to_more_than_allowed(self) -> None:
+    def test_messages_to_self_or_beyond_the_peer_limit_are_dropped(self) -> None:
         stage = Stage(ProtocolConfig(partners=1))
         stage.want(on.Send((S2,), HELLO), on.Send((S3, S1), HELLO), on.Connect((S3,)))
 
@@ -246,7 +246,7 @@ class TestSaying:
         assert stage.effects.index(Hangup(number, "refused")) > at
         assert stage.want(on.Hangup(N3, "refused")) == []
 
-    def test_nothing_is_said_at_which_an_erlang_node_breaks(self) -> None:
+    def test_message_that_would_crash_an_erlang_node_is_not_sent(self) -> None:
         stage = Stage(puppet=Scamp)
         ours = new_identity(random.Random(2).randbytes).actor
         stage.want(on.Connect((S2, S3)))
@@ -270,7 +270,7 @@ class TestSaying:
 
         assert stage.last() == on.Met(N2)
 
-    def test_who_is_let_go_when_met_is_forgotten(self) -> None:
+    def test_peer_rejected_on_connect_is_removed(self) -> None:
         stage = Stage()
         stage.want(on.Connect((S2,)))
         stage.puppet.next = []
@@ -284,7 +284,7 @@ class TestSaying:
 
 
 class TestNeighbors:
-    def test_all_channels_are_connected_and_it_is_told(self) -> None:
+    def test_new_neighbor_gets_all_channels_and_is_reported(self) -> None:
         stage = Stage()
         stage.want(on.NeighborUp(S2))
         assert stage.all(PeerJoined) == [PeerJoined(S2)]
@@ -301,7 +301,7 @@ class TestNeighbors:
         stage.want(on.Send((S2,), CUSTOM), on.Send((S2,), HELLO))
         assert [each.connection for each in stage.all(Write)] != [first, first]  # type: ignore[attr-defined]
 
-    def test_who_is_connected_already_is_a_neighbor_at_once(self) -> None:
+    def test_connected_peer_becomes_a_neighbor_immediately(self) -> None:
         stage = Stage()
         stage.want(on.Send((S2,), HELLO))
         stage.answered()
@@ -319,7 +319,7 @@ class TestNeighbors:
         assert stage.all(PeerUp) == [PeerUp(twice)]
 
     @pytest.mark.parametrize("reason", ["evicted", "leave", "failure"])
-    def test_one_that_is_given_up_is_down_for_that_reason(self, reason: str) -> None:
+    def test_removed_neighbor_goes_down_with_the_overlays_reason(self, reason: str) -> None:
         stage = Stage()
         stage.neighbor()
         stage.want(on.NeighborDown(S2, reason), on.Hangup(N2, reason))
@@ -342,7 +342,7 @@ class TestNeighbors:
         assert len(stage.all(PeerDown)) == 1
         assert Forgotten(N2) in stage.effects
 
-    def test_one_given_up_before_it_is_connected_still_hears_why(self) -> None:
+    def test_neighbor_removed_while_connecting_still_receives_the_reason(self) -> None:
         for reason in ("evicted", "leave"):
             stage = Stage()
             stage.want(on.NeighborUp(S2))
@@ -352,7 +352,7 @@ class TestNeighbors:
             assert Write(number, HELLO) in stage.effects
             assert Hangup(number, reason) in stage.effects
 
-    def test_who_was_evicted_and_stays_is_hung_up_on(self) -> None:
+    def test_evicted_peer_that_stays_connected_is_disconnected(self) -> None:
         stage = Stage()
         stage.neighbor()
         both = [stage.accept(N2), stage.accept(N2, MEMBERSHIP)]
@@ -365,7 +365,7 @@ class TestNeighbors:
         stage.neighbor()
         assert stage.fire("evicted", N2) == []
 
-    def test_one_lost_connection_of_several_is_dialled_again(self) -> None:
+    def test_single_lost_connection_is_redialed(self) -> None:
         stage = Stage()
         first, second = stage.neighbor()
         stage.do(inputs.Disconnected(second, "failure"))
@@ -378,7 +378,7 @@ class TestNeighbors:
 
         assert stage.lost() == [on.Lost(N2, "failure")]
 
-    def test_one_that_hangs_up_may_say_why(self) -> None:
+    def test_disconnecting_neighbor_gets_a_grace_period(self) -> None:
         stage = Stage()
         for number in stage.neighbor():
             stage.do(inputs.Disconnected(number, "closed"))
@@ -390,7 +390,7 @@ class TestNeighbors:
 
         assert stage.fire("lost", N2) == []
 
-    def test_who_is_no_neighbor_and_loses_one_of_its_connections_is_not_dialled(self) -> None:
+    def test_non_neighbor_is_not_redialed_after_losing_one_connection(self) -> None:
         stage = Stage()
         stage.want(on.Send((S2,), HELLO))
         number = stage.answered()
@@ -400,7 +400,7 @@ class TestNeighbors:
         assert stage.fire("connect", N2, SECOND) == []
         assert not stage.dials
 
-    def test_all_are_pinged_to_see_whether_they_live(self) -> None:
+    def test_liveness_check_pings_all_neighbors(self) -> None:
         stage = Stage()
         numbers = stage.neighbor()
         stage.now += SECOND
@@ -455,7 +455,7 @@ class TestJoining:
         stage.puppet.next = [on.Send((S2,), HELLO)]
         return stage.do(inputs.Join(N2, S2.listen_addrs))
 
-    def test_it_is_done_when_the_contact_was_met_and_somebody_is_a_neighbor(self) -> None:
+    def test_join_completes_once_the_contact_responds_and_a_neighbor_is_connected(self) -> None:
         stage = Stage()
         self.join(stage)
         assert not stage.core.joined(N2)
@@ -469,7 +469,7 @@ class TestJoining:
         assert stage.do(inputs.Join(N3, S3.listen_addrs)) == []
         assert stage.do(inputs.Join(N1, S1.listen_addrs)) == []
 
-    def test_it_is_tried_again_until_it_is_given_up(self) -> None:
+    def test_join_is_retried_until_it_is_canceled(self) -> None:
         stage = Stage()
         self.join(stage)
         again = [SetTimer(TimerKey("join", N2), stage.now + SECOND)]
@@ -493,7 +493,7 @@ class TestJoining:
         with pytest.raises(UnknownNodeError, match="not a neighbor"):
             stage.do(inputs.Leave(N3))
 
-    def test_who_leaves_is_left_alone(self) -> None:
+    def test_leaving_node_is_disconnected(self) -> None:
         stage = Stage()
         stage.neighbor()
         stage.want(on.Send((S3,), HELLO))
@@ -546,7 +546,7 @@ class TestJoining:
 
 
 class TestReceiving:
-    def test_what_comes_is_the_overlays(self) -> None:
+    def test_incoming_messages_are_passed_to_the_overlay(self) -> None:
         stage = Stage()
         number = stage.accept(N2)
         assert stage.last() == on.Met(N2)
@@ -562,14 +562,14 @@ class TestReceiving:
 
         assert stage.effects == [Dropped("membership", "malformed", 1, N2, "shuffle")]
 
-    def test_who_is_being_dialled_is_met_then(self) -> None:
+    def test_peer_being_dialed_is_met_when_the_dial_completes(self) -> None:
         stage = Stage()
         stage.want(on.Connect((S2,)))
         stage.accept(N2)
 
         assert on.Met(N2) not in stage.puppet.heard
 
-    def test_what_comes_before_the_hello_waits_for_it(self) -> None:
+    def test_messages_before_the_hello_are_buffered(self) -> None:
         stage = Stage(ProtocolConfig(early=2))
         number = stage.core.new_connection()
         stage.do(inputs.Accepted(number))
@@ -581,7 +581,7 @@ class TestReceiving:
         assert stage.all(Connected)
         assert (waits, stage.puppet.heard.count(on.Received(N2, HELLO))) == (0, 2)
 
-    def test_what_the_overlay_counts_is_told(self) -> None:
+    def test_overlay_counters_are_reported(self) -> None:
         stage = Stage()
         stage.puppet.statistics = Counts(1, 2, 0, 3)
         stage.core._overlay_tally._statistics = stage.puppet.statistics
@@ -632,7 +632,7 @@ class TestPeeking:
         assert not stage.core.connections
         assert stage.lost() == []
 
-    def test_nobody_looks_at_itself_or_at_nowhere(self) -> None:
+    def test_peek_skips_self_and_nodes_without_an_address(self) -> None:
         stage = Stage()
 
         for it in (S1, NodeSpec(Atom("n9@127.0.0.1"), (), ())):
@@ -640,7 +640,7 @@ class TestPeeking:
             assert stage.last() == on.Peeked(it.name)
         assert not stage.dials
 
-    def test_who_stops_looks_no_more(self) -> None:
+    def test_stop_cancels_pending_peeks(self) -> None:
         stage = Stage()
         stage.want(on.Peek(S2))
         heard = len(stage.puppet.heard)
@@ -654,7 +654,7 @@ class TestPeeking:
 class TestErlangNodes:
     """What ends the original's managers of partial views is not sent to them."""
 
-    def test_they_are_not_asked_to_acknowledge(self) -> None:
+    def test_erlang_nodes_are_not_asked_to_acknowledge(self) -> None:
         stage = Stage()
         sent = inputs.Send(N2, Atom("sink"), b"x", ack=True)
         stage.want(on.NeighborUp(S2))
@@ -669,7 +669,7 @@ class TestErlangNodes:
         with pytest.raises(NotConnectedError, match="ack=False"):
             stage.do(sent)
 
-    def test_those_of_our_kind_are(self) -> None:
+    def test_heliograph_nodes_are_asked_to_acknowledge(self) -> None:
         stage = Stage()
         stage.want(on.NeighborUp(S2))
         stage.do(inputs.Send(N2, Atom("sink"), b"x", ack=True))

@@ -95,7 +95,7 @@ def test_too_many_names_lose_what_is_refused() -> None:
     assert sent(effects) == [[(OTHERS, 1)]]
 
 
-def test_what_waits_is_dropped_when_the_peer_leaves_or_sent_to_its_next_run() -> None:
+def test_refused_messages_are_dropped_on_leave_or_resent_after_a_restart() -> None:
     node, connection, first = sending(JOBS)
     refuse(node, connection, first)
     _, apart = node.core.delivery.streams()

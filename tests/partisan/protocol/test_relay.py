@@ -49,7 +49,7 @@ def test_two_equal_messages_are_two() -> None:
     assert all(isinstance(each, Passed) for each in passed)
 
 
-def test_its_number_may_go_in_the_reference_of_the_process() -> None:
+def test_nonce_can_go_in_the_process_reference() -> None:
     """So whoever gets it from an Erlang node that does not take a padding away gets it whole."""
     sender, middle = relays(), relays(B)
     node = Atom("d@127.0.0.1")
@@ -68,7 +68,7 @@ def test_its_number_may_go_in_the_reference_of_the_process() -> None:
                 pytest.fail(str(other))
 
 
-def test_who_is_no_process_has_no_reference() -> None:
+def test_non_process_destination_gets_no_reference() -> None:
     step = relays().send(D, 7, b"x", [B], 0, by_reference=True)
 
     assert isinstance(step, Passed)
@@ -79,27 +79,27 @@ def test_who_is_no_process_has_no_reference() -> None:
             pytest.fail(str(other))
 
 
-def test_nobody_takes_a_message_of_who_is_alone() -> None:
+def test_node_without_neighbors_cannot_relay() -> None:
     alone = relays()
 
     assert alone.send(D, SINK, b"x", [], 0) is None
     assert alone.statistics.expired == 1
 
 
-def test_it_is_delivered_sent_or_passed_on() -> None:
+def test_relayed_message_is_delivered_sent_or_forwarded() -> None:
     assert relays(D).received(B, D, FRAME, 0, (), [], 0) == Delivered(FRAME)
     assert relays().received(B, D, FRAME, 0, {D}, [C], 0) == Sent(D, FRAME)
     assert relays().received(B, D, FRAME, 2, {B, C}, [B, C], 0) == Passed((C,), Relay(D, FRAME, 1))
 
 
-def test_it_does_not_go_on_for_ever() -> None:
+def test_relayed_message_expires() -> None:
     middle = relays()
 
     assert middle.received(B, D, FRAME, 0, (), [C], 0) is None
     assert middle.statistics.expired == 1
 
 
-def test_it_is_passed_on_once() -> None:
+def test_relayed_message_is_forwarded_once() -> None:
     middle = relays()
     middle.received(B, D, FRAME, 3, (), [C], 0)
 
@@ -108,7 +108,7 @@ def test_it_is_passed_on_once() -> None:
     assert middle.received(B, D, FRAME, 3, (), [C], 10 * SECOND) is not None
 
 
-def test_what_comes_back_to_the_sender_ends_there() -> None:
+def test_message_that_returns_to_its_sender_is_dropped() -> None:
     sender = relays()
     step = sender.send(D, SINK, b"x", [B], 0)
 

@@ -24,7 +24,7 @@ def start() -> tuple[Delivery[int], OutgoingStream[int]]:
     return delivery, stream
 
 
-def test_what_was_not_read_goes_to_the_next_run() -> None:
+def test_unread_messages_are_resent_to_the_next_incarnation() -> None:
     delivery, stream = start()
     delivery.acknowledged(stream.base + 4, 1)
     delivery.read(PEER, stream.base + 2)
@@ -64,7 +64,7 @@ def test_reports_are_about_one_stream() -> None:
     assert unread.take() == ([], [])
 
 
-def test_it_keeps_the_newest_within_its_limits() -> None:
+def test_unread_buffer_retains_the_newest_messages() -> None:
     unread: Unread[int] = Unread(3, 100)
     for each in range(5):
         unread.add(STREAM + each, [each], [10])

@@ -39,7 +39,7 @@ X = spec(0).name
 
 
 class TestLists:
-    def test_each_neighbor_is_told_of_the_others_once(self) -> None:
+    def test_neighbors_are_advertised_once(self) -> None:
         it = witnesses()
         neighbors = named(1, 2, 3)
 
@@ -81,7 +81,7 @@ class TestLists:
         assert it.listed(X, terms(*range(100)))
         assert it.of(X, [], {}, dialling=True) == names(*range(1, 32))  # without itself
 
-    def test_who_is_no_neighbor_any_more_is_forgotten(self) -> None:
+    def test_former_neighbor_is_discarded(self) -> None:
         it = witnesses()
         it.listed(X, terms(1))
         assert it.find(spec(1).name) == spec(1)
@@ -103,7 +103,7 @@ class TestAsking:
         assert it.of(X, [], neighbors, dialling=True) == names(1, 5, 2, 3)
         assert it.of(X, [], neighbors, dialling=False) == names(1, 5, 4)
 
-    def test_who_asks_must_be_who_it_says(self) -> None:
+    def test_querying_node_must_match_its_introduction(self) -> None:
         it = witnesses()
         assert not it.asked(spec(1).name, spec(2).term())
         assert not it.asked(spec(1).name, b"nonsense")
@@ -120,7 +120,7 @@ class TestAsking:
 
 
 class TestWaiting:
-    def test_what_waits_is_given_once_the_latest_of_it_and_not_when_it_is_old(self) -> None:
+    def test_queued_messages_are_bounded_expire_and_are_returned_once(self) -> None:
         it = witnesses()
         for each in range(6):
             it.owe(X, each, each * SECOND)

@@ -73,7 +73,7 @@ def test_overlays_are_full_connected_and_symmetric_by_any_seed() -> None:
         assert (row["components"], row["asymmetric"]) == (1, 0)
 
 
-def test_one_sender_sends_once_to_each_and_a_flood_four_times() -> None:
+def test_single_sender_tree_sends_one_copy_per_node_and_flooding_four() -> None:
     tree = simulate("broadcast", senders="one", warm_up=0, tree={"shared": False})
     flood = simulate("broadcast", warm_up=0, tree={"kind": "flood"})
 
@@ -131,7 +131,7 @@ def test_links_become_shorter_by_swaps_and_views_stay_what_they_are() -> None:
     assert len(simulate("links", cycles=3).rows) == 4
 
 
-def test_who_keeps_its_farthest_neighbor_has_shorter_ways() -> None:
+def test_unbiased_neighbor_shortens_paths() -> None:
     ways = []
     for unbiased in (0, 1):
         overlay = {"xbot": True, "unbiased": unbiased}
@@ -171,7 +171,7 @@ def test_an_overlay_is_built_once_for_all_that_is_measured_on_it() -> None:
     assert experiments._SNAPSHOT_CACHE.keys() != built.keys()
 
 
-def test_how_far_it_is_is_told() -> None:
+def test_progress_is_reported() -> None:
     told: list[tuple[str, int, int]] = []
 
     run(parse({"kind": "broadcast", **SMALL, "seed": 3}), lambda *each: told.append(each))

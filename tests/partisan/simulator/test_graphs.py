@@ -33,7 +33,7 @@ def test_views_may_be_one_way_and_fall_apart() -> None:
     assert measured.in_degrees == {0: 2, 1: 3}
 
 
-def test_nobody_is_far_from_nobody() -> None:
+def test_graph_without_paths_has_zero_distances() -> None:
     measured = figures([[]], 5, random.Random(1))
 
     assert (measured.path, measured.diameter, measured.clustering) == (0.0, 0, 0.0)

@@ -35,7 +35,7 @@ class TestClusters:
 
         assert [network.nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
 
-    def test_how_many_states_are_remembered_makes_no_difference(
+    def test_state_cache_size_does_not_affect_the_run(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("heliograph.partisan.simulator.network._STATE_CACHE_SIZE", 1)
@@ -52,7 +52,7 @@ class TestClusters:
 
         assert network.nodes[N2].received == [(2, N1, "early")]
 
-    def test_they_wait_for_one_whose_end_nobody_noticed_too(self) -> None:
+    def test_messages_survive_an_undetected_crash(self) -> None:
         network = cluster(Weather(half_open=1.0))
         network.crash(N2)
         assert send(network, N1, N2, "early")
@@ -62,7 +62,7 @@ class TestClusters:
 
         assert contents(network, N2) == ["early"]
 
-    def test_they_wait_for_the_end_of_a_partition(self) -> None:
+    def test_messages_wait_for_a_partition_to_heal(self) -> None:
         network = cluster()
         network.partition([N1], [N2, N3])
         assert send(network, N1, N2, "held back")
@@ -74,7 +74,7 @@ class TestClusters:
         network.run(20 * SECOND)
         assert contents(network, N2) == ["near", "held back"]
 
-    def test_what_is_on_its_way_when_a_partition_comes_arrives_after_it(self) -> None:
+    def test_frames_in_flight_arrive_after_the_partition_heals(self) -> None:
         network = cluster()
         assert send(network, N1, N2, "on its way")
         network.partition([N1], [N2, N3])
@@ -103,7 +103,7 @@ class TestClusters:
 
         assert network.nodes[N3].members == [N3]
 
-    def test_who_removes_another_while_cut_off_is_believed_later(self) -> None:
+    def test_removal_during_a_partition_propagates_after_it_heals(self) -> None:
         network = cluster()
         network.partition([N3], [N1, N2])
         network.tell(N1, inputs.Leave(N3))
@@ -115,7 +115,7 @@ class TestClusters:
         assert network.nodes[N3].members == [N3]
         assert network.nodes[N3].left == 1
 
-    def test_nothing_is_cut_where_nothing_is(self) -> None:
+    def test_cut_without_connections_has_no_effect(self) -> None:
         network = Network(1)
         network.cut(5)
         network.run(SECOND)

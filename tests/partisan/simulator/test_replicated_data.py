@@ -119,12 +119,12 @@ def converged(seed: int) -> Replicas:
 
 @pytest.mark.medium
 @pytest.mark.parametrize("seed", range(10))
-def test_all_nodes_have_the_same_data_after_restarts_and_splits(seed: int) -> None:
+def test_replicas_converge_after_restarts_and_partitions(seed: int) -> None:
     converged(seed)
 
 
 @pytest.mark.slow
-def test_that_holds_for_many_seeds() -> None:
+def test_replicas_converge_for_many_seeds() -> None:
     assert sum(converged(seed).written for seed in range(10, 110)) > 1_000
 
 

@@ -59,7 +59,7 @@ def test_a_broadcast_reaches_all_and_is_sent_once_to_each_after_the_first() -> N
     assert 2 <= second.hops <= 20
 
 
-def test_what_arrives_after_the_next_broadcast_does_not_count_for_it() -> None:
+def test_late_delivery_does_not_count_for_the_next_broadcast() -> None:
     made = cluster(10)
     first = made.broadcast(made.nodes[0], 10, 5)
     made.broadcast(made.nodes[0], 10)
@@ -116,7 +116,7 @@ def test_messages_may_take_differently_long() -> None:
     assert [each.reliability for each in spreads] == [1.0] * 3
 
 
-def test_what_is_far_in_the_future_comes_too() -> None:
+def test_events_beyond_the_timing_wheel_fire() -> None:
     made = cluster(20, tree=PlumtreeConfig(lazy_tick=5_000_000_000))
     made.broadcast(made.nodes[0], 20)
     before = made.now
@@ -149,7 +149,7 @@ def test_the_same_seed_is_the_same_run() -> None:
     assert runs[0] == runs[1]
 
 
-def test_what_was_sent_is_counted_with_its_size_on_the_wire() -> None:
+def test_sent_messages_are_counted_with_their_wire_size() -> None:
     made = cluster(30)
     made.broadcast(made.nodes[0], 30)
     made.broadcast(made.nodes[0], 30)

@@ -15,7 +15,7 @@ def test_the_examples_are_scenarios(path: Path) -> None:
     assert load(path).name == path.stem
 
 
-def test_all_has_defaults_but_the_kind() -> None:
+def test_only_the_kind_is_required() -> None:
     assert parse({"kind": "graph"}) == Scenario("graph")
 
 
@@ -83,7 +83,7 @@ def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
         ('kind = "graph"\n[overlay]\nactive = 0', "overlay.active: expected a whole number from 1"),
     ],
 )
-def test_what_is_wrong_is_said_with_its_place(tmp_path: Path, text: str, message: str) -> None:
+def test_errors_name_the_invalid_key(tmp_path: Path, text: str, message: str) -> None:
     path = tmp_path / "bad.toml"
     path.write_text(text, encoding="utf-8")
 

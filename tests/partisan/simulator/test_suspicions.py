@@ -179,7 +179,7 @@ def test_a_dead_server_is_found_by_its_clients_as_well() -> None:
     assert set(found.confirmations) <= {2, 3}  # of other servers, and of other clients
 
 
-def test_whom_nobody_else_knows_takes_the_shortest_time() -> None:
+def test_suspect_without_witnesses_gets_the_minimum_timeout() -> None:
     it = make("star", 1)
     for server in NAMES[1:SERVERS]:
         it.tell(X, inputs.Leave(server))
@@ -212,7 +212,7 @@ def test_a_node_that_is_late_to_read_declares_nobody_down_nor_is_it(kind: str) -
 
 
 @pytest.mark.parametrize("kind", ["hyparview", "star"])
-def test_who_hears_the_suspect_keeps_it_from_being_declared_down(kind: str) -> None:
+def test_witness_that_reaches_the_suspect_delays_the_decision(kind: str) -> None:
     suspicions, downs = bad_link(kind, 1, WITH)
     _, hasty = bad_link(kind, 1, HASTY)
 

@@ -244,7 +244,7 @@ def test_large_frames_are_counted_with_the_default_limits_too() -> None:
         pytest.param(b"\x83P\xff\xff\xff\xff" + zlib.compress(bytes(1000)), id="announced"),
     ],
 )
-def test_what_is_announced_takes_no_memory(raw: bytes) -> None:
+def test_declared_length_allocates_no_memory(raw: bytes) -> None:
     tracemalloc.start()
     try:
         with pytest.raises(DecodeError):

@@ -135,7 +135,7 @@ def test_terms_are_written_as_a_current_node_writes_them(term: Term, raw: bytes)
         (Reference(NODE, 0, (2**32,)), "too large for the format: Reference"),
     ],
 )
-def test_what_is_no_term_is_one_error(term: Term, reason: str) -> None:
+def test_invalid_terms_raise_the_same_error_type(term: Term, reason: str) -> None:
     calls: list[Callable[[], bytes]] = [
         lambda: encode(term),
         lambda: encode([term]),
@@ -148,7 +148,7 @@ def test_what_is_no_term_is_one_error(term: Term, reason: str) -> None:
         assert str(pickle.loads(pickle.dumps(caught.value))) == str(caught.value)
 
 
-def test_what_is_too_deep_or_within_itself_is_an_error() -> None:
+def test_too_deep_or_cyclic_term_is_an_error() -> None:
     def nested(depth: int) -> Term:
         term: Term = []
         for _ in range(depth):
@@ -205,7 +205,7 @@ def test_forms_are_remembered_to_a_bound() -> None:
     assert len(_FORWARD_PREFIX_CACHE) <= 4096
 
 
-def test_what_four_bytes_cannot_count_is_an_error() -> None:
+def test_length_beyond_four_bytes_is_an_error() -> None:
     large = bytes(2**32)  # zeros that nobody reads take no memory
 
     calls: list[Callable[[], bytes]] = [lambda: encode(large), lambda: encode_forward(NODE, large)]

@@ -110,7 +110,7 @@ PAYLOADS: dict[str, str] = {
 }
 
 
-def test_there_is_an_example_of_every_message() -> None:
+def test_every_message_has_an_example() -> None:
     known = {kind.__name__ for kind in _SHAPES.values()}
 
     assert known | {"HelloRefused", "Gossip"} == {*EXAMPLES, *PAYLOADS}
@@ -192,10 +192,10 @@ def test_messages_to_others_are_for_them_to_understand() -> None:
             strategy("{#{},s}"),
             "Gossip: sender: a node's specification must be a map",
         ),
-        (strategy("x"), "no tuple"),
+        (strategy("x"), "expected a tuple"),
     ],
 )
-def test_what_is_no_message_is_kept_with_the_reason(text: str, reason: str) -> None:
+def test_invalid_message_is_preserved_with_the_reason(text: str, reason: str) -> None:
     term = parse_term(text)
 
     message = messages.parse(term)

@@ -55,7 +55,7 @@ def test_terms_have_erlangs_order() -> None:
         assert compare(a, b) == (i > j) - (i < j), (a, b)
 
 
-def test_what_is_shuffled_sorts_again() -> None:
+def test_shuffled_terms_sort_back_into_order() -> None:
     shuffled = ASCENDING[:]
     random.Random(5).shuffle(shuffled)
 
@@ -88,6 +88,6 @@ def test_the_order_is_one(a: Term, b: Term, c: Term) -> None:
         assert compare(a, c) <= 0
 
 
-def test_what_is_no_term_has_no_place() -> None:
+def test_invalid_term_cannot_be_ordered() -> None:
     with pytest.raises(TypeError, match="set is not an Erlang term"):
         compare({1}, 1)

@@ -104,7 +104,7 @@ def test_a_uri_may_be_padded_or_have_more_to_it() -> None:
         ("{partisan_remote_ref,'n@h',sink}", None),
     ],
 )
-def test_whom_a_message_is_for(text: str, expected: Target | None) -> None:
+def test_destination_parsing(text: str, expected: Target | None) -> None:
     assert target(parse_term(text)) == expected
 
 

@@ -30,7 +30,7 @@ from tests.partisan.wire.strategies import atoms, leaves, terms
 @example([1, True])
 @example([0, 255, 256])
 @example(TermMap([(1, 0), (1.0, 1), (True, 2), ([], 3), ({}, 4)]))
-def test_what_is_encoded_decodes_to_the_same(term: Term) -> None:
+def test_binary_encoding_round_trips(term: Term) -> None:
     assert same(decode(encode(term)), term)
 
 
@@ -107,13 +107,13 @@ literals = st.recursive(
 
 @pytest.mark.thorough
 @given(literals)
-def test_what_is_written_in_erlangs_syntax_reads_the_same(term: Term) -> None:
+def test_erlang_syntax_round_trips(term: Term) -> None:
     assert same(parse_term(format_term(term)), term)
 
 
 @pytest.mark.medium
 @given(leaves, st.integers(0, 40))
-def test_what_is_shown_can_be_cut(term: Term, limit: int) -> None:
+def test_formatted_term_can_be_truncated(term: Term, limit: int) -> None:
     whole = format_term(term)
     shown = format_term(term, limit=limit)
 

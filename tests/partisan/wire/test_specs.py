@@ -95,7 +95,7 @@ def test_addresses_are_of_either_kind() -> None:
     ],
     ids=str,
 )
-def test_what_is_no_address_is_refused(term: Term) -> None:
+def test_invalid_address_is_rejected(term: Term) -> None:
     with pytest.raises(ValueError, match=r"address|port"):
         ListenAddr.parse(term)
     with pytest.raises(ValueError, match=r"address|port"):
@@ -115,7 +115,7 @@ def test_what_is_no_address_is_refused(term: Term) -> None:
     ],
     ids=str,
 )
-def test_what_is_no_channel_is_refused(options: Any) -> None:
+def test_invalid_channel_is_rejected(options: Any) -> None:
     with pytest.raises(ValueError, match="channel"):
         NodeSpec.parse(spec_term(channels={Atom("data"): options}))
 
@@ -137,6 +137,6 @@ def test_a_channel_is_named_by_an_atom() -> None:
     ],
     ids=map(str, range(6)),
 )
-def test_what_is_no_specification_is_refused(term: Term) -> None:
+def test_invalid_spec_is_rejected(term: Term) -> None:
     with pytest.raises(ValueError, match="must be a map with name, addresses"):
         NodeSpec.parse(term)

@@ -125,6 +125,6 @@ def test_some_terms_only_look_the_same(pair: tuple[Term, Term]) -> None:
     assert not same({1: pair[0]}, {1: pair[1]})
 
 
-def test_what_is_no_term_is_not_compared() -> None:
+def test_invalid_term_cannot_be_compared() -> None:
     with pytest.raises(TypeError, match=r"set is not an Erlang term: \{1\}"):
         exact({1})

@@ -122,9 +122,7 @@ REFUSED: list[tuple[str, int, str]] = [
 
 
 @pytest.mark.parametrize(("text", "position", "reason"), REFUSED, ids=map(str, range(len(REFUSED))))
-def test_what_is_no_term_is_an_error_with_its_position(
-    text: str, position: int, reason: str
-) -> None:
+def test_syntax_error_reports_its_position(text: str, position: int, reason: str) -> None:
     with pytest.raises(TermSyntaxError) as caught:
         parse_term(text)
 

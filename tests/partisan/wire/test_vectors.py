@@ -70,6 +70,6 @@ def test_a_vector_that_fails_is_named(tmp_path: Path, capsys: pytest.CaptureFixt
         ("8368036d00000001b66b0001616101", '{<<"\xb6">>,"a...'),
     ],
 )
-def test_what_is_cut_counts_up_to_the_cut(hexed: str, shown: str) -> None:
+def test_truncated_vector_is_checked_up_to_the_truncation(hexed: str, shown: str) -> None:
     assert vectors.check(vectors.Vector("cut", hexed, shown)) is None
     assert vectors.check(vectors.Vector("cut", "8361ff", shown.replace("...", "9,..."))) is not None

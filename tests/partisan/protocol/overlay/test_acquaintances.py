@@ -75,7 +75,7 @@ def lose(views: HyParView, number: int, now: int = 0) -> list[tuple[int, str]]:
 # --- who is remembered ---
 
 
-def test_who_was_told_of_makes_room_and_is_remembered() -> None:
+def test_shuffled_out_peer_is_evicted_and_becomes_an_acquaintance() -> None:
     teller = node(1, passive=range(10, 14))
     teller.handle(on.Fired("shuffle"), 0)
 
@@ -85,7 +85,7 @@ def test_who_was_told_of_makes_room_and_is_remembered() -> None:
     assert {*remembered(teller)} | names(teller.passive) == {10, 11, 12, 13, 20, 21}
 
 
-def test_who_makes_room_by_chance_is_remembered() -> None:
+def test_randomly_evicted_passive_peer_becomes_an_acquaintance() -> None:
     swapper = node(1, 2, passive=range(10, 14))
 
     receive(swapper, 3, Shuffle((spec(3), spec(20)), 0, spec(3)))
@@ -94,7 +94,7 @@ def test_who_makes_room_by_chance_is_remembered() -> None:
     assert {*remembered(swapper)} | names(swapper.passive) == {3, 10, 11, 12, 13, 20}
 
 
-def test_who_makes_room_for_an_evicted_neighbor_is_remembered() -> None:
+def test_passive_peer_displaced_by_an_evicted_neighbor_becomes_an_acquaintance() -> None:
     contact = node(1, 2, passive=range(10, 14))
 
     receive(contact, 3, Join(spec(3), UNDEFINED, 1))
@@ -113,7 +113,7 @@ def test_so_many_are_remembered_and_no_more() -> None:
 
 
 @pytest.mark.parametrize("options", [{"acquaintances": 0}, {"as_original": True}])
-def test_nobody_is_remembered_by_option(options: dict[str, Any]) -> None:
+def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
     swapper = node(1, 2, passive=range(10, 14), known=(5,), **options)
 
     receive(swapper, 3, Shuffle((spec(20), spec(21)), 0, spec(3)))
@@ -121,7 +121,7 @@ def test_nobody_is_remembered_by_option(options: dict[str, Any]) -> None:
     assert remembered(swapper) == []
 
 
-def test_there_are_not_fewer_than_none() -> None:
+def test_negative_acquaintance_limit_is_rejected() -> None:
     with pytest.raises(ValueError, match="acquaintances is -1; it must not be below 0"):
         HyParViewConfig(acquaintances=-1)
 
@@ -129,7 +129,7 @@ def test_there_are_not_fewer_than_none() -> None:
 # --- when they are asked ---
 
 
-def test_who_has_nobody_else_asks_as_many_as_there_are_places_until_one_answers() -> None:
+def test_isolated_node_tries_one_acquaintance_per_free_slot() -> None:
     lonely = node(1, known=range(10, 20))
 
     calls = lose(lonely, 1)
@@ -148,7 +148,7 @@ def test_who_has_nobody_else_asks_as_many_as_there_are_places_until_one_answers(
     assert lonely.statistics.recalled == 4
 
 
-def test_they_are_asked_in_random_order() -> None:
+def test_acquaintances_are_tried_in_random_order() -> None:
     orders = set()
     for seed in range(10):
         lonely = node(1, known=range(10, 14), seed=seed)
@@ -168,13 +168,13 @@ def test_not_while_a_replacement_may_answer() -> None:
     assert {number for number, _ in lose(waiting, 5, 6 * SECOND)} == {10, 11}
 
 
-def test_who_has_half_of_its_neighbors_asks_for_room_alone() -> None:
+def test_half_full_node_sends_low_priority_requests() -> None:
     half = node(1, 2, known=(10, 11), active=2)
 
     assert lose(half, 1) in ([(10, LOW)], [(11, LOW)])
 
 
-def test_all_are_asked_once_between_two_probes() -> None:
+def test_acquaintances_are_tried_once_per_probe_interval() -> None:
     lonely = node(1, known=(10, 11))
     lose(lonely, 1)
     for number in (10, 11):
@@ -196,7 +196,7 @@ def test_a_node_that_nobody_answers_forgets_nobody() -> None:
     assert {*remembered(lonely)} == {10, 11}
 
 
-def test_who_does_not_answer_while_others_do_is_forgotten() -> None:
+def test_unresponsive_acquaintance_is_removed_if_others_respond() -> None:
     few = node(1, 2, known=range(10, 14), active=5)
     calls = lose(few, 1)
     (silent, _), (rejecting, _), (accepting, _), *_ = calls
@@ -211,7 +211,7 @@ def test_who_does_not_answer_while_others_do_is_forgotten() -> None:
     assert {rejecting, accepting} <= left
 
 
-def test_who_is_known_twice_is_asked_once() -> None:
+def test_duplicate_acquaintance_is_tried_once() -> None:
     lonely = node(1, known=(10, 10, 10))
 
     assert lose(lonely, 1) == [(10, HIGH)]
@@ -229,7 +229,7 @@ def test_a_late_answer_does_not_revive_who_did_not_answer_in_time() -> None:
     assert lonely.statistics.stale == 1
 
 
-def test_who_left_is_not_asked() -> None:
+def test_departed_acquaintance_is_not_tried() -> None:
     lonely = node(1, known=(10, 11, 12), active=1)
     calls = lose(lonely, 1)
     ((first, _),) = calls
@@ -245,7 +245,7 @@ def test_who_left_is_not_asked() -> None:
     assert left not in remembered(lonely)
 
 
-def test_who_leaves_forgets_all_acquaintances() -> None:
+def test_leaving_clears_the_acquaintances() -> None:
     leaver = node(1, known=(10,))
 
     leaver.handle(on.Leave(), 0)
@@ -262,7 +262,7 @@ def test_a_seed_is_joined_through_while_acquaintances_do_not_answer() -> None:
     assert sent(effects) == [(spec(5).name, "Join")]
 
 
-def test_who_knows_few_swaps_with_an_acquaintance_and_finds_out_about_another_part() -> None:
+def test_shuffle_with_an_acquaintance_discovers_another_component() -> None:
     islander = node(1, 2, passive=(3,), known=(1, 3, 10))
 
     (_, effect) = islander.handle(on.Fired("probe"), 0)
@@ -312,7 +312,7 @@ def scattered(seed: int, acquaintances: int, living: int = 6) -> Pool:
 @pytest.mark.slow
 @given(st.integers(0, 1 << 32))
 @settings(max_examples=10)
-def test_nobody_stays_alone_that_remembers_one_who_lives(seed: int) -> None:
+def test_node_with_a_live_acquaintance_does_not_stay_isolated(seed: int) -> None:
     pool = scattered(seed, 128)
 
     settle(pool, 4)

@@ -154,7 +154,7 @@ def turbulent(seed: int) -> tuple[Slow, set[Atom]]:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("seed", range(25))
-def test_all_agree_in_the_end_whatever_happened(seed: int) -> None:
+def test_views_eventually_agree_after_any_faults(seed: int) -> None:
     slow, gone = turbulent(seed)
     slow.run(150 * SECOND)
     slow.calm = True

@@ -20,7 +20,7 @@ def test_as_many_are_drawn_as_there_are_and_none_twice(
     assert set(drawn) <= set(items)
 
 
-def test_each_is_drawn_as_often_as_any_other() -> None:
+def test_sampling_is_uniform() -> None:
     chance = random.Random(1)
     pairs = Counter(tuple(draw(chance, [1, 2, 3, 4], 2)) for _ in range(12_000))
 

@@ -77,7 +77,7 @@ def test_a_node_that_discovery_finds_becomes_a_replacement_while_there_is_room()
 # --- joining ---
 
 
-def test_who_joins_tells_its_contact() -> None:
+def test_joining_node_sends_join_to_its_contact() -> None:
     (effect,) = node().handle(on.Join(spec(1)), 0)
 
     assert effect == on.Send((spec(1),), Join(ME, UNDEFINED, 1))
@@ -112,7 +112,7 @@ def test_a_full_contact_gives_up_a_neighbor_for_a_joiner_and_keeps_it_as_a_repla
     assert contact.statistics.evictions == 1
 
 
-def test_who_joins_again_from_elsewhere_is_known_by_its_new_address() -> None:
+def test_rejoin_updates_the_address() -> None:
     contact = node(1)
     moved = spec(1, port=4_000)
 
@@ -159,7 +159,7 @@ def test_a_forwarded_join_of_oneself_is_ignored() -> None:
     assert receive(node(1, 2), 1, ForwardJoin(ME, UNDEFINED, 1, 0, spec(1))) == []
 
 
-def test_whom_a_neighbor_has_made_its_own_is_its_neighbor() -> None:
+def test_neighbor_message_adds_the_sender_to_the_active_view() -> None:
     joiner = node()
 
     effects = receive(joiner, 1, Neighbor(spec(1), UNDEFINED, NEVER, ME))
@@ -219,11 +219,11 @@ def test_a_request_of_high_priority_is_accepted_in_any_case() -> None:
     assert (spec(2).name, "NeighborAccepted") in sent(effects)
 
 
-def test_who_asks_though_it_is_a_neighbor_is_accepted_again() -> None:
+def test_request_from_an_existing_neighbor_is_accepted_again() -> None:
     assert sent(receive(node(1, 2), 2, request(2))) == [(spec(2).name, "NeighborAccepted")]
 
 
-def test_what_was_asked_before_the_other_parted_does_not_count() -> None:
+def test_request_sent_before_a_disconnect_is_ignored() -> None:
     asked = node(1, 2)
     receive(asked, 3, Join(spec(3), UNDEFINED, 1))  # one of them is disconnected
     parted = ({1, 2} - names(asked.neighbors)).pop()
@@ -239,7 +239,7 @@ def test_what_was_asked_before_the_other_parted_does_not_count() -> None:
     assert (spec(parted).name, "NeighborAccepted") in sent(fresh)
 
 
-def test_what_was_said_before_by_who_is_a_neighbor_again_changes_nothing() -> None:
+def test_stale_message_from_a_restored_neighbor_has_no_effect() -> None:
     asked = node(1, 2)
     receive(asked, 3, Join(spec(3), UNDEFINED, 1))
     parted = ({1, 2} - names(asked.neighbors)).pop()
@@ -249,7 +249,7 @@ def test_what_was_said_before_by_who_is_a_neighbor_again_changes_nothing() -> No
     assert parted in names(asked.neighbors)
 
 
-def test_who_had_not_heard_of_a_disconnection_asks_again_at_once() -> None:
+def test_request_is_retried_after_learning_of_a_disconnect() -> None:
     loser = node(1, 2, passive=(3,))
     loser.handle(on.Lost(spec(1).name), 0)
 
@@ -261,7 +261,7 @@ def test_who_had_not_heard_of_a_disconnection_asks_again_at_once() -> None:
     assert receive(loser, 3, Disconnect(spec(3), Disconnection(1, 4))) == []
 
 
-def test_nobody_is_a_neighbor_of_itself_by_a_request() -> None:
+def test_request_from_the_node_itself_is_ignored() -> None:
     assert receive(node(1), 0, request(0, HIGH)) == []
 
 
@@ -282,7 +282,7 @@ def test_a_lost_neighbor_is_replaced() -> None:
     assert loser.statistics.accepted == 1
 
 
-def test_who_has_nobody_left_asks_with_high_priority() -> None:
+def test_isolated_node_requests_with_high_priority() -> None:
     effects = node(1, passive=(3,)).handle(on.Lost(spec(1).name), 0)
 
     (asked,) = [each for each in effects if isinstance(each, on.Send)]
@@ -343,7 +343,7 @@ def test_a_replacement_that_cannot_be_reached_is_forgotten_and_the_next_asked() 
     assert names(loser.passive) == {other}
 
 
-def test_who_accepts_when_the_place_is_taken_is_told_so_and_nobody_loses_his() -> None:
+def test_late_acceptance_is_disconnected_without_evicting_a_neighbor() -> None:
     loser = node(1, 2, passive=(3,))
     loser.handle(on.Lost(spec(1).name), 0)
     receive(loser, 4, Join(spec(4), UNDEFINED, 1))
@@ -369,7 +369,7 @@ def test_an_answer_that_does_not_come_is_not_waited_for() -> None:
 # --- disconnections ---
 
 
-def test_who_is_disconnected_looks_for_another() -> None:
+def test_disconnected_node_looks_for_a_new_neighbor() -> None:
     other = node(1, 2, passive=(3,))
 
     effects = receive(other, 1, Disconnect(spec(1), Disconnection(1, 1)))
@@ -456,7 +456,7 @@ def test_nor_does_that_of_a_replacement_that_died_before_it_was_a_neighbor() -> 
 
 
 @pytest.mark.parametrize("how", ["asking again", "joining", "invitation", "walk", "time"])
-def test_who_has_died_may_come_back(how: str) -> None:
+def test_failed_node_can_return(how: str) -> None:
     loser = node(1)
     loser.handle(on.Lost(spec(1).name), 0)
     now = SECOND
@@ -480,14 +480,14 @@ def test_who_has_died_may_come_back(how: str) -> None:
     assert told(receive(loser, 1, comeback, now))
 
 
-def test_who_is_dead_is_let_in_when_it_joins() -> None:
+def test_failed_node_is_readmitted_when_it_joins() -> None:
     loser = node(1)
     loser.handle(on.Lost(spec(1).name), 0)
 
     assert told(receive(loser, 1, Join(spec(1), UNDEFINED, 2), SECOND)) == [(spec(1).name, "up")]
 
 
-def test_who_leaves_tells_its_neighbors_and_knows_nobody_any_more() -> None:
+def test_leaving_node_notifies_its_neighbors_and_clears_its_views() -> None:
     leaver = node(1, 2, passive=(3,))
 
     effects = leaver.handle(on.Leave(), 0)
@@ -502,7 +502,7 @@ def test_who_leaves_tells_its_neighbors_and_knows_nobody_any_more() -> None:
     assert leaver.handle(on.Lost(spec(1).name), 0) == []
 
 
-def test_who_left_is_no_ghost() -> None:
+def test_departed_node_is_not_readmitted_by_gossip() -> None:
     leaver, stayer = node(1), HyParView(spec(1), random=random.Random(1), neighbors=[ME])
     (farewell, *_) = leaver.handle(on.Leave(), 0)
     assert isinstance(farewell, on.Send)
@@ -531,7 +531,7 @@ def test_who_left_is_no_ghost() -> None:
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_who_takes_one_that_left_for_a_member_is_told(knock: Message) -> None:
+def test_departed_node_notifies_peers_that_still_contact_it(knock: Message) -> None:
     leaver = node(1)
     leaver.handle(on.Leave(), 0)
     asking = HyParView(spec(1), random=random.Random(1), passive=[ME, spec(2)])
@@ -547,7 +547,7 @@ def test_who_takes_one_that_left_for_a_member_is_told(knock: Message) -> None:
     assert told(effects) == []
 
 
-def test_who_left_says_nothing_to_what_needs_no_answer() -> None:
+def test_departed_node_ignores_messages_that_need_no_response() -> None:
     leaver = node(1)
     leaver.handle(on.Leave(), 0)
 
@@ -556,7 +556,7 @@ def test_who_left_says_nothing_to_what_needs_no_answer() -> None:
 
 
 @pytest.mark.parametrize("how", ["walk", "joining", "asking", "telling", "accepting", "time"])
-def test_who_left_comes_back_by_its_own_will(how: str) -> None:
+def test_departed_node_can_return_on_its_own_initiative(how: str) -> None:
     stayer = node(1)
     receive(stayer, 1, Disconnect(spec(1), Disconnection(1, 1 << 40)))
     now = SECOND
@@ -596,7 +596,7 @@ def test_another_node_may_be_expelled() -> None:
     assert mine.left
 
 
-def test_who_left_may_join_again() -> None:
+def test_departed_node_can_rejoin() -> None:
     leaver = node(1)
     leaver.handle(on.Leave(), 0)
 
@@ -633,7 +633,7 @@ def test_a_shuffle_tells_of_oneself_and_of_some_one_knows() -> None:
     assert len(names(each.name for each in message.exchange) & {*range(10, 20)}) == 4
 
 
-def test_nobody_shuffles_alone() -> None:
+def test_isolated_node_does_not_shuffle() -> None:
     assert len(node().handle(on.Fired("shuffle"), 0)) == 1
 
 
@@ -663,7 +663,7 @@ def test_an_answer_brings_as_many_as_were_told_of() -> None:
     assert len(answer.message.exchange) == 2
 
 
-def test_who_was_told_of_makes_room_for_who_is_new() -> None:
+def test_shuffled_out_peers_are_evicted_first() -> None:
     shuffling = HyParView(
         ME,
         random=random.Random(1),
@@ -739,7 +739,7 @@ def test_a_node_that_starts_asks_whom_it_knew() -> None:
         "another protocol",
     ],
 )
-def test_what_is_out_of_all_bounds_is_counted_and_dropped(message: Message) -> None:
+def test_out_of_bounds_message_is_counted_and_dropped(message: Message) -> None:
     target = node(2)
 
     (dropped,) = receive(target, 1, message)
@@ -752,7 +752,7 @@ def test_what_is_out_of_all_bounds_is_counted_and_dropped(message: Message) -> N
     assert not target.passive
 
 
-def test_who_speaks_for_somebody_else_is_not_heard() -> None:
+def test_message_with_a_forged_sender_is_dropped() -> None:
     target = node(1)
 
     effects = receive(target, 2, Disconnect(spec(1), Disconnection(1, 1)))
@@ -762,7 +762,7 @@ def test_who_speaks_for_somebody_else_is_not_heard() -> None:
     assert names(target.neighbors) == {1}
 
 
-def test_where_nobody_knows_who_speaks_the_message_is_believed() -> None:
+def test_message_from_an_unidentified_connection_is_trusted() -> None:
     target = node(1)
 
     effects = target.handle(on.Received(None, Disconnect(spec(1), Disconnection(1, 1))), 0)
@@ -770,7 +770,7 @@ def test_where_nobody_knows_who_speaks_the_message_is_believed() -> None:
     assert told(effects) == [(spec(1).name, "evicted")]
 
 
-def test_who_just_hung_up_stays_a_replacement() -> None:
+def test_passive_peer_that_closes_its_connection_is_retained() -> None:
     target = node(1, passive=(2, 3))
 
     target.handle(on.Lost(spec(2).name, "closed"), 0)
@@ -883,7 +883,7 @@ def steps(pool: Pool, planned: list[tuple[str, int, int]]) -> Iterator[None]:
 @pytest.mark.thorough
 @settings(max_examples=150, deadline=None)
 @given(planned=actions(), seed=st.integers(0, 1000))
-def test_whatever_happens_views_stay_within_bounds_and_agree_with_what_was_told(
+def test_views_stay_bounded_and_consistent_with_the_effects(
     planned: list[tuple[str, int, int]], seed: int
 ) -> None:
     config = HyParViewConfig(active=2, passive=4)

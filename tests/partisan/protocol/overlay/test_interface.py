@@ -43,6 +43,6 @@ def test_a_custom_message_comes_as_it_was_sent() -> None:
     assert Custom.of(message) is message
 
 
-def test_what_is_no_custom_message_is_not_taken_for_one() -> None:
+def test_other_messages_are_not_parsed_as_custom() -> None:
     assert Custom.of(Unknown((Atom("hello"), 1), "")) is None
     assert Custom.of(Unknown((FORWARD, MANAGER, (Atom("x"), 1)), "")) is None

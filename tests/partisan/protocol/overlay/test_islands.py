@@ -54,7 +54,7 @@ def look(overlay: HyParView, views: dict[int, Term]) -> list[on.Effect]:
 RING = {1: view(1, 0, 2), 2: view(2, 1, 0)}
 
 
-def test_who_finds_an_island_twice_asks_somebody_beyond() -> None:
+def test_island_found_twice_triggers_a_request_to_an_outside_node() -> None:
     islander = node(1, 2, passive=(3,))
 
     first = look(islander, RING)
@@ -71,13 +71,13 @@ def test_some_are_only_known_by_neighbors() -> None:
     assert requests(look(islander, views)) == [(spec(3).name, HIGH)]
 
 
-def test_who_is_connected_to_many_lives_on_no_island() -> None:
+def test_large_component_is_not_an_island() -> None:
     many = {1: view(1, 0, 2, 3, 4, 5, 6)}
 
     assert look(node(1, passive=(7,)), many) == []
 
 
-def test_nobody_beyond_is_known() -> None:
+def test_survey_without_known_outside_nodes() -> None:
     assert looked_at(node(1, 2).handle(on.Fired("survey"), 0)) == []
     assert looked_at(node(passive=(3,)).handle(on.Fired("survey"), 0)) == []
     # Whom it knows turns out to be connected to its neighbors.

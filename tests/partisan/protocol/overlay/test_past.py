@@ -22,7 +22,7 @@ def test_disconnections_of_a_node_are_numbered_from_one_in_each_epoch() -> None:
     assert not past.knows(A, Disconnection(1, 2))
 
 
-def test_who_was_lost_owes_the_number_of_the_next_disconnection() -> None:
+def test_lost_node_must_echo_the_next_disconnect_id() -> None:
     past = Past(HyParViewConfig())
     assert past.knows(A, NEVER)
 
@@ -33,7 +33,7 @@ def test_who_was_lost_owes_the_number_of_the_next_disconnection() -> None:
     assert past.part(A, 1) == (1, 2)
 
 
-def test_who_owes_nothing_is_told_of_a_new_disconnection() -> None:
+def test_reminder_allocates_a_disconnect_id_if_none_is_pending() -> None:
     assert Past(HyParViewConfig()).remind(A, 1) == (1, 1)
 
 
@@ -60,7 +60,7 @@ def test_a_departure_counts_until_it_is_long_ago_or_the_node_is_in_a_later_epoch
 
 
 @given(st.lists(st.tuples(st.integers(0, 9), st.booleans()), max_size=60))
-def test_whatever_is_forgotten_numbers_to_one_node_only_grow(
+def test_disconnect_ids_increase_despite_eviction(
     steps: list[tuple[int, bool]],
 ) -> None:
     past = Past(HyParViewConfig(disconnections=3, denied=2, departed=2))

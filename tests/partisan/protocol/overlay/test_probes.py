@@ -83,7 +83,7 @@ def test_a_lost_neighbor_is_asked_again_now_and_then() -> None:
     assert sent(node(1).handle(on.Fired("probe"), 0)) == []
 
 
-def test_who_was_asked_so_becomes_a_neighbor_though_the_view_is_full() -> None:
+def test_probed_node_becomes_a_neighbor_even_if_the_view_is_full() -> None:
     loser = node(1, 2)
     loser.handle(on.Lost(spec(1).name), 0)
     receive(loser, 3, NeighborAccepted(spec(3), UNDEFINED, NEVER, ()))
@@ -96,14 +96,14 @@ def test_who_was_asked_so_becomes_a_neighbor_though_the_view_is_full() -> None:
     assert len(loser.neighbors) == 2
 
 
-def test_who_has_few_asks_a_replacement_that_has_to_make_room() -> None:
+def test_node_with_few_neighbors_sends_a_high_priority_request() -> None:
     few, enough = node(1, passive=(2,), active=3), node(1, 3, passive=(2,), active=3)
 
     assert requests(few.handle(on.Fired("probe"), 0)) == [(spec(2).name, HIGH)]
     assert requests(enough.handle(on.Fired("probe"), 0)) == []
 
 
-def test_who_is_full_does_so_seldom() -> None:
+def test_full_node_rarely_sends_a_high_priority_request() -> None:
     restless = node(1, 3, passive=(2,), restless=20)
 
     asked = [len(requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)]
@@ -114,7 +114,7 @@ def test_who_is_full_does_so_seldom() -> None:
     assert 10 <= sum(asked) <= 60  # 30 are expected
 
 
-def test_who_knows_few_swaps_with_a_seed() -> None:
+def test_node_with_a_small_passive_view_shuffles_with_a_seed() -> None:
     member = node(1, 2, passive=(3,), seeds=(1, 4))
 
     (_, effect) = member.handle(on.Fired("probe"), 0)
@@ -144,7 +144,7 @@ def test_a_seed_that_knows_strangers_only_is_of_another_part(
     assert receive(member, 4, reply) == []  # it was not asked again
 
 
-def test_who_hears_a_shuffle_and_has_nobody_asks_at_once() -> None:
+def test_shuffle_makes_an_isolated_node_send_requests_immediately() -> None:
     lonely = node()
 
     effects = receive(lonely, 1, Shuffle((spec(1), spec(2)), 0, spec(1)))
@@ -180,7 +180,7 @@ def number_of(name: str) -> int:
     return int(name.partition("@")[0][1:])
 
 
-def test_who_has_lost_most_tells_its_replacements_one_after_another() -> None:
+def test_mass_failure_triggers_a_sweep_of_the_passive_view() -> None:
     loser, whom = after_failures()
     assert len(whom) == 1
     assert loser.statistics.looked_over == 1
@@ -203,7 +203,7 @@ def test_who_has_lost_most_tells_its_replacements_one_after_another() -> None:
     assert {number_of(each) for each in whom} <= {*range(10, 20)}
 
 
-def test_one_that_does_not_answer_is_waited_for_until_the_next_promotion() -> None:
+def test_sweep_waits_for_an_unresponsive_peer_until_the_next_promotion() -> None:
     loser, whom = after_failures()
 
     more = shuffled(loser.handle(on.Fired("promotion"), 8 * SECOND))
@@ -223,7 +223,7 @@ def test_losses_that_are_far_apart_are_no_mass_failure() -> None:
         assert shuffled(loser.handle(on.Lost(spec(number).name), number * 20 * SECOND)) == []
 
 
-def test_nobody_is_told_twice_at_a_time() -> None:
+def test_sweeps_do_not_overlap() -> None:
     loser, _ = after_failures()
 
     for number in (4, 5):

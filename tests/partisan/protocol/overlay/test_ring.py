@@ -31,7 +31,7 @@ def ring() -> ModuleType:
     return module
 
 
-def test_it_is_short() -> None:
+def test_ring_overlay_is_short() -> None:
     assert len(RING.read_text(encoding="utf-8").splitlines()) < 150
 
 
@@ -64,7 +64,7 @@ def test_every_node_is_connected_to_the_two_that_follow_it(ring: ModuleType, see
         assert list(pool.nodes[name].neighbors) == after
 
 
-def test_its_messages_go_over_the_wire_and_nonsense_does_no_harm(ring: ModuleType) -> None:
+def test_ring_messages_round_trip_and_invalid_ones_are_harmless(ring: ModuleType) -> None:
     node = ring.Ring(spec(0))
     (sent, *_) = node.handle(on.Join(spec(1)), 0)
 

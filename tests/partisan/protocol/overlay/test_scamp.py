@@ -53,7 +53,7 @@ def receive(
 
 
 @pytest.mark.parametrize("kind", VERSIONS)
-def test_who_joins_has_its_contact_in_its_view_and_subscribes(kind: Kind) -> None:
+def test_joining_node_adds_its_contact_and_subscribes(kind: Kind) -> None:
     joiner = node(kind)
 
     effects = joiner.handle(on.Join(spec(1)), 0)
@@ -100,7 +100,7 @@ def test_a_subscription_is_kept_or_passed_on() -> None:
     assert (keeper.statistics.kept, other.statistics.passed) == (1, 1)
 
 
-def test_who_keeps_a_subscription_says_so_in_version_2() -> None:
+def test_version_2_confirms_a_kept_subscription() -> None:
     kept = receive(node(ScampV2, 1), 1, ForwardSubscription(spec(3)))
 
     assert sent(kept) == [(spec(3).name, "KeepSubscription")]
@@ -154,7 +154,7 @@ def test_as_in_the_original_it_may_go_to_the_node_that_it_is_of() -> None:
     assert receive(alone, 9, ForwardSubscription(spec(3))) == [passed]
 
 
-def test_what_is_remembered_of_subscriptions_is_bounded() -> None:
+def test_subscription_history_is_bounded() -> None:
     tired = node(ScampV1, 1, keeps=False, view=3)
     for number in range(10, 20):
         receive(tired, 1, ForwardSubscription(spec(number)))
@@ -177,7 +177,7 @@ def test_neighbors_are_pinged_periodically(kind: Kind) -> None:
     assert pinging.handle(on.Fired("other"), 0) == []
 
 
-def test_who_hears_no_ping_for_long_subscribes_again() -> None:
+def test_node_without_pings_resubscribes() -> None:
     lonely = node(ScampV1, 1)
     receive(lonely, 1, ScampPing(spec(1)), 0)
 
@@ -212,7 +212,7 @@ def test_in_version_2_not_if_it_was_told_that_somebody_has_it() -> None:
     assert [kind for _, kind in sent(late)] == ["ForwardSubscription", "ScampPing"]
 
 
-def test_who_has_lost_all_subscribes_through_whom_it_joined() -> None:
+def test_isolated_node_resubscribes_via_contact() -> None:
     lonely = node(ScampV1)
     lonely.handle(on.Join(spec(1)), 0)
 
@@ -225,7 +225,7 @@ def test_who_has_lost_all_subscribes_through_whom_it_joined() -> None:
 
 
 @pytest.mark.parametrize("kind", VERSIONS)
-def test_who_is_pinged_connects_to_whom_it_has_not_so_that_answers_find_their_way(
+def test_pinged_node_connects_back_to_a_non_neighbor(
     kind: Kind,
 ) -> None:
     known, original = node(kind, 1), node(kind, 1, as_original=True)
@@ -235,7 +235,7 @@ def test_who_is_pinged_connects_to_whom_it_has_not_so_that_answers_find_their_wa
     assert receive(original, 2, ScampPing(spec(2))) == []
 
 
-def test_who_has_lost_all_joins_at_once_through_the_last_that_has_it() -> None:
+def test_isolated_node_rejoins_immediately_via_the_last_ping_sender() -> None:
     lonely = node(ScampV1, 1)
     for each in (2, 3, 1):
         receive(lonely, each, ScampPing(spec(each)))
@@ -259,7 +259,7 @@ def test_but_not_through_who_has_left() -> None:
     assert sent(lonely.handle(on.Fired("periodic"), 0)) == []
 
 
-def test_whom_it_remembers_is_bounded() -> None:
+def test_ping_senders_are_bounded() -> None:
     known = node(ScampV1, 1, view=2)
     for each in (2, 3, 4):
         receive(known, each, ScampPing(spec(each)))
@@ -293,7 +293,7 @@ def test_in_version_1_another_may_be_removed() -> None:
 
 
 @pytest.mark.parametrize("kind", VERSIONS)
-def test_who_is_removed_belongs_to_no_cluster_any_more(kind: Kind) -> None:
+def test_removed_node_leaves_the_cluster(kind: Kind) -> None:
     removed = node(kind, 1)
 
     effects = receive(removed, 1, RemoveSubscription(ME))
@@ -346,7 +346,7 @@ def test_a_replacement_takes_the_leavers_place() -> None:
     assert told(receive(other, 2, ReplaceSubscription(spec(2), ME))) == [(spec(2).name, "leave")]
 
 
-def test_who_has_a_node_in_its_view_is_remembered_within_bounds() -> None:
+def test_in_view_is_bounded() -> None:
     known = node(ScampV2, view=2)
     assert isinstance(known, ScampV2)
     for each in (1, 2, 3):

@@ -66,7 +66,7 @@ def test_the_list_can_be_changed(overlay: Overlay) -> None:
     assert overlay.handle(on.Leave(), 0) == [on.CancelTimer("retry"), on.Left()]
 
 
-def test_who_leaves_hangs_up_on_all() -> None:
+def test_leaving_node_disconnects_all_peers() -> None:
     static = Static(ME, [spec(1), spec(2)])
     static.handle(on.Met(spec(1).name), 0)
 

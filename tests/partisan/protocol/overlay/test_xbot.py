@@ -91,7 +91,7 @@ def test_the_farthest_are_kept(unbiased: int, kept: set[int]) -> None:
     ],
     ids=["farther", "room", "nobody", "unmeasured"],
 )
-def test_nothing_is_swapped_without_need(
+def test_neighbors_are_not_swapped_without_benefit(
     neighbors: tuple[int, ...], passive: tuple[int, ...], distances: Distances
 ) -> None:
     effects = bot(0, neighbors, passive, distances).handle(on.Fired("xbot"), 0)
@@ -195,7 +195,7 @@ def test_the_old_neighbor_refuses_if_it_is_none_any_more() -> None:
     assert old.handle(on.Received(None, nobody), 0) == []
 
 
-def test_who_parts_from_a_stranger_loses_nobody() -> None:
+def test_releasing_a_non_neighbor_has_no_effect() -> None:
     node = bot(0, (1, 2))
 
     effects = receive(node, 3, OptimizationReply(True, spec(9), spec(0), spec(3), spec(4)))
@@ -204,7 +204,7 @@ def test_who_parts_from_a_stranger_loses_nobody() -> None:
     assert len(node.neighbors) == 2
 
 
-def test_who_is_dead_is_not_adopted() -> None:
+def test_failed_node_is_not_adopted() -> None:
     node = bot(0, (2, 3))
     node.handle(on.Lost(spec(3).name), 0)
 
