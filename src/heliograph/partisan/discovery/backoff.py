@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
+
+from heliograph._util.backoff import exponential_backoff
 
 if TYPE_CHECKING:
     from random import Random
-
-_MAX_BACKOFF_EXPONENT: Final = 32  # the delay reaches `interval` long before this
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,6 @@ class PollSchedule:
             self._failed_polls = 0
             delay = config.interval
         else:
-            factor = 1 << min(self._failed_polls, _MAX_BACKOFF_EXPONENT)
-            delay = min(config.backoff * factor, config.interval)
+            delay = exponential_backoff(config.backoff, self._failed_polls, config.interval)
             self._failed_polls += 1
         return delay * (1 - config.jitter * self._random.random())
