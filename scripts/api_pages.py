@@ -62,8 +62,8 @@ PAGES = {
         "Overlays and broadcast trees",
         "cluster",
         "partisan.protocol.overlay "
-        + _within("partisan.protocol.overlay", "interface hyparview views past probes islands")
-        + _within("partisan.protocol.overlay", "chance settings xbot scamp star")
+        + _within("partisan.protocol.overlay", "interface hyparview views history probes")
+        + _within("partisan.protocol.overlay", "islands sampling settings xbot scamp star")
         + _within("partisan.protocol", "plumtree broadcast_handlers relay causal"),
     ),
     "partisan-protocol": Page(
