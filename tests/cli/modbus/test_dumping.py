@@ -22,7 +22,7 @@ from heliograph.modboss.virtual import (
     WrongUnit,
 )
 from tests.cli.conftest import Call
-from tests.cli.test_reference import example
+from tests.cli.test_reference import assert_documented
 
 
 def test_a_schema_is_dumped_to_a_file(call: Call, url: str, folder: Path) -> None:
@@ -158,25 +158,18 @@ def reference(request: pytest.FixtureRequest) -> str:
     return (request.config.rootpath / "docs" / "reference" / "cli.md").read_text("utf-8")
 
 
-def keys(part: Any) -> list[str]:
-    """The keys of an object, or of the first one in a list."""
-    return list(part[0] if isinstance(part, list) else part or ())
-
-
 @pytest.mark.usefixtures("dumps")
 def test_the_reference_has_every_key(
     reference: str, call_json: Callable[..., Any], url: str
 ) -> None:
-    documents = {
-        "read": call_json("modbus", "read", url, "coil:1"),
-        "write": call_json("modbus", "write", url, "coil:1=on"),
-        "scan": call_json("modbus", "scan", url, "--units", "1"),
-        "dump": call_json("modbus", "dump", url, "coil:1"),
-        "diff": call_json("modbus", "diff", "before.json", "after.json", code=1),
-    }
+    read = call_json("modbus", "read", url, "coil:1")
+    written = call_json("modbus", "write", url, "coil:1=on")
+    scanned = call_json("modbus", "scan", url, "--units", "1")
+    dumped = call_json("modbus", "dump", url, "coil:1")
+    compared = call_json("modbus", "diff", "before.json", "after.json", code=1)
 
-    for command, document in documents.items():
-        shown = example(reference, f"modbus {command}")
-        assert list(document) == list(shown)
-        for key in ("device", "values", "written", "units", "changes"):
-            assert keys(document.get(key)) == keys(shown.get(key))
+    assert_documented(reference, read, "device", "values")
+    assert_documented(reference, written, "device", "written")
+    assert_documented(reference, scanned, "units")
+    assert_documented(reference, dumped, "snapshot")
+    assert_documented(reference, compared, "changes")

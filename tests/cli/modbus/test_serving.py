@@ -201,9 +201,7 @@ def test_the_reference_has_every_key(
 
     for document in map(json.loads, (watched + printed).splitlines()):
         keys = [key for key in document if key not in {"version", "command", "kind"}]
-        section = reference.split(f"`{document['command']}` prints these:")[1]
-        row = next(
-            line for line in section.splitlines() if line.startswith(f"| `{document['kind']}`")
-        )
-        cell = row.split(" | ")[1]
+        start = f"| `{document['command']}` | `{document['kind']}` | "
+        (row,) = [line for line in reference.splitlines() if line.startswith(start)]
+        cell = row.removeprefix(start)
         assert all(f"`{key}`" in cell for key in keys), (row, keys)
