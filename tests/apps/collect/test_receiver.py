@@ -20,7 +20,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2_grpc import Me
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2_grpc import TraceServiceStub
 
 from heliograph.apps.collect import Address, Batch, BusyError, Receiver
-from heliograph.apps.collect.http_server import HttpServer
+from heliograph.apps.collect.http_server import OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
 from tests.apps.collect.samples import logs_request, metrics_request, traces_request
 
@@ -438,7 +438,7 @@ def test_a_receiver_may_listen_for_grpc_alone(taker: Taker) -> None:
 
 def test_ipv6_is_named_in_brackets() -> None:
     with pytest.raises(OSError, match=r"can't listen for HTTP at \[2001:db8::1\]:0: "):
-        HttpServer(Intake(Taker()), "2001:db8::1", 0)
+        OtlpHttpServer(Intake(Taker()), "2001:db8::1", 0)
 
 
 def test_the_port_of_http_takes_grpc_too(receiver: Receiver, taker: Taker) -> None:

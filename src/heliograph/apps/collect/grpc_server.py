@@ -33,7 +33,7 @@ _WORKER_THREADS: Final = 4
 _GRPC_LIMIT_FACTOR: Final = 4
 
 
-class GrpcServer:
+class OtlpGrpcServer:
     """An OTLP/gRPC server that listens from construction until it is closed."""
 
     port: int

@@ -20,7 +20,7 @@ from google.rpc.code_pb2 import (  # type: ignore[import-untyped]  # it has no a
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it has no annotations
 
 from heliograph._util.hosts import is_loopback, reachable
-from heliograph.apps import asgi_server as _http
+from heliograph.apps.asgi_server import HttpServer, in_thread, respond
 from heliograph.apps.collect.bodies import BodyError, CutOffError, inflated, read_body
 from heliograph.apps.collect.decoding import MalformedError, accepted
 from heliograph.apps.collect.intake import BusyError
@@ -109,7 +109,7 @@ _PREFLIGHT_HEADER: Final = b"access-control-request-method"
 """The header that identifies a CORS preflight request."""
 
 
-class HttpServer:
+class OtlpHttpServer:
     """An OTLP/HTTP server that listens from construction until it is closed."""
 
     def __init__(
@@ -132,7 +132,7 @@ class HttpServer:
         self._may_block = waits
         self._connect_host = reachable(host)
         self._grpc = grpc
-        self._server = _http.HttpServer(
+        self._server = HttpServer(
             self._handle_request,
             host,
             port,
@@ -142,7 +142,7 @@ class HttpServer:
         )
         self._open = ExitStack()
         try:
-            serving = _http.in_thread(self._server, "heliograph-collect-http")
+            serving = in_thread(self._server, "heliograph-collect-http")
             self._loop = self._open.enter_context(serving)
         except OSError as error:
             where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
@@ -179,7 +179,7 @@ class HttpServer:
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}
         allowed = self._origins.headers(headers)
         if allowed and _PREFLIGHT_HEADER in headers:
-            await _http.respond(send, HTTPStatus.NO_CONTENT, allowed, b"")
+            await respond(send, HTTPStatus.NO_CONTENT, allowed, b"")
             return
         kind = headers.get(b"content-type", "").partition(";")[0].strip().lower()
         encoding = _ENCODINGS.get(kind)
@@ -217,7 +217,7 @@ class HttpServer:
             status, message = HTTPStatus.SERVICE_UNAVAILABLE, "busy; try again"
         else:
             about = {"Content-Type": _CONTENT_TYPES[encoding], **allowed}
-            await _http.respond(send, HTTPStatus.OK, about, accepted(signal, encoding))
+            await respond(send, HTTPStatus.OK, about, accepted(signal, encoding))
             return
         self._intake.refuse(status, requested, message)
         await _send_error(send, status, message, encoding, allowed)
@@ -272,4 +272,4 @@ async def _send_error(
         headers["Retry-After"] = "1"
     if status == HTTPStatus.METHOD_NOT_ALLOWED:
         headers["Allow"] = "POST"
-    await _http.respond(send, status, headers, body)
+    await respond(send, status, headers, body)

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Final, Self
 
 from heliograph._util.hosts import is_host, is_loopback
 from heliograph.apps.collect.bodies import MAX_BODY
-from heliograph.apps.collect.http_server import HttpServer, Origins
+from heliograph.apps.collect.http_server import Origins, OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from heliograph.apps.collect.grpc_server import GrpcServer
+    from heliograph.apps.collect.grpc_server import OtlpGrpcServer
     from heliograph.apps.collect.model import Batch
 
 HTTP_PORT: Final = 4318
@@ -114,19 +114,19 @@ class Receiver:
         allowed = Origins(origins)
         self.intake = Intake(hand_on, limit)
         self.http = self.grpc = None
-        self._http: HttpServer | None = None
-        self._grpc: GrpcServer | None = None
+        self._http: OtlpHttpServer | None = None
+        self._grpc: OtlpGrpcServer | None = None
         try:
             if grpc is not None:
-                from heliograph.apps.collect.grpc_server import GrpcServer
+                from heliograph.apps.collect.grpc_server import OtlpGrpcServer
 
-                self._grpc = GrpcServer(self.intake, grpc.host, grpc.port)
+                self._grpc = OtlpGrpcServer(self.intake, grpc.host, grpc.port)
                 self.grpc = Address(grpc.host, self._grpc.port)
             if http is not None:
                 # The gRPC port is only certain to be reachable if both use the same host.
                 local_grpc = self.grpc if self.grpc and self.grpc.host == http.host else None
                 grpc_port = local_grpc.port if local_grpc is not None else None
-                self._http = HttpServer(
+                self._http = OtlpHttpServer(
                     self.intake, http.host, http.port, grpc_port, origins=allowed, waits=waits
                 )
                 self.http = Address(http.host, self._http.port)
