@@ -7,7 +7,7 @@ raises `TableError` with the line number and a suggested fix.
 
 An importer creates a `Collected` for each device, and then calls `take` for each supported value
 and `leave_out` for each unsupported one. Both need the value's line number, which
-`yaml_with_lines.read_yaml` preserves for YAML.
+`foreign_yaml.read_yaml` preserves for YAML.
 """
 
 from __future__ import annotations

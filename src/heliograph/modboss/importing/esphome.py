@@ -12,11 +12,11 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
-from heliograph.modboss.importing.yaml_with_lines import (
-    Items,
-    Table,
+from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
     UnknownValueError,
+    YamlList,
+    YamlMapping,
     read_yaml,
 )
 
@@ -66,12 +66,12 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     if path.suffix.lower() not in {".yaml", ".yml"} or _PLATFORM not in text:
         return None
     top = read_yaml(text, path)
-    if isinstance(top, Items):  # the target of `sensor: !include sensors.yaml`
-        items, top = top, Table(1)
+    if isinstance(top, YamlList):  # the target of `sensor: !include sensors.yaml`
+        items, top = top, YamlMapping(1)
         top["sensor"] = items
-    if not isinstance(top, Table):
+    if not isinstance(top, YamlMapping):
         return None
-    if isinstance(given := top.get("substitutions"), Table):
+    if isinstance(given := top.get("substitutions"), YamlMapping):
         _substitute(top, {key: str(value) for key, value in given.items()}, set())
     devices = _controllers(top)
     for component, item in _items(top, _PLATFORM):
@@ -100,7 +100,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     return [each.made.device() for each in devices.values()] or None
 
 
-def _name(item: Table, component: str) -> str:
+def _name(item: YamlMapping, component: str) -> str:
     return str(item.get("name") or item.get("id") or f"{component} in line {item.line}")
 
 
@@ -124,18 +124,18 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
         _substitute(value, values, seen)
         return value
 
-    if not isinstance(node, Table | Items) or id(node) in seen:
+    if not isinstance(node, YamlMapping | YamlList) or id(node) in seen:
         return
     seen.add(id(node))
-    for at, value in [*(node.items() if isinstance(node, Table) else enumerate(node))]:
+    for at, value in [*(node.items() if isinstance(node, YamlMapping) else enumerate(node))]:
         node[at] = put(value)
 
 
-def _controllers(top: Table) -> dict[str, _Device]:
+def _controllers(top: YamlMapping) -> dict[str, _Device]:
     found = {}
     given = top.get(_PLATFORM)
-    for each in given if isinstance(given, Items) else [given]:
-        if not isinstance(each, Table):
+    for each in given if isinstance(given, YamlList) else [given]:
+        if not isinstance(each, YamlMapping):
             continue
         name = str(each.get("id", "modbus"))
         made = Collected(name)
@@ -150,12 +150,12 @@ def _controllers(top: Table) -> dict[str, _Device]:
     return found
 
 
-def _serial_line_remark(top: Table, controller: Table) -> str:
+def _serial_line_remark(top: YamlMapping, controller: YamlMapping) -> str:
     """Return a remark on how to reach the serial line that the ESPHome board is wired to."""
     uarts = top.get("uart")
     options = []
-    for uart in uarts if isinstance(uarts, Items) else [uarts]:
-        if isinstance(uart, Table):
+    for uart in uarts if isinstance(uarts, YamlList) else [uarts]:
+        if isinstance(uart, YamlMapping):
             parity = str(uart.get("parity", "NONE"))[:1].upper()
             options = [f"baudrate={uart.get('baud_rate')}"]
             options += [f"parity={parity}"] if parity != "N" else []
@@ -167,25 +167,25 @@ def _serial_line_remark(top: Table, controller: Table) -> str:
     )
 
 
-def _items(top: Table, *platforms: str) -> Iterator[tuple[str, Table]]:
+def _items(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
     """Yield all components that use one of these platforms."""
     for component, given in top.items():
-        for item in given if isinstance(given, Items) else [given]:
-            if isinstance(item, Table) and item.get("platform") in platforms:
+        for item in given if isinstance(given, YamlList) else [given]:
+            if isinstance(item, YamlMapping) and item.get("platform") in platforms:
                 yield component, item
 
 
-def _includes(top: Table) -> Iterator[tuple[int, str]]:
+def _includes(top: YamlMapping) -> Iterator[tuple[int, str]]:
     """Yield the packages and included components, which are defined in other files."""
     for key in [key for key in top if key in {"packages", "<<", _PLATFORM, *_READERS}]:
         value = top[key]
         if isinstance(value, Tagged):
             yield top.line_of(key), f"{key} is {value}"
-        elif isinstance(value, Items):
+        elif isinstance(value, YamlList):
             for line, each in zip(value.lines, value, strict=True):
                 if isinstance(each, Tagged):
                     yield line, f"{key} has {each}"
-        elif isinstance(value, Table) and key == "packages":
+        elif isinstance(value, YamlMapping) and key == "packages":
             for name in value:
                 yield value.line_of(name), f"the package {name}"
 
@@ -193,7 +193,7 @@ def _includes(top: Table) -> Iterator[tuple[int, str]]:
 # -- Component types ------------------------------------------------------------------------------
 
 
-def _sensor(item: Table, device: Collected, name: str) -> dict[str, Any]:
+def _sensor(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a sensor, folding its lambda and filters into a scale and an offset."""
     scale, offset = _formula(item, "lambda", Fraction(1), Fraction(0))
     for key, each in _filters(item, device, name, "multiply", "offset", "lambda"):
@@ -207,13 +207,15 @@ def _sensor(item: Table, device: Collected, name: str) -> dict[str, Any]:
     return _scaled(item, scale, offset, item.get("unit_of_measurement"))
 
 
-def _filters(item: Table, device: Collected, name: str, *known: str) -> list[tuple[str, Table]]:
+def _filters(
+    item: YamlMapping, device: Collected, name: str, *known: str
+) -> list[tuple[str, YamlMapping]]:
     """Return the `known` filters in order. Raise if any other filter transforms the value."""
     given, found = item.get("filters") or [], []
     for each in given if isinstance(given, list) else [given]:  # one filter needs no list
-        key = next(iter(each), "") if isinstance(each, Table) else str(each)
-        line = each.line if isinstance(each, Table) else item.line_of("filters")
-        if key in known and isinstance(each, Table):
+        key = next(iter(each), "") if isinstance(each, YamlMapping) else str(each)
+        line = each.line if isinstance(each, YamlMapping) else item.line_of("filters")
+        if key in known and isinstance(each, YamlMapping):
             found.append((key, each))
         elif key in _IGNORABLE_FILTERS:
             device.leave_out(line, f"{name}: the filter {key}", "values are reported unfiltered")
@@ -222,7 +224,7 @@ def _filters(item: Table, device: Collected, name: str, *known: str) -> list[tup
     return found
 
 
-def _number(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
+def _number(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
     """Convert a number component. On reads, ESPHome divides by `multiply`."""
     factor = _fraction(item, "multiply") if "multiply" in item else Fraction(1)
     if not factor:
@@ -231,7 +233,7 @@ def _number(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
     return _scaled(item, scale, offset, item.get("unit_of_measurement"))
 
 
-def _scaled(item: Table, scale: Fraction, offset: Fraction, unit: Any) -> dict[str, Any]:
+def _scaled(item: YamlMapping, scale: Fraction, offset: Fraction, unit: Any) -> dict[str, Any]:
     if not scale:
         raise UnknownValueError(item.line, "it is multiplied by 0")
     options: dict[str, Any] = {"unit": str(unit)} if unit else {}
@@ -241,7 +243,7 @@ def _scaled(item: Table, scale: Fraction, offset: Fraction, unit: Any) -> dict[s
     return {**_register(item), **options}
 
 
-def _binary(item: Table, device: Collected, name: str) -> dict[str, Any]:
+def _binary(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a binary state: a single bit, or whether any bit of a mask is set."""
     _reject_lambda(item)
     _filters(item, device, name)
@@ -259,17 +261,17 @@ def _binary(item: Table, device: Collected, name: str) -> dict[str, Any]:
     return {**place, **codec}
 
 
-def _select(item: Table, _device: Collected, _name: str) -> dict[str, Any]:
+def _select(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
     """Convert a select component to an enum."""
     _reject_lambda(item)
     options = item.get("optionsmap")
-    if not isinstance(options, Table):
+    if not isinstance(options, YamlMapping):
         raise UnknownValueError(item.line_of("optionsmap"), "it has no optionsmap")
     enum = {options.whole(name): name for name in options}
     return {**_register(item), "enum": enum, "unlisted": "number"}
 
 
-def _text(item: Table, device: Collected, name: str) -> dict[str, Any]:
+def _text(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a text sensor to a string, or to bytes if ESPHome displays it in hexadecimal."""
     _reject_lambda(item)
     _filters(item, device, name)
@@ -286,7 +288,7 @@ def _text(item: Table, device: Collected, name: str) -> dict[str, Any]:
     return {**_place(item, ""), "codec": codec, "count": size // 2}
 
 
-_READERS: Final[dict[str, Callable[[Table, Collected, str], dict[str, Any]]]] = {
+_READERS: Final[dict[str, Callable[[YamlMapping, Collected, str], dict[str, Any]]]] = {
     "sensor": _sensor,
     "binary_sensor": _binary,
     "text_sensor": _text,
@@ -299,7 +301,7 @@ _READERS: Final[dict[str, Callable[[Table, Collected, str], dict[str, Any]]]] = 
 # -- Registers ------------------------------------------------------------------------------------
 
 
-def _register(item: Table) -> dict[str, Any]:
+def _register(item: YamlMapping) -> dict[str, Any]:
     """Return the address and encoding of a numeric item."""
     kind = str(item.get("value_type", "U_WORD")).upper()
     codec, size = _TYPES.get(re.sub("_[RS]$", "", kind), (None, 0))
@@ -319,7 +321,7 @@ def _register(item: Table) -> dict[str, Any]:
     return {**place, **_masked(codec, size, mask, item), **order}
 
 
-def _masked(codec: str, size: int, mask: int, item: Table) -> dict[str, Any]:
+def _masked(codec: str, size: int, mask: int, item: YamlMapping) -> dict[str, Any]:
     """Convert a mask of contiguous bits to a bit field."""
     mask &= (1 << 16 * size) - 1
     last = mask.bit_length() - 1
@@ -332,7 +334,7 @@ def _masked(codec: str, size: int, mask: int, item: Table) -> dict[str, Any]:
     return {"bit": first if first == last else (first, last), "count": size}
 
 
-def _place(item: Table, default: str) -> dict[str, Any]:
+def _place(item: YamlMapping, default: str) -> dict[str, Any]:
     for key in ("custom_command", "custom_pdu"):
         if key in item:
             raise UnknownValueError(item.line_of(key), "it sends a custom request")
@@ -352,12 +354,14 @@ def _place(item: Table, default: str) -> dict[str, Any]:
     return {"type": kind, "address": address + offset}
 
 
-def _reject_lambda(item: Table) -> None:
+def _reject_lambda(item: YamlMapping) -> None:
     if "lambda" in item:
         raise UnknownValueError(item.line_of("lambda"), "its value is computed by a lambda")
 
 
-def _formula(item: Table, key: str, scale: Fraction, offset: Fraction) -> tuple[Fraction, Fraction]:
+def _formula(
+    item: YamlMapping, key: str, scale: Fraction, offset: Fraction
+) -> tuple[Fraction, Fraction]:
     """Fold a lambda into the scale and offset. Only simple arithmetic on `x` is supported."""
     if key not in item:
         return scale, offset
@@ -371,7 +375,7 @@ def _formula(item: Table, key: str, scale: Fraction, offset: Fraction) -> tuple[
     return scale, offset + (number if found[1] == "+" else -number)
 
 
-def _fraction(item: Table, key: str) -> Fraction:
+def _fraction(item: YamlMapping, key: str) -> Fraction:
     return Fraction(str(item.number(key) or 0))
 
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
+from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
 from heliograph.modboss.importing.go_durations import seconds_in
-from heliograph.modboss.importing.yaml_with_lines import Items, Table, read_yaml
 from heliograph.modboss.transports import Serial, full_url, transport_from_url
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class _Value:
 class _DeviceEntries:
     """Everything that the file declares for the device at one address and unit ID."""
 
-    connection: Table
+    connection: YamlMapping
     meters: dict[str, None] = field(default_factory=dict)
     values: list[_Value] = field(default_factory=list)
     left_out: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -78,13 +78,15 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     if not _SIGNATURE.search(text):
         return None
     tree = read_yaml(text, path)
-    if not isinstance(tree, Table):
+    if not isinstance(tree, YamlMapping):
         return None
-    sections = [found for key in _SECTIONS if isinstance(found := tree.get(key), Items)]
+    sections = [found for key in _SECTIONS if isinstance(found := tree.get(key), YamlList)]
     reading = _MeterWalker()
-    for meter in [each for found in sections for each in found if isinstance(each, Table)]:
+    for meter in [each for found in sections for each in found if isinstance(each, YamlMapping)]:
         reading.read_meter(meter, str(meter.get("name", "meter")))
-    if not sections and any(isinstance(each, Table) and "source" in each for each in tree.values()):
+    if not sections and any(
+        isinstance(each, YamlMapping) and "source" in each for each in tree.values()
+    ):
         reading.read_meter(tree, path.stem)  # a user-defined device from evcc's web UI
     elif not sections:
         return None
@@ -103,7 +105,7 @@ class _MeterWalker:
         self._register_devices: list[_DeviceEntries] = []
         """The device of each register found so far."""
 
-    def read_meter(self, meter: Table, name: str) -> None:
+    def read_meter(self, meter: YamlMapping, name: str) -> None:
         """Collect a meter's registers, or record that they are built into evcc."""
         self._meter = name
         kind = meter.get("type", "custom")
@@ -117,7 +119,7 @@ class _MeterWalker:
                 why = "it writes, and imports are read-only"
                 self._found(writing).left_out[f"{name} {attribute}", why] = meter.lines[attribute]
                 continue
-            sources = each if isinstance(each, Items) else [each]
+            sources = each if isinstance(each, YamlList) else [each]
             for at, source in enumerate(sources, 1):
                 self._read(
                     source, f"{attribute} {at}" if len(sources) > 1 else attribute, attribute
@@ -125,23 +127,23 @@ class _MeterWalker:
 
     def leave_out(self, part: Any, path: str) -> None:
         """Record each Modbus source in a section that is not imported."""
-        if isinstance(part, Items):
+        if isinstance(part, YamlList):
             for at, each in enumerate(part, 1):
                 self.leave_out(each, f"{path} {at}")
-        elif isinstance(part, Table) and _kind(part) in _SOURCES:
+        elif isinstance(part, YamlMapping) and _kind(part) in _SOURCES:
             found = self._device_of(part)
             # Don't rename a device that a meter already reads.
             found.meters = found.meters or {path.split(maxsplit=1)[0]: None}
             found.left_out[path, "only meters and chargers are imported"] = part.line
-        elif isinstance(part, Table):
+        elif isinstance(part, YamlMapping):
             for key, each in part.items():
                 self.leave_out(each, f"{path} {key}")
 
-    def _device_of(self, source: Table) -> _DeviceEntries:
+    def _device_of(self, source: YamlMapping) -> _DeviceEntries:
         place = next((source[key] for key in ("uri", "device", "host") if source.get(key)), "")
         return self.devices.setdefault((str(place), str(source.get("id"))), _DeviceEntries(source))
 
-    def _found(self, source: Table) -> _DeviceEntries:
+    def _found(self, source: YamlMapping) -> _DeviceEntries:
         """Return the device that a source reads, and associate it with the current meter."""
         found = self._device_of(source)
         found.meters[self._meter] = None
@@ -152,7 +154,7 @@ class _MeterWalker:
 
         Returns the value that is equivalent to the source, if there is one.
         """
-        if not isinstance(source, Table):
+        if not isinstance(source, YamlMapping):
             return None
         kind = _kind(source)
         if kind in _SOURCES:
@@ -160,8 +162,8 @@ class _MeterWalker:
         inner = [
             part
             for each in source.values()
-            for part in (each if isinstance(each, Items) else [each])
-            if isinstance(part, Table)
+            for part in (each if isinstance(each, YamlList) else [each])
+            if isinstance(part, YamlMapping)
         ]
         is_sum = kind == "calc" and "add" in source
         # Number the inputs of a calculation, because the plain name refers to its result.
@@ -183,11 +185,11 @@ class _MeterWalker:
         asked[0].left_out.setdefault((f"{self._meter} {name}", why), source.line)
         return None
 
-    def _read_register(self, source: Table, name: str, attribute: str) -> _Value | None:
+    def _read_register(self, source: YamlMapping, name: str, attribute: str) -> _Value | None:
         found = self._found(source)
         self._register_devices.append(found)
         register = source.get("register")
-        if not isinstance(register, Table):
+        if not isinstance(register, YamlMapping):
             what = f"{self._meter} {name.split(maxsplit=1)[0]}"
             found.left_out.setdefault(
                 (what, f"it names no register, as evcc knows the device; {_PROFILES_HINT}"),
@@ -206,19 +208,23 @@ class _MeterWalker:
         return value
 
 
-def _kind(source: Table) -> Any:
+def _kind(source: YamlMapping) -> Any:
     # Old files use `type` instead of `source`, but in a script's input it is the variable's type.
     return source.get("source") or (None if "config" in source else source.get("type"))
 
 
-def _find_write(source: Any) -> Table | None:
+def _find_write(source: Any) -> YamlMapping | None:
     """Return the first nested source that writes a register, if any."""
-    if isinstance(source, Table):
+    if isinstance(source, YamlMapping):
         register = source.get("register")
-        if isinstance(register, Table) and str(register.get("type")).lower().startswith("write"):
+        if isinstance(register, YamlMapping) and str(register.get("type")).lower().startswith(
+            "write"
+        ):
             return source
-    inner = source.values() if isinstance(source, Table) else source
-    found = (_find_write(each) for each in inner) if isinstance(source, Table | Items) else ()
+    inner = source.values() if isinstance(source, YamlMapping) else source
+    found = (
+        (_find_write(each) for each in inner) if isinstance(source, YamlMapping | YamlList) else ()
+    )
     return next((each for each in found if each is not None), None)
 
 
@@ -226,7 +232,7 @@ def _unit(attribute: str) -> dict[str, str]:
     return {"unit": unit} if (unit := _UNITS.get(attribute.lower())) else {}
 
 
-def _mapping(register: Table) -> dict[str, Any]:
+def _mapping(register: YamlMapping) -> dict[str, Any]:
     """Return a mapping's options without its name. Raise ValueError if it is unsupported."""
     kind = str(register.get("type")).lower()
     if kind not in _TYPES:
@@ -286,7 +292,7 @@ def _meaning(name: str) -> str | None:
     return found and f"{'grid_' if found[1] else ''}{found[2]}_l{found[3]}"
 
 
-def _address(source: Table) -> str:
+def _address(source: YamlMapping) -> str:
     """Return the device's transport URL."""
     if port := source.get("device"):
         line = str(source.get("comset") or "8N1")  # data bits, parity, stop bits

@@ -12,14 +12,14 @@ import struct
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
-from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.importing.yaml_with_lines import (
-    Items,
-    Table,
+from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
     UnknownValueError,
+    YamlList,
+    YamlMapping,
     read_yaml,
 )
+from heliograph.modboss.importing.sheets import TableError
 from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Udp, full_url
 
 if TYPE_CHECKING:
@@ -88,70 +88,73 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
 
 def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
     """Yield included hubs and templates, which often scale or sum values but aren't imported."""
-    hubs = tree.get("modbus") if isinstance(tree, Table) else tree
-    for each in hubs if isinstance(hubs, Items) else ():
+    hubs = tree.get("modbus") if isinstance(tree, YamlMapping) else tree
+    for each in hubs if isinstance(hubs, YamlList) else ():
         if isinstance(each, Tagged):
             yield each.line, str(each), _INCLUDED_HINT
     why = "Home Assistant computes these from other values"
-    for key, given in tree.items() if isinstance(tree, Table) else ():
+    for key, given in tree.items() if isinstance(tree, YamlMapping) else ():
         if key == "template":
             yield tree.line_of(key), "templates", why
-        for each in given if key.endswith("sensor") and isinstance(given, Items) else ():
-            if isinstance(each, Table) and each.get("platform") == "template":
+        for each in given if key.endswith("sensor") and isinstance(given, YamlList) else ():
+            if isinstance(each, YamlMapping) and each.get("platform") == "template":
                 yield each.line, "templates", why
 
 
-def _hubs(node: Any, path: Path, depth: int = 0) -> Iterator[Table]:
+def _hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
     """Yield the hubs in a full configuration, a package, or an included file."""
-    if isinstance(node, Items):
-        tables = [each for each in node if isinstance(each, Table)]
+    if isinstance(node, YamlList):
+        tables = [each for each in node if isinstance(each, YamlMapping)]
         if any(map(_is_entity, tables)):  # the target of `sensors: !include sensors.yaml`
             yield _as_hub(tables)
         else:
             yield from filter(_is_hub, tables)
-    elif isinstance(node, Table) and _is_hub(node):
+    elif isinstance(node, YamlMapping) and _is_hub(node):
         yield node
-    elif isinstance(node, Table) and depth < _MAX_DEPTH:
+    elif isinstance(node, YamlMapping) and depth < _MAX_DEPTH:
         for key, each in node.items():
             if key == "modbus" and isinstance(each, Tagged):
                 text = f"{path}:{node.line_of(key)}: modbus is {each}; import that file itself"
                 raise TableError(text)
-            if isinstance(each, Table) or key == "modbus":
+            if isinstance(each, YamlMapping) or key == "modbus":
                 yield from _hubs(each, path, depth + 1)
 
 
-def _is_hub(table: Table) -> bool:
+def _is_hub(table: YamlMapping) -> bool:
     return any(
         isinstance(each, Tagged)
-        or (isinstance(each, Items) and all(isinstance(one, Table | Tagged) for one in each))
+        or (
+            isinstance(each, YamlList)
+            and all(isinstance(one, YamlMapping | Tagged) for one in each)
+        )
         for each in map(table.get, _READERS)
     ) and ("type" in table or any(map(_is_entity, _entities(table))))
 
 
-def _is_entity(table: Table) -> bool:
+def _is_entity(table: YamlMapping) -> bool:
     return {"name", "address"} <= table.keys() and bool(
         table.keys() & {"input_type", "data_type", "write_type", "slave", "device_address"}
     )
 
 
-def _entities(hub: Table) -> list[Table]:
-    lists = [hub[key] for key in _READERS if isinstance(hub.get(key), Items)]
-    return [each for entities in lists for each in entities if isinstance(each, Table)]
+def _entities(hub: YamlMapping) -> list[YamlMapping]:
+    lists = [hub[key] for key in _READERS if isinstance(hub.get(key), YamlList)]
+    return [each for entities in lists for each in entities if isinstance(each, YamlMapping)]
 
 
-def _as_hub(entities: list[Table]) -> Table:
-    hub = Table(1)
+def _as_hub(entities: list[YamlMapping]) -> YamlMapping:
+    hub = YamlMapping(1)
     for entity in entities:
         bits = entity.get("input_type") in {"coil", "discrete_input"}
         kind = "switches" if "write_type" in entity else "binary_sensors" if bits else "sensors"
-        hub.setdefault(kind, Items()).append(entity)
+        hub.setdefault(kind, YamlList()).append(entity)
     return hub
 
 
 class _Hub:
     """One Modbus connection and its devices, one per unit ID."""
 
-    def __init__(self, hub: Table) -> None:
+    def __init__(self, hub: YamlMapping) -> None:
         self._hub = hub
         self._units: dict[int | str, Collected] = {}
 
@@ -163,8 +166,8 @@ class _Hub:
             entities = self._hub.get(key)
             if isinstance(entities, Tagged):
                 elsewhere.append((self._hub.line_of(key), f"{key} is {entities}"))
-            for entity in entities if isinstance(entities, Items) else ():
-                if isinstance(entity, Table):
+            for entity in entities if isinstance(entities, YamlList) else ():
+                if isinstance(entity, YamlMapping):
                     self._read(entity, reader)
                 elif isinstance(entity, Tagged):
                     elsewhere.append((entity.line, f"{key} has {entity}"))
@@ -183,7 +186,7 @@ class _Hub:
     def _unit(self, unit: int | str) -> Collected:
         return self._units.setdefault(unit, Collected(""))
 
-    def _read(self, entity: Table, reader: Callable[[Table, Collected], None]) -> None:
+    def _read(self, entity: YamlMapping, reader: Callable[[YamlMapping, Collected], None]) -> None:
         key = "slave" if entity.get("slave") is not None else "device_address"
         try:
             number = entity.whole(key)
@@ -246,7 +249,7 @@ class _Hub:
         return found
 
 
-def _sensor(entity: Table, device: Collected) -> None:
+def _sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a sensor and the virtual sensors that follow it."""
     name, line = str(entity["name"]), entity.line
     options: dict[str, Any] = {**_numbers(entity, "scale", "offset")}
@@ -272,7 +275,7 @@ def _sensor(entity: Table, device: Collected) -> None:
         device.take(line, mapping, _scan_interval(entity))
 
 
-def _parts(entity: Table) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
+def _parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
     """Yield ((index, register offset), codec options, size) for each of an entity's values.
 
     The index and offset are zero-based. The size is 0 for a string, and positive otherwise.
@@ -307,7 +310,7 @@ def _parts(entity: Table) -> Iterator[tuple[tuple[int, int], dict[str, Any], int
 
 
 def _structure(
-    entity: Table, count: int, order: dict[str, str]
+    entity: YamlMapping, count: int, order: dict[str, str]
 ) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
     """Split a custom `structure` into one value per number, in the format of `_parts`."""
     text, line = str(entity.get("structure", "")), entity.line_of("structure")
@@ -354,7 +357,7 @@ def _structure(
         yield (number, start // 2), given, size
 
 
-def _missing(entity: Table, codec: str, name: str, device: Collected) -> list[int]:
+def _missing(entity: YamlMapping, codec: str, name: str, device: Collected) -> list[int]:
     """Return the sentinels for a missing value.
 
     Home Assistant compares the decoded, signed number with both `nan_value` and its negation.
@@ -376,7 +379,7 @@ def _missing(entity: Table, codec: str, name: str, device: Collected) -> list[in
     return found
 
 
-def _binary_sensor(entity: Table, device: Collected) -> None:
+def _binary_sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a binary sensor and its virtual sensors. For a register, the lowest bit is used."""
     kind = _kind(entity, "input_type", "coil")
     codec = {"bit": 0} if kind.endswith("register") else {"codec": "boolean"}
@@ -387,7 +390,7 @@ def _binary_sensor(entity: Table, device: Collected) -> None:
         device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _switch(entity: Table, device: Collected) -> None:
+def _switch(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a switch, light or fan, provided that Home Assistant reads it back."""
     name = str(entity["name"])
     for key in ("brightness_address", "color_temp_address"):
@@ -396,7 +399,9 @@ def _switch(entity: Table, device: Collected) -> None:
     if "verify" not in entity:
         device.leave_out(entity.line, name, "it is write-only, and imports are read-only")
         return
-    verify = entity["verify"] if isinstance(entity["verify"], Table) else Table(entity.line)
+    verify = (
+        entity["verify"] if isinstance(entity["verify"], YamlMapping) else YamlMapping(entity.line)
+    )
     kind = (
         _kind(verify, "input_type", "")
         if "input_type" in verify
@@ -422,11 +427,11 @@ def _switch(entity: Table, device: Collected) -> None:
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _climate(entity: Table, device: Collected) -> None:
+def _climate(entity: YamlMapping, device: Collected) -> None:
     """Import a thermostat's temperatures and modes."""
     name, target = str(entity["name"]), entity.get("target_temp_register")
     ((_, codec, _),) = [*_parts(entity)][:1]
-    if isinstance(target, Items) and all(each == target[0] for each in target):
+    if isinstance(target, YamlList) and all(each == target[0] for each in target):
         target = target[0] if target else None
     for which, kind, address in (
         ("current", _kind(entity, "input_type", "holding"), _address(entity)),
@@ -451,8 +456,10 @@ def _climate(entity: Table, device: Collected) -> None:
             device.leave_out(entity.line_of(key), f"{name}: {key}", why)
 
 
-def _states(states: Any, name: str, entity: Table, device: Collected) -> None:
-    if not isinstance(states, Table) or not isinstance(values := states.get("values"), Table):
+def _states(states: Any, name: str, entity: YamlMapping, device: Collected) -> None:
+    if not isinstance(states, YamlMapping) or not isinstance(
+        values := states.get("values"), YamlMapping
+    ):
         return
     address = states.get("address")
     enum: dict[Any, str] = {}
@@ -462,7 +469,7 @@ def _states(states: Any, name: str, entity: Table, device: Collected) -> None:
     mapping = {
         "name": name,
         "type": _kind(states, "input_type", "holding"),
-        "address": address[0] if isinstance(address, Items) else address,
+        "address": address[0] if isinstance(address, YamlList) else address,
         "codec": "uint16",
         "enum": enum,
         "unlisted": "number",
@@ -470,7 +477,7 @@ def _states(states: Any, name: str, entity: Table, device: Collected) -> None:
     device.take(states.line, mapping, _scan_interval(entity))
 
 
-def _cover(entity: Table, device: Collected) -> None:
+def _cover(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a cover."""
     kind, address = _kind(entity, "input_type", "holding"), _address(entity)
     if status := entity.whole("status_register"):
@@ -489,7 +496,7 @@ def _cover(entity: Table, device: Collected) -> None:
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _virtual_count(entity: Table) -> int:
+def _virtual_count(entity: YamlMapping) -> int:
     """Return the number of virtual entities that follow with the same options."""
     for key in ("slave_count", "virtual_count"):
         if more := entity.whole(key):
@@ -502,20 +509,20 @@ def _virtual_count(entity: Table) -> int:
 
 def _codes(given: Any, line: int) -> list[int]:
     """Return the numeric codes of a state, which are given as one number or a list."""
-    numbers = given if isinstance(given, Items) else [given]
+    numbers = given if isinstance(given, YamlList) else [given]
     if not all(isinstance(each, int) for each in numbers):
         raise UnknownValueError(line, "one of its states is not a number")
     return numbers
 
 
-def _address(entity: Table) -> int:
+def _address(entity: YamlMapping) -> int:
     address = entity.whole("address")
     if address is None:
         raise UnknownValueError(entity.line, "it has no address")
     return address
 
 
-def _kind(entity: Table, key: str, default: str) -> str:
+def _kind(entity: YamlMapping, key: str, default: str) -> str:
     kind = _OBJECT_TYPES.get(str(entity.get(key, default)))
     if kind is None:
         text = f"{key} is {entity[key]}, which is not recognized"
@@ -523,7 +530,7 @@ def _kind(entity: Table, key: str, default: str) -> str:
     return kind
 
 
-def _numbers(entity: Table, *keys: str) -> dict[str, float]:
+def _numbers(entity: YamlMapping, *keys: str) -> dict[str, float]:
     """Return the scales and offsets among `keys`, omitting scales of 1 and offsets of 0."""
     found = {key: entity.number(key) for key in keys}
     return {
@@ -533,13 +540,13 @@ def _numbers(entity: Table, *keys: str) -> dict[str, float]:
     }
 
 
-def _scan_interval(entity: Table) -> float | None:
+def _scan_interval(entity: YamlMapping) -> float | None:
     """Return the polling interval in seconds. An interval of 0 means only once, at startup."""
     seconds = entity.whole("scan_interval")
     return _DEFAULT_INTERVAL_S if seconds is None else seconds or math.inf
 
 
-_READERS: Final[dict[str, Callable[[Table, Collected], None]]] = {
+_READERS: Final[dict[str, Callable[[YamlMapping, Collected], None]]] = {
     "sensors": _sensor,
     "binary_sensors": _binary_sensor,
     "climates": _climate,

@@ -10,7 +10,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected, distinct_names
-from heliograph.modboss.importing.yaml_with_lines import Items, Table, read_yaml
+from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
 from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp, full_url
 
 if TYPE_CHECKING:
@@ -44,27 +44,33 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         return None
     # JSON is valid YAML except for tabs, which JSON only allows as whitespace.
     tree = read_yaml(text.replace("\t", " "), path)
-    if not isinstance(tree, Table):
+    if not isinstance(tree, YamlMapping):
         return None
     tree = tree.get("configurationJson", tree)  # the wrapper used by ThingsBoard's web UI
     master, server = tree.get("master"), tree.get("server")
     shared: dict[str, Any] = {}
-    if isinstance(server, Table):  # the legacy format, in which each value has its own byte order
+    if isinstance(
+        server, YamlMapping
+    ):  # the legacy format, in which each value has its own byte order
         shared = {"byteOrder": None, "wordOrder": None, **server}
         slaves = server.get("devices")
     else:
-        slaves = master.get("slaves") if isinstance(master, Table) else None
-    if not isinstance(slaves, Items):
+        slaves = master.get("slaves") if isinstance(master, YamlMapping) else None
+    if not isinstance(slaves, YamlList):
         return None
-    return [_device(each, shared) for each in slaves if isinstance(each, Table)]
+    return [_device(each, shared) for each in slaves if isinstance(each, YamlMapping)]
 
 
-def _items(table: Table, key: str) -> list[Table]:
+def _items(table: YamlMapping, key: str) -> list[YamlMapping]:
     found = table.get(key)
-    return [each for each in found if isinstance(each, Table)] if isinstance(found, Items) else []
+    return (
+        [each for each in found if isinstance(each, YamlMapping)]
+        if isinstance(found, YamlList)
+        else []
+    )
 
 
-def _device(slave: Table, shared: dict[str, Any]) -> ConfiguredDevice:
+def _device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevice:
     """Build the device for one slave. In the legacy format, `shared` holds the server's keys."""
     settings = {**shared, **{key: each for key, each in slave.items() if each or key not in shared}}
     device = Collected(str(slave.get("deviceName", "modbus")))
@@ -110,11 +116,11 @@ def _device(slave: Table, shared: dict[str, Any]) -> ConfiguredDevice:
     return device.device()
 
 
-def _order(key: str, value: Table, settings: dict[str, Any]) -> str:
+def _order(key: str, value: YamlMapping, settings: dict[str, Any]) -> str:
     return str(settings.get(key, "LITTLE") or value.get(key) or "LITTLE").upper()
 
 
-def _mappings(name: str, value: Table, settings: dict[str, Any]) -> Iterator[dict[str, Any]]:
+def _mappings(name: str, value: YamlMapping, settings: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """Yield one mapping, or one per address in a range. Raise ValueError if it is unsupported."""
     function = value.get("functionCode")
     if not isinstance(function, int) or function not in _TYPES:
@@ -139,7 +145,7 @@ def _mappings(name: str, value: Table, settings: dict[str, Any]) -> Iterator[dic
         yield {**mapping, "name": called.replace("${address}", str(address)), "address": address}
 
 
-def _bit_options(value: Table, count: int) -> dict[str, Any]:
+def _bit_options(value: YamlMapping, count: int) -> dict[str, Any]:
     """Return the options of coils and discrete inputs."""
     if value.get("type") not in ("bit", "bits"):
         raise ValueError(f"the type {value.get('type')} of single bits")
@@ -148,7 +154,7 @@ def _bit_options(value: Table, count: int) -> dict[str, Any]:
     return {"codec": "boolean"} if count == 1 else {"codec": "bits", "count": count}
 
 
-def _register_options(value: Table, count: int, settings: dict[str, Any]) -> dict[str, Any]:
+def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) -> dict[str, Any]:
     """Return the options of registers."""
     type_name = str(value.get("type")).lower()
     if type_name in _UNORDERED_TYPES:  # unaffected by word and byte order

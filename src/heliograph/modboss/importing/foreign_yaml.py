@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """A YAML loader for other tools' configurations that preserves line numbers.
 
-Device files and catalogs use `_util.files.yaml_tree`, which rejects tags and merge keys. Other
-tools depend on those: `!include`, `!secret`, `!lambda`, `<<: *common`.
+Device files and catalogs use `_util.files.yaml_tree`, which follows YAML 1.2 and rejects tags,
+merge keys and duplicate keys. This loader follows YAML 1.1, where `on` is a boolean, and accepts
+all three, because other tools' files use `!include`, `!secret`, `!lambda` and `<<: *common`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class UnknownValueError(ValueError):
         self.line = line
 
 
-class Table(dict[str, Any]):
+class YamlMapping(dict[str, Any]):
     """A YAML mapping. `line` is its first line and `lines` has each key's line, both one-based."""
 
     def __init__(self, line: int) -> None:
@@ -71,7 +72,7 @@ class Table(dict[str, Any]):
         raise UnknownValueError(self.line_of(key), f"{key} is {value}, which is not an integer")
 
 
-class Items(list[Any]):
+class YamlList(list[Any]):
     """A YAML sequence. `lines` has the one-based line number of each item."""
 
     def __init__(self) -> None:
@@ -92,7 +93,7 @@ class Tagged:
 
 
 def read_yaml(text: str, path: Path) -> Any:
-    """Parse YAML 1.1 into `Table`, `Items`, `Tagged` and scalar values.
+    """Parse YAML 1.1 into `YamlMapping`, `YamlList`, `Tagged` and scalar values.
 
     Raises:
         TableError: The text is not valid YAML.
@@ -120,7 +121,7 @@ def read_yaml(text: str, path: Path) -> Any:
 
 
 def _shown(value: Any) -> str:
-    return "a list or a mapping" if isinstance(value, Table | Items) else str(value)
+    return "a list or a mapping" if isinstance(value, YamlMapping | YamlList) else str(value)
 
 
 class _Constructor:
@@ -144,7 +145,7 @@ class _Constructor:
         if node.id == "mapping":
             made = self._table(node)
         elif node.id == "sequence":
-            made = Items()
+            made = YamlList()
             for each in node.value:
                 made.append(self.value(each))
                 made.lines.append(each.start_mark.line + 1)
@@ -157,14 +158,14 @@ class _Constructor:
         self._constructed[id(node)] = made
         return made
 
-    def _table(self, node: Any) -> Table:
+    def _table(self, node: Any) -> YamlMapping:
         """Construct a mapping. Merged keys are applied first so that its own keys override them."""
-        made = Table(node.start_mark.line + 1)
+        made = YamlMapping(node.start_mark.line + 1)
         for key, each in node.value:
             if key.tag == "tag:yaml.org,2002:merge":
                 merged = self.value(each)
-                for table in reversed(merged if isinstance(merged, Items) else [merged]):
-                    if isinstance(table, Table):
+                for table in reversed(merged if isinstance(merged, YamlList) else [merged]):
+                    if isinstance(table, YamlMapping):
                         made |= table
                         made.lines |= table.lines
                     else:  # such as `<<: !include common.yaml`, which the importer must report
