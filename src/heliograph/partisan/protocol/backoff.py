@@ -5,12 +5,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.backoff import exponential_backoff
+
 if TYPE_CHECKING:
     from random import Random
 
     from heliograph.partisan.protocol.config import ProtocolConfig
 
-_MAX_BACKOFF_DOUBLINGS: Final = 32  # `backoff_limit` is reached long before this
 _MAX_TIMEOUT_DOUBLINGS: Final = 2
 """Maximum number of times that the handshake timeout doubles."""
 
@@ -22,8 +23,7 @@ def reconnect_delay(failures: int, downs: int, config: ProtocolConfig, random: R
     from reconnecting at the same moment.
     """
     doublings = failures + (downs if config.flap_damping else 0)
-    factor = 1 << min(doublings, _MAX_BACKOFF_DOUBLINGS)
-    wait = min(config.backoff_initial * factor, config.backoff_limit)
+    wait = int(exponential_backoff(config.backoff_initial, doublings, config.backoff_limit))
     return wait - int(wait * config.backoff_jitter * random.random())
 
 
