@@ -13,4 +13,4 @@ from heliograph.apps.demo.scene import Scene
 __all__ = ["Check", "Demo", "Promise", "Scene", "checks"]
 
 Promise = Check
-"""The former name of `Check`."""
+"""The former name of `Check`, retained for backward compatibility."""

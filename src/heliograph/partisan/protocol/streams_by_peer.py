@@ -123,11 +123,6 @@ class Delivery(Generic[_T]):
             return None
         return stream
 
-    def acknowledged_run(self, number: int, count: int, now: int) -> OutgoingStream[_T] | None:
-        """Apply individual acknowledgments for `count` consecutive message numbers."""
-        found = [self.acknowledged(number + each, now) for each in range(count)]
-        return next((stream for stream in found if stream is not None), None)
-
     def read(self, peer: Atom, number: int) -> None:
         """Apply a read receipt, which covers message `number` and earlier ones in its stream."""
         for stream in self.streams_to(peer):
@@ -310,3 +305,13 @@ class Delivery(Generic[_T]):
         base = self._identity.stream(self._next_stream, apart=apart)
         self._next_stream += 1
         return base
+
+    # --- backward compatibility ---
+
+    def acknowledged_run(self, number: int, count: int, now: int) -> OutgoingStream[_T] | None:
+        """Apply individual acknowledgments for `count` consecutive message numbers.
+
+        Unused; retained for backward compatibility.
+        """
+        found = [self.acknowledged(number + each, now) for each in range(count)]
+        return next((stream for stream in found if stream is not None), None)
