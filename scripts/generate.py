@@ -12,7 +12,7 @@ from pathlib import Path
 
 from heliograph import catalog
 from heliograph.apps import gateway
-from heliograph.catalog.checked_copies import write_copies
+from heliograph.catalog.checked_copies import write_cache
 from heliograph.catalog.outputs import vmui
 from heliograph.modboss import profiles
 from scripts import api_reference, exception_reference
@@ -35,6 +35,6 @@ def write_files() -> None:
 
 
 if __name__ == "__main__":
-    write_copies(Path("catalogs"))
+    write_cache(Path("catalogs"))
     if sys.argv[1:] != ["catalog-cache"]:
         write_files()

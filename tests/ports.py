@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 
 _KEPT = ExitStack()
 
 
 def free_port() -> int:
     """Find a port where nobody listens, and keep it for the tests, whatever they do with it."""
-    return _KEPT.enter_context(kept_ports(1))[0]
+    return _KEPT.enter_context(reserve_ports(1))[0]

@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from heliograph._util.files import filesystems as _mounts
-from heliograph._util.files.filesystems import filesystem, keeps_room
+from heliograph._util.files.filesystems import filesystem, overwrites_in_place
 
 
 def test_the_nearest_mount_says_which_file_system_it_is(tmp_path, monkeypatch):
@@ -17,10 +17,14 @@ def test_the_nearest_mount_says_which_file_system_it_is(tmp_path, monkeypatch):
     disk = tmp_path / "my disk"
     found = [filesystem(each) for each in (tmp_path, disk / "new", disk / "memory" / "a")]
     assert found == ["ext4", "btrfs", "tmpfs"]
-    assert [keeps_room(each) for each in (tmp_path, disk, disk / "memory")] == [True, False, True]
+    assert [overwrites_in_place(each) for each in (tmp_path, disk, disk / "memory")] == [
+        True,
+        False,
+        True,
+    ]
 
 
 def test_a_system_that_says_nothing_is_taken_for_a_usual_one(tmp_path, monkeypatch):
     monkeypatch.setattr(_mounts, "MOUNTS", tmp_path / "none")
     assert filesystem(tmp_path) == ""
-    assert keeps_room(tmp_path)
+    assert overwrites_in_place(tmp_path)

@@ -19,7 +19,7 @@ from typing import Any, Self
 
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 from heliograph.store.inspection import requests
 
 __all__ = ["COMMAND", "Database", "Reading", "kept"]
@@ -42,7 +42,7 @@ class Database:
     def __init__(self, folder: Path, *options: str) -> None:
         self._folder = folder
         self._options = options
-        self._kept = kept_ports(1)
+        self._kept = reserve_ports(1)
         [self.port] = self._kept.__enter__()
         self._process: subprocess.Popen[str] | None = None
         self._reading = threading.Thread()

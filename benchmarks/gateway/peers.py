@@ -37,7 +37,7 @@ from benchmarks.gateway.parts import leave_nothing_behind
 from benchmarks.gateway.watching import processor, sample
 from benchmarks.harness import machine
 from benchmarks.others import Others, percent
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 
 WARM_UP = 10.0
 
@@ -61,7 +61,7 @@ def thingsboard(below: Path, folder: Path, ports: Sequence[str]) -> Iterator[lis
     device = {"type": "tcp", "method": "socket", "host": "127.0.0.1", "unitId": 1}
     device |= {"byteOrder": "BIG", "pollPeriod": 1000, "timeseries": [values]}
     devices = [{**device, "port": int(port), "deviceName": f"meter-{port}"} for port in ports]
-    with kept_ports(2) as [port, closed]:
+    with reserve_ports(2) as [port, closed]:
         general = {
             "host": "127.0.0.1",
             "port": port,

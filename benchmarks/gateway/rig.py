@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from benchmarks.gateway.database import Database, kept
 from benchmarks.gateway.load import MAPPINGS, ROOT, plant
 from benchmarks.gateway.tally import noted
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 
 if TYPE_CHECKING:
     from benchmarks.gateway.database import Reading
@@ -86,7 +86,7 @@ class Rig:
         self._stack = ExitStack()
 
     def __enter__(self) -> Self:
-        [self.port] = self._stack.enter_context(kept_ports(1))
+        [self.port] = self._stack.enter_context(reserve_ports(1))
         ports = self._stack.enter_context(plant(self._devices))
         self._write(ports)
         return self

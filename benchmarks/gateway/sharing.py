@@ -22,7 +22,7 @@ from time import perf_counter
 
 from benchmarks.harness import machine
 from benchmarks.others import Others, percent
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 
 ANSWER = 0.05
 """Seconds that the device needs."""
@@ -142,7 +142,7 @@ async def measure(folder: Path, clients: int, seconds: float) -> dict[str, dict[
         serving = await asyncio.start_server(device.serve, "127.0.0.1", 0)
         # At a fixed port, another program might answer in place of the measured one.
         async with serving as server:
-            with kept_ports(1) as [port]:
+            with reserve_ports(1) as [port]:
                 address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
                 command = [str(Path(sys.executable).with_name("modbus-proxy"))]
                 command += ["--bind", f"127.0.0.1:{port}", "--modbus", f"tcp://{address}"]

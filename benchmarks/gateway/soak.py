@@ -30,7 +30,7 @@ from benchmarks.gateway.report import markdown
 from benchmarks.gateway.soak_plant import FAULTS, FILE, device_names
 from benchmarks.gateway.watching import sample
 from benchmarks.others import Bystander, Others
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 from heliograph.catalog import load
 from heliograph.catalog.exported import log_events
 
@@ -76,7 +76,7 @@ class Soak:
     def run(self) -> Outcome:
         """Do it; what cannot even begin raises `RuntimeError`."""
         with ExitStack() as stack:
-            self._ports = stack.enter_context(kept_ports(2 * len(GATEWAYS)))
+            self._ports = stack.enter_context(reserve_ports(2 * len(GATEWAYS)))
             name = stack.enter_context(tempfile.TemporaryDirectory(prefix="heliograph-soak-"))
             self._folder = Path(name)
             stack.callback(self._collector.leave)

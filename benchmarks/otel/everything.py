@@ -16,9 +16,13 @@ from benchmarks.harness import Case, Rival
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import tracer_provider
 from heliograph.catalog.catalog import Catalog
-from heliograph.otel.libraries.providers import GlobalProviders, OtherMetrics, lasting
+from heliograph.otel.libraries.providers import (
+    GlobalProviders,
+    LibraryMetrics,
+    with_shared_resource,
+)
 from heliograph.otel.recording.bound_fields import BoundFields
-from heliograph.otel.settings.configuration import Options, settle
+from heliograph.otel.settings.configuration import Options, resolve_settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,8 +45,8 @@ def _spans(tracer: trace.Tracer) -> Side:
 
 def cases() -> Iterator[Case]:
     """What is measured here."""
-    settings = lasting(settle(Options(signals=["traces"]), {}))
-    numbers = OtherMetrics(settings)
+    settings = with_shared_resource(resolve_settings(Options(signals=["traces"]), {}))
+    numbers = LibraryMetrics(settings)
     bound = BoundFields(Catalog([]))
     GlobalProviders(settings, own_queue, numbers, None, None, Counter, bound=bound).attach()
     ours, theirs = trace.get_tracer("library"), tracer_provider().get_tracer("library")

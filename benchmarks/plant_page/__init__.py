@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.gateway.load import PATIENCE, plant
 from benchmarks.harness import Row
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 from tests.apps.demo.browser import Browser, Page
 
 if TYPE_CHECKING:
@@ -97,7 +97,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     devices = effort.times(DEVICES)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="heliograph-page-")))
-        [port] = stack.enter_context(kept_ports(1))
+        [port] = stack.enter_context(reserve_ports(1))
         file = write_file(folder, stack.enter_context(plant(devices)), port)
         command = [sys.executable, "-m", "heliograph", "gateway", str(file)]
         log = stack.enter_context((folder / "gateway.log").open("wb"))

@@ -7,11 +7,11 @@ import socket
 
 import pytest
 
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 
 
 def test_whoever_is_told_gets_it_again_and_again() -> None:
-    with kept_ports(2) as (port, other):
+    with reserve_ports(2) as (port, other):
         assert port != other
         for _ in range(2):
             with (
@@ -24,12 +24,12 @@ def test_whoever_is_told_gets_it_again_and_again() -> None:
 
 
 def test_reserved_port_is_not_assigned_to_others() -> None:
-    with kept_ports(1) as [port], socket.create_server(("127.0.0.1", 0)) as server:
+    with reserve_ports(1) as [port], socket.create_server(("127.0.0.1", 0)) as server:
         assert server.getsockname()[1] != port
         with socket.socket() as client, pytest.raises(OSError, match="in use"):
             client.bind(("127.0.0.1", port))
 
 
 def test_reserved_port_is_not_listening() -> None:
-    with kept_ports(1) as [port], pytest.raises(ConnectionRefusedError):
+    with reserve_ports(1) as [port], pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))

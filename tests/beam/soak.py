@@ -26,7 +26,7 @@ from pathlib import Path
 
 from heliograph.apps.collect import Address, Batch, Receiver
 from heliograph.beam.node import CREDIT
-from heliograph.store.inspection import look
+from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import ERLANG, Beam, Nodes, serve_epmd
 from tests.ports import free_port
 
@@ -149,7 +149,9 @@ class Soak:
         while True:
             self.export.terminate()
             self.export.wait(PATIENCE)
-            stores = [look(self.folder / "kept" / node.name) for node in self.running.values()]
+            stores = [
+                inspect_buffer(self.folder / "kept" / node.name) for node in self.running.values()
+            ]
             if not any(
                 kept.items for store in stores for one in store for kept in one.waiting.values()
             ):

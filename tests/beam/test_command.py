@@ -21,7 +21,7 @@ from heliograph.apps.beam import DEFAULT, load
 from heliograph.catalog import ConfigError
 from heliograph.catalog import load as load_catalog
 from heliograph.cli.root import root
-from heliograph.store.inspection import look
+from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import COOKIE, EXAMPLE
 from tests.beam.test_harm import NONE_LEFT
 
@@ -334,7 +334,10 @@ def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tm
     exporting = start("beam", "export", "--file", str(file))
     exporting.until("shop@127.0.0.1 is observed: finch")
     shop.do("web:call()")
-    while sum(each.waiting["traces"].items for each in look(tmp_path / "kept" / shop.name)) < 2:
+    while (
+        sum(each.waiting["traces"].items for each in inspect_buffer(tmp_path / "kept" / shop.name))
+        < 2
+    ):
         time.sleep(0.02)
     exporting.process.kill()
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from heliograph import catalog
-from heliograph.catalog.checked_copies import checked_copy, write_copies
+from heliograph.catalog.checked_copies import read_cached, write_cache
 from heliograph.catalog.find import _read, builtin_folder
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
@@ -21,7 +21,7 @@ NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
 def folder(tmp_path: Path) -> Path:
     for name in NAMES:
         shutil.copy(builtin_folder() / f"{name}.yaml", tmp_path)
-    write_copies(tmp_path)
+    write_cache(tmp_path)
     return tmp_path
 
 
@@ -33,7 +33,7 @@ def test_a_copy_says_what_its_catalog_says_wherever_it_lies(
     elsewhere = shutil.copytree(folder, tmp_path_factory.mktemp("installed") / "catalogs")
     file = elsewhere / f"{name}.yaml"
 
-    assert checked_copy(file) == catalog.load_document(file)
+    assert read_cached(file) == catalog.load_document(file)
 
 
 def test_a_program_reads_the_copy_alone(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -53,7 +53,7 @@ def depot(tmp_path: Path) -> Path:
         "catalog: depot\nversion: 1.0.0\nbrief: X\nfields: {from: common.yaml}\n"
         "events: {depot.sent: {brief: X, metadata: [order]}}\n"
     )
-    write_copies(tmp_path)
+    write_cache(tmp_path)
     return tmp_path
 
 
@@ -62,7 +62,7 @@ def test_a_copy_has_the_fields_of_other_catalogs_with_their_places(
 ) -> None:
     elsewhere = shutil.copytree(depot, tmp_path_factory.mktemp("installed") / "catalogs")
 
-    found = checked_copy(elsewhere / "depot.yaml")
+    found = read_cached(elsewhere / "depot.yaml")
 
     assert found is not None
     assert found == catalog.load_document(elsewhere / "depot.yaml")
@@ -77,13 +77,13 @@ def test_a_catalog_that_has_changed_is_read_itself(
     with (elsewhere / changed).open("a", encoding="utf-8") as file:
         file.write("# another line\n")
 
-    assert checked_copy(elsewhere / "depot.yaml") is None
+    assert read_cached(elsewhere / "depot.yaml") is None
 
 
 def test_a_package_without_copies_reads_its_catalogs(folder: Path) -> None:
     (folder / "hw.pickle").unlink()
 
-    assert checked_copy(folder / "hw.yaml") is None
+    assert read_cached(folder / "hw.yaml") is None
 
 
 def test_names_that_are_imported_late_are_listed_and_others_are_not_there() -> None:

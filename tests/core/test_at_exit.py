@@ -13,7 +13,9 @@ from heliograph._util import at_exit
 
 def test_exit_hook_calls_all_callbacks(monkeypatch: pytest.MonkeyPatch) -> None:
     called: list[int] = []
-    monkeypatch.setattr(at_exit, "at_last", [lambda: called.append(1), lambda: called.append(2)])
+    monkeypatch.setattr(
+        at_exit, "final_callbacks", [lambda: called.append(1), lambda: called.append(2)]
+    )
 
     at_exit._run_callbacks()
 
@@ -25,7 +27,7 @@ def test_callbacks_run_after_other_atexit_handlers() -> None:
 import atexit
 import heliograph._util.at_exit
 atexit.register(print, "the library's")
-heliograph._util.at_exit.at_last.append(lambda: print("ours"))
+heliograph._util.at_exit.final_callbacks.append(lambda: print("ours"))
 """
     done = subprocess.run(
         [sys.executable, "-c", program], check=True, capture_output=True, text=True

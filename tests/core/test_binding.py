@@ -254,7 +254,7 @@ def test_only_what_says_so_goes_to_the_next_service() -> None:
 
 def test_received_fields_precede_local_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     sender: dict[str, Any] = {}
-    monkeypatch.setattr("heliograph._core.context.received", [lambda: sender])
+    monkeypatch.setattr("heliograph._core.context.baggage_sources", [lambda: sender])
     heliograph.bind(user=7)
     assert heliograph.bound() == {"user": 7}
 

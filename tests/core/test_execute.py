@@ -183,7 +183,7 @@ def test_handlers_are_called_by_priority_and_then_in_attach_order() -> None:
         called.append(arguments[-1])
 
     for name, place in ("last", 1), ("second", 0), ("third", 0), ("first", -1):
-        telemetry._attach(name, ("a.b",), record, name, "detach", replace=False, place=place)
+        telemetry._attach(name, ("a.b",), record, name, "detach", replace=False, priority=place)
     telemetry.execute("a.b", {})
 
     assert called == ["first", "second", "third", "last"]

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph._util.files.scalar_shapes import Choice, Flag, Number, Text, Whole
+from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, Text
 from heliograph._util.files.shapes import Key, Record, check_values
 from heliograph.catalog.errors import Faults
 
@@ -12,7 +12,7 @@ PUMP = Record(
     "A pump",
     (
         Key("speed", Number(), "Its speed", value=0.5),
-        Key("turns", Whole(0, 9), "Its turns", default="as many as it takes", value=3),
+        Key("turns", Integer(0, 9), "Its turns", default="as many as it takes", value=3),
         Key("way", Choice("way", ("in", "out")), "Its way", value="in"),
         Key("on", Flag(), "Whether it runs", value=True),
         Key("dry", Flag(), "Whether it may run dry", value=False),

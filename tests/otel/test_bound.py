@@ -20,7 +20,7 @@ import heliograph
 from heliograph import Telemetry
 from heliograph.apps.collect import NumberPoint
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.catalog import load_text
 from tests.otel.receiver import PATIENCE, FarSide, Rotel
 
@@ -223,7 +223,9 @@ spans: {shop.checkout: {brief: Another library's}}
 
     far = export(work)
     for documents, problems in (((SHOP,), []), ((mail,), ["shop.tenant.name"])):
-        judge = Judge(of_documents([load_text(each) for each in documents]), only=["shop.checkout"])
+        judge = Validator(
+            of_documents([load_text(each) for each in documents]), only=["shop.checkout"]
+        )
         for batch in far.batches:
             judge.add(batch)
         assert [each.detail for each in judge.findings.all()] == problems

@@ -14,7 +14,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from heliograph import Telemetry, otel
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.checks.lint import lint
 from tests.otel.receiver import FarSide
@@ -87,7 +87,7 @@ def test_so_it_is_by_the_applications_own_provider(telemetry: Telemetry, touched
 def test_strict_checks_know_such_spans(
     telemetry: Telemetry, export: Callable[..., FarSide]
 ) -> None:
-    judge = Judge(of_documents([load_text(SHOP)]))
+    judge = Validator(of_documents([load_text(SHOP)]))
     far = export(SHOP, lambda: requests(telemetry))
     for batch in far.batches:
         judge.add(batch)

@@ -21,7 +21,7 @@ from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric, NumberDataPoint
 
 from heliograph.store import Frame, Keep, Store
-from heliograph.store.inspection import look, requests
+from heliograph.store.inspection import inspect_buffer, requests
 from heliograph.store.journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
 
 FRAME = Frame(
@@ -237,9 +237,9 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
         point for each in requests(folder, "metrics", folder / "memory") for point in points(each)
     ]
     assert noted <= {time for _, time, _ in seen}
-    assert sum(each.waiting["metrics"].items for each in look(folder, folder / "memory")) == len(
-        seen
-    )
+    assert sum(
+        each.waiting["metrics"].items for each in inspect_buffer(folder, folder / "memory")
+    ) == len(seen)
 
     store = Store(Keep(folder, journal=folder / "memory"))
     found = []

@@ -21,12 +21,12 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import Frame, Keep, Store, Waiting, disk_or_memory, retention
+from heliograph.store import Frame, Keep, Store, Waiting, locations, retention
 from heliograph.store import clock_correction as clock
 from heliograph.store import segment as segments
 from heliograph.store import store as stores
-from heliograph.store.disk_or_memory import StoreLocations
-from heliograph.store.inspection import look, requests
+from heliograph.store.inspection import inspect_buffer, requests
+from heliograph.store.locations import StoreLocations
 
 Open = Callable[..., Store]
 
@@ -140,7 +140,7 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
 
     waiting = [int(each.split()[0]) for each in requests(store.keep.folder, "metrics", memory)]
     assert waiting == [*range(1, 11)]
-    (contents,) = look(store.keep.folder, memory)
+    (contents,) = inspect_buffer(store.keep.folder, memory)
     assert contents.waiting["metrics"] == store.waiting("metrics")
     store = open_store(journal=memory, sync=60)
     put(store, 11)
@@ -386,7 +386,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import Keep, Store, disk_or_memory
+        from heliograph.store import Keep, Store, locations
         from tests.store.test_store import drain, put
 
         disk, memory = Path(sys.argv[1]), sys.argv[2]
@@ -408,7 +408,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
             os.kill(os.getpid(), signal.SIGKILL)
         os.wait()
 
-        disk_or_memory._DISK_RETRY_DELAY_S = 0
+        locations._DISK_RETRY_DELAY_S = 0
         store = Store(keep)
         assert store.waiting("metrics").items == 2 * 55
         assert drain(store) == list(range(20))
@@ -428,9 +428,9 @@ def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> No
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import Frame, Keep, Store, disk_or_memory
+        from heliograph.store import Frame, Keep, Store, locations
 
-        disk_or_memory._DISK_RETRY_DELAY_S = 0
+        locations._DISK_RETRY_DELAY_S = 0
         disk = Path(sys.argv[1])
         keep = Keep(disk / "kept", journal=disk, batch=60)  # as in a container
         if os.fork() == 0:
@@ -462,13 +462,13 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         """
         import subprocess, sys
         from pathlib import Path
-        from heliograph.store import Keep, Store, disk_or_memory
+        from heliograph.store import Keep, Store, locations
         from tests.store.test_store import drain, put
 
         def mount(how):
             subprocess.run(["mount", "-o", f"remount,{how}", sys.argv[1]], check=True)
 
-        disk_or_memory._DISK_RETRY_DELAY_S = 0
+        locations._DISK_RETRY_DELAY_S = 0
         keep = Keep(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
         store = Store(keep)
         put(store, 1, 2)
@@ -503,7 +503,7 @@ def test_a_full_disk_is_seen_soon_while_little_is_written(
     monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 10_000)
     store = open_store(batch=0.02, sync=10_000)
     store.interrupt("metrics", broken=False)
-    monkeypatch.setattr(disk_or_memory, "check_room", full)
+    monkeypatch.setattr(locations, "check_free_space", full)
     end = time.monotonic() + 30
     while store.problem is None and time.monotonic() < end:
         time.sleep(0.01)
@@ -591,7 +591,7 @@ def test_readings_that_come_after_the_end_are_counted(open_store: Open) -> None:
 def test_a_folder_is_used_as_soon_as_it_can_be(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     folder.write_text("a file where a folder should be")
     store = open_store(journal=folder / "journal")  # as in a container
     series = store.journal.series(Frame(((1, b""),), 1), b"")
@@ -619,7 +619,7 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
 def test_a_folder_that_is_removed_is_made_again(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     store = open_store(sync=0)
     put(store, 1)
     shutil.rmtree(folder)
@@ -647,7 +647,7 @@ def with_closed_files(open_store: Open) -> Store:
 def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     store = with_closed_files(open_store)
     shutil.rmtree(folder)
     store.commit()
@@ -682,7 +682,7 @@ def test_a_removed_file_does_not_hold_up_the_backlog(open_store: Open, folder: P
 def test_a_removed_folder_is_made_again_long_before_the_next_sync(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(disk_or_memory, "_DISK_RETRY_DELAY_S", 0)
+    monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 1000)
     store = open_store(sync=3600)
     store.away.add("metrics")
@@ -700,11 +700,11 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
         """
         import logging, os, sys, time
         from pathlib import Path
-        from heliograph.store import Keep, Store, disk_or_memory
+        from heliograph.store import Keep, Store, locations
         from tests.store.test_store import drain, put
 
         logging.basicConfig(format="%(message)s", stream=sys.stdout)
-        disk_or_memory._DISK_RETRY_DELAY_S = 0
+        locations._DISK_RETRY_DELAY_S = 0
         folder = Path(sys.argv[1], "kept")
         store = Store(Keep(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
         put(store, 1)

@@ -35,7 +35,7 @@ class _Flag(list[bool]):
 ever_bound: Final = _Flag()
 """True once fields may be bound anywhere. Until then, consumers can skip calling `bound`."""
 
-received: Final[list[Callable[[], Mapping[str, Any]]]] = []
+baggage_sources: Final[list[Callable[[], Mapping[str, Any]]]] = []
 """Functions that return the fields received as baggage. Locally bound fields take precedence."""
 
 
@@ -136,7 +136,7 @@ def bound() -> Mapping[str, Any]:
             print(event, {**heliograph.bound(), **metadata})
     """
     fields = EMPTY if _state.get() is _UNBOUND else _current_state().fields
-    for get_received in received:
+    for get_received in baggage_sources:
         upstream = get_received()
         if upstream:
             fields = MappingProxyType({**upstream, **fields})

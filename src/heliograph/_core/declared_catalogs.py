@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 declared: Final[dict[str, Mapping[str, Any]]] = {}
 """The declared catalogs by name."""
 
-learners: Final[list[Callable[[Mapping[str, Any]], None]]] = []
+listeners: Final[list[Callable[[Mapping[str, Any]], None]]] = []
 """Callbacks that are notified whenever a catalog is declared."""
 
 bridges: Final[list[object]] = []
@@ -34,12 +34,12 @@ def declare(catalog: Mapping[str, Any]) -> Sequence[object]:
     registered = declared.setdefault(catalog["catalog"], catalog)
     # Notify even if the catalog is already registered. Otherwise, a second copy of the module could
     # emit events while another thread is still running the callbacks for the first.
-    for notify in learners.copy():
+    for notify in listeners.copy():
         notify(registered)
     return bridges
 
 
-def is_of_module(event: str) -> bool:
+def is_standalone_event(event: str) -> bool:
     """Return whether an event belongs to the catalog of a standalone module."""
     span = event.rpartition(".")[0]
     return any(event in each["events"] or span in each["spans"] for each in [*declared.values()])

@@ -203,16 +203,16 @@ class Telemetry:
         on_failure: OnFailure,
         *,
         replace: bool,
-        place: int = 0,
+        priority: int = 0,
     ) -> None:
-        """Validate and attach a handler. Handlers with a lower `place` are called first."""
+        """Validate and attach a handler. Handlers with a lower `priority` are called first."""
         label = f"handler {handler_id!r}"
         check_handler_id(handler_id)
         check_callable(handler, label, "event", "measurements", "metadata", "config")
         check_policy(on_failure, label, "detach", "keep", "quarantine")
         check_config(handler, config, label)
         attached = AttachedHandler(
-            self, handler_id, handler, on_failure, events=names, config=config, priority=place
+            self, handler_id, handler, on_failure, events=names, config=config, priority=priority
         )
         self._router.add_handler(attached, replace=replace)
 

@@ -8,7 +8,7 @@ from _thread import RLock, _local
 from heliograph._core.generics import final
 from heliograph._core.spans import now, stacktrace
 from heliograph._core.values import Frozen
-from heliograph._util.forks.locks import hold
+from heliograph._util.forks.locks import hold_during_fork
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ _FRAMES_TO_REPORT_FAILURE: Final = 64
 # All dispatchers share one lock, because writes are rare and a single lock is easy to keep
 # consistent across `fork`.
 write_lock: Final = RLock()
-hold("handlers", lambda: (write_lock,))
+hold_during_fork("handlers", lambda: (write_lock,))
 
 _thread_state: Final = _local()
 

@@ -88,7 +88,7 @@ def check_callable(function: object, label: str, *arguments: str) -> None:
     """Reject a callback that doesn't accept `arguments`, or whose body would never run."""
     if not callable(function):
         raise TypeError(f"{label} is not callable: {function!r}")
-    if makes_callables(function):
+    if is_callable_class(function):
         # Calling the class would only create an instance, and never run its `__call__`.
         name = getattr(function, "__name__", "")
         raise TypeError(f"{label} is the class {name}; pass an instance, such as {name}()")
@@ -97,14 +97,14 @@ def check_callable(function: object, label: str, *arguments: str) -> None:
             f"{label} is a coroutine or generator function, which would never run: {function!r}; "
             "pass a plain function, or consume events with heliograph.stream"
         )
-    if not takes(function, len(arguments)):
+    if not accepts_arguments(function, len(arguments)):
         raise TypeError(
             f"{label} can't be called with {len(arguments)} arguments: {function!r}; "
             f"it must accept {', '.join(arguments)}"
         )
 
 
-def makes_callables(function: object) -> bool:
+def is_callable_class(function: object) -> bool:
     """Return whether `function` is a class whose instances are callable."""
     return isinstance(function, type) and any("__call__" in vars(each) for each in function.__mro__)
 
@@ -155,7 +155,7 @@ def check_policy(on_failure: object, label: str, *allowed: str) -> None:
         )
 
 
-def takes(function: Any, count: int) -> bool:
+def accepts_arguments(function: Any, count: int) -> bool:
     """Return whether `function` can be called with `count` positional arguments.
 
     This avoids importing `inspect`. Builtins and classes are assumed to accept the arguments.

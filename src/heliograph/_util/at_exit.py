@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Final
 
-at_last: Final[list[Callable[[], object]]] = []
+final_callbacks: Final[list[Callable[[], object]]] = []
 """The callbacks to run at exit."""
 
 
 @atexit.register
 def _run_callbacks() -> None:
-    for callback in at_last:
+    for callback in final_callbacks:
         callback()

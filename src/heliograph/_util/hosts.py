@@ -36,7 +36,7 @@ def is_loopback(text: str) -> bool:
         return text.lower() == "localhost"
 
 
-def why_refused(error: BaseException | None) -> str:
+def explain_strict_verification(error: BaseException | None) -> str:
     """Explain a certificate error that is caused by strict X.509 checks, or else return ""."""
     import ssl  # slow to import
 
@@ -65,7 +65,7 @@ _LOCAL_CERTIFICATE_ERRORS: Final = {
 }
 
 
-def why_no_tls(error: ssl.SSLError) -> str:
+def explain_tls_error(error: ssl.SSLError) -> str:
     """Explain a failed TLS handshake: whose certificate was rejected, and why."""
     code = getattr(error, "verify_code", None)  # only set if we rejected the peer's certificate
     reason = getattr(error, "reason", None)  # only set for errors that come from OpenSSL
@@ -74,7 +74,7 @@ def why_no_tls(error: ssl.SSLError) -> str:
         if code is None
         else _PEER_CERTIFICATE_ERRORS.get(code)
     )
-    return known or why_refused(error) or str(error)
+    return known or explain_strict_verification(error) or str(error)
 
 
 _WILDCARD_TO_LOOPBACK: Final = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - not bound here

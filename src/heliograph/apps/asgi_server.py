@@ -33,7 +33,7 @@ from urllib.parse import unquote
 
 import h11
 
-from heliograph._util.forks.sockets import keep_from_children
+from heliograph._util.forks.sockets import close_in_children
 
 Scope: TypeAlias = MutableMapping[str, Any]
 Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -148,7 +148,7 @@ class HttpServer:
             else:
                 bind_options = {"host": self._host, "port": self._port}
             self._server = await asyncio.start_server(self._on_connection, **bind_options)
-            keep_from_children(self._server, lambda it: [each.fileno() for each in it.sockets])
+            close_in_children(self._server, lambda it: [each.fileno() for each in it.sockets])
         except OSError as error:
             # Strip the address from asyncio's message, because callers add it themselves.
             code = error.errno or 0
@@ -185,7 +185,7 @@ class HttpServer:
         if self._server is None:
             writer.transport.abort()
             return
-        keep_from_children(writer.transport)
+        close_in_children(writer.transport)
         if len(self._tasks) >= self._max_connections:
             if not self._idle:
                 reason = f"the limit of {self._max_connections} connections has been reached"

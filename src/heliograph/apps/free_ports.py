@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def kept_ports(count: int) -> Iterator[list[int]]:
+def reserve_ports(count: int) -> Iterator[list[int]]:
     """Reserve `count` free ports on 127.0.0.1 for the duration of the context.
 
     Another process could take a free port at any time, for example as an ephemeral port, so each

@@ -22,7 +22,13 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from heliograph import telemetry as core
-from heliograph._core.validation import COROUTINE, code_flags, config_check, makes_callables, takes
+from heliograph._core.validation import (
+    COROUTINE,
+    accepts_arguments,
+    code_flags,
+    config_check,
+    is_callable_class,
+)
 from heliograph._util.files.problems import (
     FileProblem,
     FileProblems,
@@ -346,13 +352,13 @@ def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
             problems.add(f"{name!r} has no attribute {attribute!r}", where, fix)
             return None
         found = getattr(found, attribute)
-    if not callable(found) or makes_callables(found):
+    if not callable(found) or is_callable_class(found):
         what = "a class" if callable(found) else f"of type {type(found).__name__}"
         fix = "name a function, such as heliograph.handlers:json_line"
         problems.add(f"{path!r} is {what}", where, fix)
         return None
     # Coroutine functions are rejected later, when they are attached.
-    if not code_flags(found) & COROUTINE and not takes(found, 4):
+    if not code_flags(found) & COROUTINE and not accepts_arguments(found, 4):
         message = f"{path!r} can't be called with four arguments"
         problems.add(message, where, "it must accept event, measurements, metadata, config")
         return None

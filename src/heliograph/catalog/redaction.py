@@ -19,7 +19,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._core.declared_catalogs import bridges
-from heliograph.catalog.installed_catalogs import builtin_folder, reach
+from heliograph.catalog.installed_catalogs import builtin_folder, resolve_zip_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -375,7 +375,7 @@ def sensitive_log_fields() -> frozenset[str]:
 
 @lru_cache(1)
 def _sensitive_names(*catalogs: Catalog) -> frozenset[str]:
-    built_in = reach(builtin_folder())  # `own_names` would scan all entry points
+    built_in = resolve_zip_path(builtin_folder())  # `own_names` would scan all entry points
     return frozenset(
         name
         for catalog in catalogs

@@ -55,7 +55,7 @@ def attribute_conflicts(fields: Iterable[FieldSpec]) -> Iterator[tuple[FieldSpec
         yield other, field, f"attribute {field.attribute!r} {message}"
 
 
-def agreed(documents: Sequence[Document]) -> tuple[Document, ...]:
+def propagate_sensitivity(documents: Sequence[Document]) -> tuple[Document, ...]:
     """Return the catalogs with each attribute marked sensitive in all if it is sensitive in any.
 
     Conflicts are logged once per process rather than raised, because they must not prevent the

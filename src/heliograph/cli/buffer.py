@@ -72,12 +72,12 @@ def show(folder: str, journal: str | None, output: Output) -> None:
 
     Each process has its own store. The drain rate is measured over two seconds.
     """
-    from heliograph.store.inspection import look
+    from heliograph.store.inspection import inspect_buffer
 
-    found = look(folder, journal)
+    found = inspect_buffer(folder, journal)
     if any(each.living and _count_pending(each) for each in found):
         time.sleep(_SAMPLE_INTERVAL_S)
-        before, found = {each.number: each for each in found}, look(folder, journal)
+        before, found = {each.number: each for each in found}, inspect_buffer(folder, journal)
     else:
         before = {}
     stores = [_document(each, before.get(each.number)) for each in found]
@@ -184,7 +184,7 @@ def export(folder: str, journal: str | None, signal: Signal, refused: bool, outp
     With --json, each line is an OTLP/JSON request that the OpenTelemetry Collector can read from a
     file. The latest readings of a running process may still be in memory and are not included.
     """
-    from heliograph.apps.unsent import json_line
+    from heliograph.apps.buffer_export import json_line
     from heliograph.store.inspection import requests
 
     if not output.json:
@@ -195,7 +195,7 @@ def export(folder: str, journal: str | None, signal: Signal, refused: bool, outp
 
 
 def _write_csv(signal: Signal, read: Callable[[], Iterable[bytes]]) -> None:
-    from heliograph.apps.unsent import COLUMNS, rows
+    from heliograph.apps.buffer_export import COLUMNS, rows
 
     # Read the data twice, because the header needs all column names before the first row.
     names: dict[str, None] = {}
@@ -242,13 +242,13 @@ def send(
     ENDPOINT is the collector's base URL. It defaults to OTEL_EXPORTER_OTLP_ENDPOINT and related
     environment variables, or http://localhost:4318. Stores that are in use are skipped.
     """
-    from heliograph.apps.unsent import send_left
+    from heliograph.apps.buffer_export import export_buffer
     from heliograph.otel import ConfigurationError
-    from heliograph.store.inspection import look
+    from heliograph.store.inspection import inspect_buffer
 
     pairs = dict(_parse_header(each) for each in headers)
     try:
-        ended = send_left(
+        ended = export_buffer(
             folder, endpoint, pairs, journal, lambda items: output.note(f"{items:,} items pending")
         )
     except ConfigurationError as error:
@@ -266,7 +266,7 @@ def send(
     for signal, reasons in dropped.items():
         for reason, count in reasons.items():
             output.note(f"{count:,} items of {signal} were dropped: {reason}")
-    if any(each.living and _count_pending(each) for each in look(folder, journal)):
+    if any(each.living and _count_pending(each) for each in inspect_buffer(folder, journal)):
         output.note("a running process also uses this directory and sends its own data")
     if not result:
         errors = [f"{signal}: {error}" for signal, error in result.errors.items()]

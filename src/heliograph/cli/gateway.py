@@ -309,7 +309,7 @@ def _run(config: GatewayConfig, output: Output) -> None:
 async def _session(config: GatewayConfig, output: Output) -> None:
     import heliograph
     from heliograph.apps.gateway import Gateway
-    from heliograph.apps.gateway.devices.silence_log import SilenceFilter
+    from heliograph.apps.gateway.devices.log_debounce import SilenceFilter
     from heliograph.catalog import load
     from heliograph.handlers import LogLine
 

@@ -7,7 +7,7 @@ from os import strerror
 from socket import gaierror
 from ssl import SSLError
 
-from heliograph._util.hosts import why_no_tls
+from heliograph._util.hosts import explain_tls_error
 
 __all__ = [
     "DecodeError",
@@ -95,7 +95,7 @@ def reason_of(error: OSError) -> str:
     if isinstance(error, gaierror):
         return "unknown host"
     if isinstance(error, SSLError):  # its errno is an OpenSSL code, which `strerror` doesn't know
-        return why_no_tls(error)
+        return explain_tls_error(error)
     if not error.errno:
         return str(error)
     return strerror(error.errno).lower()

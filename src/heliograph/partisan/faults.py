@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
-from heliograph._util.files.scalar_shapes import Choice, Number, Text, Whole
+from heliograph._util.files.scalar_shapes import Choice, Integer, Number, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 from heliograph.partisan.limits import as_tuple
 
@@ -68,7 +68,7 @@ _SCRIPT: Final = Record(
     "a script",
     "A fault injection script",
     (
-        Key("seed", Whole(0, _MAX_SEED), "Random seed"),
+        Key("seed", Integer(0, _MAX_SEED), "Random seed"),
         Key("fault", ListOf(_FAULT), "The faults"),
     ),
 )

@@ -15,10 +15,11 @@ The design follows Erlang's telemetry_poller, and adds jitter, timeouts and `on_
 
 from heliograph.poller.measurements import THREAD_NAME, Measure, Measured, MeasurementInfo
 from heliograph.poller.runner import Outcome, Poller
-from heliograph.poller.schedule import APART as APART
+from heliograph.poller.schedule import MIN_RUN_GAP_NS as APART
 from heliograph.poller.schedule import Clock, MonotonicClock, Schedule
 
 __all__ = [
+    "APART",
     "THREAD_NAME",
     "Clock",
     "Measure",

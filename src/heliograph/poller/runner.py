@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
-from heliograph._core.validation import check_name, takes
+from heliograph._core.validation import accepts_arguments, check_name
 from heliograph.events import POLLER_FAILURE, POLLER_MEASUREMENT
 from heliograph.poller.measurements import (
     THREAD_NAME,
@@ -32,7 +32,7 @@ from heliograph.poller.measurements import (
     run_and_close,
     start_call,
 )
-from heliograph.poller.schedule import APART, MonotonicClock, Schedule
+from heliograph.poller.schedule import MIN_RUN_GAP_NS, MonotonicClock, Schedule
 from heliograph.spans import stacktrace
 from heliograph.telemetry import EMPTY, default
 
@@ -159,7 +159,7 @@ class Poller:
         check_name(name, "measurement name")
         if not callable(measure):
             raise TypeError(f"measurement {name!r} is not callable: {measure!r}")
-        if not takes(measure, 0):
+        if not accepts_arguments(measure, 0):
             raise TypeError(
                 f"measurement {name!r} must be callable without arguments: {measure!r}; "
                 "bind them with functools.partial"
@@ -393,7 +393,7 @@ class Poller:
             returned = measurement.busy.get()
             if returned in session.calls:  # the call timed out but is still running
                 await clock.wait(None, returned)
-            ready = clock.now() + APART
+            ready = clock.now() + MIN_RUN_GAP_NS
             due = max(ready, schedule.next(ready))
 
     async def _run_once(self, measurement: Measurement, session: Session) -> Outcome | None:

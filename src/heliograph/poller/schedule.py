@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-APART: Final = 3_000_000
+MIN_RUN_GAP_NS: Final = 3_000_000
 """Minimum gap between two runs in nanoseconds. Many time series databases only store one sample per
 millisecond, and timers can fire up to 1.5 ms early."""
 

@@ -73,7 +73,7 @@ def _read_journaled(shared: list[Path], number: int) -> Iterator[Batch]:
                 yield from read_journals(folder / str(number), remove=False)
 
 
-def look(
+def inspect_buffer(
     folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None = None
 ) -> list[Contents]:
     """Summarize the pending data in a disk buffer, for each process that has used it.

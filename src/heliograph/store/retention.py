@@ -11,8 +11,8 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from heliograph.store import clock_correction as clock
-from heliograph.store.disk_or_memory import MAX_IN_MEMORY_BYTES, StoreLocations
 from heliograph.store.journal import read_journals
+from heliograph.store.locations import MAX_IN_MEMORY_BYTES, StoreLocations
 from heliograph.store.segment import (
     MAX_SEGMENT_BYTES,
     REJECTED_SUFFIX,

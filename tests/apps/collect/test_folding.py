@@ -6,7 +6,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.terminal_text import folded, metric_lines, trace_lines
+from heliograph.apps.collect.terminal_text import metric_lines, trace_lines, wrap_line
 from heliograph.apps.collect.traces import Trace
 from tests.apps.collect.samples import TRACE, span
 
@@ -27,7 +27,7 @@ def test_wrapped_lines_continue_the_tree() -> None:
         ),
     )
 
-    assert texts(part for line in trace_lines(trace) for part in folded(line, 60)) == [
+    assert texts(part for line in trace_lines(trace) for part in wrap_line(line, 60)) == [
         f"trace {TRACE}  shop",
         "      4 spans  1.00 ms",
         "  a        1.00 ms  ━━━━━━━━━━━━  server.key0=value",
@@ -60,7 +60,7 @@ def test_metrics_have_their_numbers_below_each_other() -> None:
 
 @given(st.lists(st.text(st.sampled_from("ab  │└─"), max_size=50), max_size=12), st.integers(1, 120))
 def test_every_word_is_kept_and_no_line_is_too_long(pieces: list[str], width: int) -> None:
-    lines = texts(folded([(piece, "") for piece in pieces], width))
+    lines = texts(wrap_line([(piece, "") for piece in pieces], width))
 
     assert max(map(len, lines)) <= max(width, 30)
     kept = "".join(lines).replace(" ", "")

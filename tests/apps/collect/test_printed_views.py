@@ -23,7 +23,7 @@ from heliograph.apps.collect import (
 )
 from heliograph.apps.collect.printed_views import Lines, Rows, Viewer, objects
 from heliograph.apps.collect.terminal_text import Line, log_line, metric_row, shown, trace_lines
-from heliograph.apps.collect.traces import Moments, Trace
+from heliograph.apps.collect.traces import FlushDelays, Trace
 from tests.apps.collect.samples import (
     SOURCE,
     TRACE,
@@ -245,7 +245,7 @@ def test_a_series_is_one_row(row: tuple[str, ...], expected: tuple[str, ...]) ->
 
 # -- What is shown when ----------------------------------------------------------------------------
 
-MOMENTS = Moments(quiet=1, patience=5, longest=10)
+MOMENTS = FlushDelays(quiet=1, patience=5, longest=10)
 
 
 def test_log_records_are_shown_at_once() -> None:

@@ -6,10 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.apps.collect.model import Span
-from heliograph.apps.collect.traces import Moments, Trace, Traces, branches
+from heliograph.apps.collect.traces import FlushDelays, Trace, Traces, branches
 from tests.apps.collect.samples import TRACE, span
 
-MOMENTS = Moments(quiet=1, patience=10, longest=30)
+MOMENTS = FlushDelays(quiet=1, patience=10, longest=30)
 
 
 def ids(traces: list[Trace]) -> list[list[str]]:

@@ -12,7 +12,7 @@ import pytest
 
 from heliograph.apps.collect import Batch, Source, SpanEvent, SummaryPoint
 from heliograph.apps.collect.model import Scope
-from heliograph.apps.collect.traces import Moments, Trace
+from heliograph.apps.collect.traces import FlushDelays, Trace
 from heliograph.apps.demo import Demo
 from heliograph.apps.demo.demo import NAMES
 from heliograph.apps.demo.feed import CAPACITIES
@@ -176,7 +176,7 @@ def test_a_history_has_an_end() -> None:
 
 @pytest.mark.thorough
 def test_nothing_grows_beyond_its_capacity() -> None:
-    viewer = PageViewer(Moments(quiet=0.0))
+    viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(3000):
         one = span(f"s{each}", trace_id=f"t{each}", status="error" if each % 2 else "ok")
         viewer.take(Batch(spans=(one,)), float(each))
@@ -193,7 +193,7 @@ def test_nothing_grows_beyond_its_capacity() -> None:
 
 
 def test_what_failed_is_kept_while_more_and_more_goes_well() -> None:
-    viewer = PageViewer(Moments(quiet=0.0))
+    viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(500):
         one = span("s", trace_id=f"t{each}", status="error" if each == 0 else "ok")
         viewer.take(Batch(spans=(one,)), 0.0)

@@ -386,7 +386,7 @@ class TestStore:
         def full(folder: Path) -> None:
             raise OSError(errno.ENOSPC, "No space left on device", str(folder))
 
-        monkeypatch.setattr(gateway_checks, "check_room", full)
+        monkeypatch.setattr(gateway_checks, "check_free_space", full)
         found = look(otlp=self.OTLP)["store"]
 
         assert (found.status, found.mend) == ("failed", "free disk space")

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.free_ports import kept_ports
+from heliograph.apps.free_ports import reserve_ports
 from heliograph.apps.gateway import Gateway
 from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.page.curves import POINTS, Curves
@@ -217,7 +217,7 @@ def test_it_has_the_devices_that_another_gateway_reads(
         with served(tmp_path, SCHEMA + more, {"temp": 40}) as (_, document):
             devices = {name: {**document["devices"]["pump"], "schema": "../pump.yaml"}}
             async with AsyncExitStack() as stack, AsyncExitStack() as second:
-                ports = stack.enter_context(kept_ports(2))
+                ports = stack.enter_context(reserve_ports(2))
                 places = [f"127.0.0.1:{port}" for port in ports]
                 seeds = dict(zip(names, places, strict=True))
                 runs: list[Any] = []
@@ -344,7 +344,7 @@ def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
 @pytest.mark.medium
 def test_it_says_what_waits_for_a_collector_that_is_away(tmp_path: Path) -> None:
     async def main() -> None:
-        with kept_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
+        with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
             otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
             given = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
             async with running(tmp_path, given) as run:
@@ -363,7 +363,7 @@ def test_it_says_that_the_disk_takes_nothing(tmp_path: Path) -> None:
     (tmp_path / "gateway.kept").write_text("a file in the place of the folder")
 
     async def main() -> None:
-        with kept_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
+        with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
             otlp = {"endpoint": f"http://127.0.0.1:{port}"}
             mqtt = {"broker": f"mqtt://127.0.0.1:{port}"}
             given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from heliograph.apps.gateway.devices.states import words
+from heliograph.apps.gateway.devices.states import to_text_value
 from heliograph.modboss import Device, Schema, holding_register
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.sunspec import SunSpec
@@ -230,7 +230,7 @@ def test_values_are_formatted_for_log_events(
     name: str, registers: list[int], text: str | None, active: set[str] | None
 ) -> None:
     mapping = Room.mappings[name]
-    found = words(mapping, mapping.decode(registers))
+    found = to_text_value(mapping, mapping.decode(registers))
     if text is None:
         assert found is None
     else:
@@ -240,8 +240,8 @@ def test_values_are_formatted_for_log_events(
 
 def test_a_list_of_numbers_is_no_set_of_bits() -> None:
     mapping = Room.mappings["relays"]
-    assert words(mapping, [1, 2]) is None
-    assert words(mapping, [True] * 65) is None
+    assert to_text_value(mapping, [1, 2]) is None
+    assert to_text_value(mapping, [True] * 65) is None
 
 
 def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:

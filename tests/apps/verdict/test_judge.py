@@ -11,14 +11,14 @@ import pytest
 from heliograph.apps.collect import Batch, SpanEvent, decode
 from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.findings import VerdictFinding
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.catalog import load_text
 from tests.apps.collect.samples import logs_request, metrics_request, traces_request
 from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
 
 
-def judge(*batches: Batch, **options: Any) -> Judge:
-    made = Judge(of_documents([load_text(SHOP, "shop.yaml")]), **options)
+def judge(*batches: Batch, **options: Any) -> Validator:
+    made = Validator(of_documents([load_text(SHOP, "shop.yaml")]), **options)
     for batch in batches:
         made.add(batch)
     return made
@@ -213,7 +213,7 @@ def test_only_names_that_a_pattern_matches_are_judged() -> None:
 
 def test_the_text_of_an_exception_is_sensitive_if_only_its_class_may_leave() -> None:
     text = SHOP.replace("brief: A shop\n", "brief: A shop\nexceptions: class\n")
-    judge = Judge(of_documents([load_text(text, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(text, "shop.yaml")]))
     raised = {"exception.type": "ValueError", "exception.message": "Ada has no money"}
 
     judge.add(span("shop.checkout", ORDER, events=(SpanEvent(1, "exception", raised),)))
@@ -283,7 +283,7 @@ PAY = {"till.desk": "north", "till.payment": "card"}
 
 
 def paid(batch: Batch) -> list[tuple[str, str, str]]:
-    judge = Judge(of_documents([load_text(PAID, "till.yaml")]))
+    judge = Validator(of_documents([load_text(PAID, "till.yaml")]))
     judge.add(batch)
     return [(each.rule, each.name, each.detail) for each in judge.findings.all()]
 
@@ -328,7 +328,7 @@ def test_a_span_whose_name_is_made_of_fields_is_known_by_it(
 
 def test_the_severity_of_a_log_event_is_judged() -> None:
     late = SHOP.replace("An order came in,", "An order came in, severity: warn,")
-    judge = Judge(of_documents([load_text(late, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(late, "shop.yaml")]))
 
     judge.add(log("shop.order.placed", PLACED))
 
@@ -339,7 +339,7 @@ def test_the_severity_of_a_log_event_is_judged() -> None:
 
 def test_a_renamed_attribute_is_reported_with_its_new_name() -> None:
     fields = "fields:\n  place: {type: string, brief: Place, deprecated: {renamed_to: order}}\n"
-    judge = Judge(of_documents([load_text(SHOP.replace("fields:\n", fields), "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP.replace("fields:\n", fields), "shop.yaml")]))
 
     judge.add(span("shop.checkout", ORDER | {"shop.place": "A-1"}))
 
@@ -362,7 +362,7 @@ events:
 
 
 def test_an_event_may_carry_an_old_attribute_beside_the_new_one() -> None:
-    judge = Judge(of_documents([load_text(MOVING, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
 
     judge.add(log("shop.both", {"shop.region": "north", "shop.area": "north"}))
 
@@ -371,7 +371,7 @@ def test_an_event_may_carry_an_old_attribute_beside_the_new_one() -> None:
 
 def test_a_wrong_value_hides_no_deprecation() -> None:
     """Otherwise, a line of the file of known findings would seem to be done with."""
-    judge = Judge(of_documents([load_text(MOVING, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
 
     judge.add(log("shop.old", {"shop.region": "west"}))
 
@@ -382,7 +382,7 @@ def test_a_wrong_value_hides_no_deprecation() -> None:
 def test_events_of_other_catalogs_may_have_what_programs_bind() -> None:
     bound = MOVING.replace("brief: Where, values: [north]}", "brief: Where, context: local}")
     other = "catalog: depot\nversion: 1.0.0\nbrief: Depot\nevents: {depot.opened: {brief: Opened}}"
-    judge = Judge(of_documents([load_text(bound, "shop.yaml"), load_text(other, "depot.yaml")]))
+    judge = Validator(of_documents([load_text(bound, "shop.yaml"), load_text(other, "depot.yaml")]))
 
     judge.add(log("depot.opened", {"shop.area": "x"}))
 
@@ -397,7 +397,7 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
     old = "  shop.orders:\n    deprecated: {renamed_to: shop.sales}\n"
     new = "  shop.sales: {brief: Orders, instrument: counter, event: shop.order.placed}\n"
     text = SHOP.replace("  shop.orders:\n", new + old)
-    judge = Judge(of_documents([load_text(text, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(text, "shop.yaml")]))
     by = source()
     origin = replace(by, scope=replace(by.scope, version=version))
 

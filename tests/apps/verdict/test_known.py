@@ -9,14 +9,14 @@ import pytest
 
 from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.findings import read_known, write_known
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.apps.verdict.report import conclude
 from heliograph.catalog import load_text
 from tests.apps.verdict.telemetry import ORDER, SHOP, span
 
 
 def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
-    judge = Judge(of_documents([load_text(SHOP, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
     judge.add(span("a name\nof two lines"))
     judge.add(span("shop.checkout", ORDER | {"shop.coupon": "X"}))
     file = tmp_path / "known.txt"

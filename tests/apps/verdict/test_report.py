@@ -11,14 +11,14 @@ import pytest
 
 from heliograph.apps.collect import Batch
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.apps.verdict.report import Outcome, conclude, junit, lines, objects
 from heliograph.catalog import load_text
 from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
 
 
 def outcome(*batches: Batch, **options: Any) -> Outcome:
-    judge = Judge(of_documents([load_text(SHOP, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
     for batch in batches:
         judge.add(batch)
     return conclude(judge, **options)
@@ -88,7 +88,7 @@ def test_reports_of_exceptions_are_asked_for_only_on_demand() -> None:
 
 def test_a_report_stays_below_1_mb() -> None:
     """It does not grow any more after 500 findings."""
-    judge = Judge(of_documents([load_text(SHOP, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
     letters = str.maketrans("0123456789", "klmnopqrst")
     for number in range(1000):
         name = str(number).translate(letters) * 100

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.apps.collect import Batch
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Judge
+from heliograph.apps.verdict.judge import Validator
 from heliograph.apps.verdict.weaver_registry import is_registry, read_registry
 from heliograph.catalog import CatalogError, load_text
 from heliograph.catalog.outputs import weaver
@@ -87,15 +87,15 @@ groups:
 """
 
 
-def judged(path: Path, *batches: Batch) -> Judge:
+def judged(path: Path, *batches: Batch) -> Validator:
     assert is_registry(str(path))
-    judge = Judge(read_registry(str(path)))
+    judge = Validator(read_registry(str(path)))
     for batch in batches:
         judge.add(batch)
     return judge
 
 
-def rules(judge: Judge) -> list[tuple[str, str]]:
+def rules(judge: Validator) -> list[tuple[str, str]]:
     return [(each.rule, each.detail) for each in judge.findings.all()]
 
 
@@ -180,7 +180,7 @@ def test_undeclared_spans_are_reported_beside_a_registry(tmp_path: Path) -> None
     file.write_text(DEFINITION, encoding="utf-8")
     both = of_documents([load_text(SHOP, "shop.yaml")])
     both.add(read_registry(str(file)))
-    judge = Judge(both)
+    judge = Validator(both)
     loaf = {"bakery.loaf": "rye"}
 
     judge.add(span("rye in 3", loaf, kind="internal"))  # one of the registry's

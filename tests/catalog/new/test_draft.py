@@ -32,7 +32,7 @@ def test_fields_that_a_shared_catalog_has_are_taken_from_there(tmp_path):
     (tmp_path / "common.yaml").write_text(COMMON)
     telemetry = Telemetry()
     noted = Draft(shared={"common.yaml": load_document(tmp_path / "common.yaml")})
-    with telemetry.observe(noted.see, on_failure="raise"):
+    with telemetry.observe(noted.record, on_failure="raise"):
         telemetry.execute("shop.sent", {"lines": 3}, {"order_id": "A-17", "way": "post"})
 
     document = load_text(noted.catalogs()["shop"], beside=tmp_path / "shop.yaml")
@@ -47,7 +47,7 @@ def test_fields_are_taken_from_one_of_two_catalogs_with_the_same_names():
     other = COMMON.replace("catalog: common", "catalog: other").replace("order_id", "way")
     telemetry = Telemetry()
     noted = Draft(shared={"common": load_text(COMMON), "other": load_text(other)})
-    with telemetry.observe(noted.see, on_failure="raise"):
+    with telemetry.observe(noted.record, on_failure="raise"):
         telemetry.execute("shop.sent", {}, {"order_id": "A-17", "way": "post"})
 
     text = noted.catalogs()["shop"]
@@ -58,7 +58,7 @@ def test_fields_are_taken_from_one_of_two_catalogs_with_the_same_names():
 def test_ten_events_are_named_that_no_catalog_can_declare():
     noted = Draft()
     for number in range(12):
-        noted.see(f"Shop sent {number}", {}, {})
+        noted.record(f"Shop sent {number}", {}, {})
 
     assert len(noted.invalid_names) == 10
 
@@ -70,7 +70,7 @@ class Method(enum.StrEnum):
 def drafted(emit, name="shop", known=()):
     """The one catalog of what `emit` emits, which its events fit and nothing is wrong with."""
     telemetry, noted = Telemetry(), Draft(known)
-    with telemetry.observe(noted.see, on_failure="raise"):
+    with telemetry.observe(noted.record, on_failure="raise"):
         emit(telemetry)
     (found,) = noted.catalogs().items()
     assert found[0] == name
@@ -226,8 +226,8 @@ def test_a_name_that_is_taken_is_changed():
 
 def test_undeclarable_items_are_reported():
     noted = Draft()
-    noted.see("shop.a", {"size": "large"}, {"orderId": 1})
-    noted.see("Shop.a", {}, {})
+    noted.record("shop.a", {"size": "large"}, {"orderId": 1})
+    noted.record("Shop.a", {}, {})
 
     (text,) = noted.catalogs().values()
 
@@ -243,7 +243,7 @@ def test_declared_events_are_left_out():
 
     assert list(drafted(emit, known=["shop.a"]).events) == ["shop.b"]
     noted = Draft()
-    noted.see("shop.a", {}, {})
+    noted.record("shop.a", {}, {})
     assert noted.catalogs(declared=["shop.a"]) == {}
 
 
@@ -282,7 +282,7 @@ def test_awkward_names_and_values_still_give_a_sound_catalog(seed):
     def some(values):
         return {pick.choice(keys): pick.choice(values) for _ in range(3)}
 
-    with telemetry.observe(noted.see, on_failure="raise"):
+    with telemetry.observe(noted.record, on_failure="raise"):
         for _ in range(12):
             parts = pick.choices(["a", "a_b", "b", "b_", "start", "stop"], k=pick.randrange(3))
             name = ".".join([pick.choice(["shop", "http"]), *parts])
@@ -317,7 +317,7 @@ def test_a_field_whose_value_held_a_secret_is_sensitive(value):
 
 def test_types_that_may_hold_anything_can_be_sensitive():
     telemetry, noted = Telemetry(), Draft(sensitive={"map"})
-    with telemetry.observe(noted.see):
+    with telemetry.observe(noted.record):
         telemetry.execute("shop.a", {}, {"request": {"cookie": "x"}, "till": 3})
 
     fields = load_text(noted.catalogs()["shop"]).fields

@@ -5,16 +5,16 @@ import asyncio
 
 import pytest
 
-from heliograph.modboss.engine.attempts import at_once
+from heliograph.modboss.engine.attempts import run_without_loop
 
 
 def test_a_coroutine_that_never_suspends_runs_without_a_loop():
     async def read():
         return 7
 
-    assert at_once(read()) == 7
+    assert run_without_loop(read()) == 7
 
 
 def test_suspending_coroutine_is_rejected():
     with pytest.raises(RuntimeError, match="waits for an event loop, and none runs here"):
-        at_once(asyncio.sleep(0))
+        run_without_loop(asyncio.sleep(0))

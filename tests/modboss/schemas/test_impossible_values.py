@@ -23,7 +23,7 @@ from heliograph.modboss import (
     input_register,
     read,
 )
-from heliograph.modboss.schemas.impossible_values import Judge
+from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
@@ -77,7 +77,7 @@ def test_a_counter_only_grows_until_it_stays_elsewhere(
     counter: float | bool, readings: list[Any], accepted: list[Any]
 ) -> None:
     now = 0.0
-    judge = Judge("S", {"energy": Ignore(counter=counter)}, clock=lambda: now)
+    judge = ImpossibleValueFilter("S", {"energy": Ignore(counter=counter)}, clock=lambda: now)
     found = []
     for each in readings:
         if isinstance(each, timedelta):

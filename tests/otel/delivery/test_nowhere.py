@@ -10,7 +10,7 @@ import pytest
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.store.inspection import look
+from heliograph.store.inspection import inspect_buffer
 
 
 def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
@@ -42,4 +42,4 @@ def test_a_folder_for_data_gets_no_readings(tmp_path: Path) -> None:
         for _ in range(100):
             telemetry.execute("plant.read", {"level": 1.5}, {})
         assert bridge.flush().status == "ok"
-    assert not [each for each in look(tmp_path) if each.waiting["metrics"].items]
+    assert not [each for each in inspect_buffer(tmp_path) if each.waiting["metrics"].items]

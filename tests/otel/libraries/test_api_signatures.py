@@ -15,12 +15,12 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 from heliograph.metrics import Aggregate
 from heliograph.otel.libraries.providers import _Ids, _LoggerProvider, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
-from heliograph.otel.recording.current_span import GivenSpan
+from heliograph.otel.recording.current_span import ProviderSpan
 from heliograph.otel.recording.sdk_names import Logger, LoggerProvider, LogRecord, SeverityNumber
-from heliograph.otel.settings.configuration import Options, settle
+from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.spans import EMPTY
 
-SETTINGS: Final = settle(Options(), {})
+SETTINGS: Final = resolve_settings(Options(), {})
 REMOTE: Final = trace.SpanContext(1, 2, True)
 GIVEN: Final[dict[str, Any]] = {
     "amount": 1,
@@ -72,7 +72,7 @@ def span() -> Any:
 
 
 def given_span() -> Any:
-    return GivenSpan(span(), {}, 3, EMPTY)
+    return ProviderSpan(span(), {}, 3, EMPTY)
 
 
 def meters(*, also_sdk: bool = False) -> Meters:

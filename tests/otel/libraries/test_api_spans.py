@@ -32,7 +32,7 @@ from opentelemetry.trace import (
 
 from heliograph.otel.libraries.providers import _Ids, _LoggerProvider, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
-from heliograph.otel.settings.configuration import Options, settle
+from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.testing import frozen_clock
 
 REMOTE = SpanContext(1, 2, True, TraceFlags(1))
@@ -113,7 +113,7 @@ def seen(spans: list[Any]) -> list[object]:
 
 
 def ours(sampler: Sampler) -> tuple[_Tracers, list[Any]]:
-    settings = settle(Options(), {})
+    settings = resolve_settings(Options(), {})
     provider, taken = _Tracers(settings.resource, settings), []
     provider.spans.put = taken.append
     provider.set_sampling(sampler, _Ids())
@@ -228,7 +228,7 @@ def test_an_object_that_cannot_be_read_costs_itself_alone(caplog: pytest.LogCapt
 
 @pytest.mark.parametrize("signal", ["traces", "metrics", "logs"])
 def test_a_provider_flushes_when_it_is_told_to(signal: str) -> None:
-    settings = settle(Options(), {})
+    settings = resolve_settings(Options(), {})
     provider: Any = {"traces": _Tracers, "logs": _LoggerProvider}.get(
         signal, lambda made, _: Meters(made)
     )(settings.resource, settings)

@@ -259,7 +259,7 @@ for number in range(10_000):
 HANGING = """
 import os, signal, sys, threading, time
 from heliograph import otel
-from heliograph.otel.process.living_bridges import changing
+from heliograph.otel.process.bridge_registry import lifecycle_lock
 from opentelemetry import metrics, trace
 
 HELD, HOW = sys.argv[2:]
@@ -268,7 +268,7 @@ reached, never = threading.Event(), threading.Event()
 
 def hang(_options=None):
     if HELD == "changing":
-        changing.acquire()
+        lifecycle_lock.acquire()
     reached.set()
     never.wait()
 

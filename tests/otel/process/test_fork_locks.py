@@ -18,7 +18,7 @@ from heliograph._util.forks import locks
 from heliograph.metrics import Aggregate, counter, histogram
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.metrics import MeterBridge
-from heliograph.otel.settings.propagation import no_longer_propagate_by, propagate_by
+from heliograph.otel.settings.propagation import install_propagator, release_propagator
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork"),
@@ -63,8 +63,8 @@ def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch)
         bridge.detach()
 
     def propagate():
-        propagate_by(telemetry)
-        no_longer_propagate_by(telemetry)
+        install_propagator(telemetry)
+        release_propagator(telemetry)
 
     works, stop = (share, observe, propagate), threading.Event()
 

@@ -17,7 +17,7 @@ from opentelemetry.trace import Link, StatusCode
 
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
-from heliograph.otel.settings.configuration import Options, Signal, settle
+from heliograph.otel.settings.configuration import Options, Signal, resolve_settings
 from tests.otel.endpoints import REQUESTS, metrics_of, records_of, spans_of
 
 GREAT = 2**64 - 1
@@ -83,7 +83,7 @@ def test_spans() -> None:
     ("body", "arrived"), [(GREAT, str(GREAT)), (BROKEN, r"caf\udce9"), (ODD, ARRIVED), (7, 7)]
 )
 def test_log_records(body: Any, arrived: Any) -> None:
-    settings = settle(Options(resource_attributes=ODD), {})
+    settings = resolve_settings(Options(resource_attributes=ODD), {})
     record = LogRecord(body=body, attributes=ODD, event_name="sold", timestamp=5)
     request = encoded("logs", [ReadableLogRecord(record, settings.resource)])
 

@@ -7,7 +7,7 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.otel import configure
-from heliograph.otel.recording.omitted_values import Unfit, problem_of
+from heliograph.otel.recording.omitted_values import OmittedValues, problem_of
 
 CATALOG = """
 catalog: scale
@@ -70,7 +70,7 @@ def test_values_that_fit_or_are_absent_are_not_named(catalog, caplog):
 
 
 def test_the_log_stays_short(caplog):
-    unfit = Unfit()
+    unfit = OmittedValues()
     for number in range(12):
         unfit.note(f"a.b metadata.{number}", "expected int, got str")
     unfit.report()

@@ -11,7 +11,7 @@ import pytest
 from opentelemetry import propagate
 
 from heliograph import otel
-from heliograph.otel.settings.configuration import Options, Settings, settle
+from heliograph.otel.settings.configuration import Options, Settings, resolve_settings
 from heliograph.otel.settings.variable_parsing import ConfigurationError
 
 FILE = """
@@ -60,7 +60,7 @@ instrumentation: {general: {stability_opt_in_list: "${OTEL_SEMCONV_STABILITY_OPT
 def settled(folder: Path, text: str, options: Options | None = None, **variables: str) -> Settings:
     file = folder / "otel.yaml"
     file.write_text(text, "utf-8")
-    return settle(options or Options(), {"OTEL_CONFIG_FILE": str(file), **variables})
+    return resolve_settings(options or Options(), {"OTEL_CONFIG_FILE": str(file), **variables})
 
 
 def test_supported_settings_are_read_from_the_file(

@@ -15,7 +15,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from heliograph import Telemetry
 from heliograph.otel import Bridge, ConfigurationError, configure, instrument
-from heliograph.otel.process import living_bridges
+from heliograph.otel.process import bridge_registry
 from tests.otel.bakery import bakery
 from tests.otel.endpoints import http_receiver
 
@@ -23,7 +23,7 @@ from tests.otel.endpoints import http_receiver
 @pytest.fixture
 def telemetry():
     yield (dispatcher := Telemetry())
-    for each in living_bridges.living():
+    for each in bridge_registry.running_bridges():
         if isinstance(each, Bridge):
             each.shutdown(0)
     assert dispatcher.list_handlers() == []

@@ -23,13 +23,13 @@ from opentelemetry.test import test_base
 
 from heliograph.metrics import Aggregate
 from heliograph.otel.delivery.protobuf import REQUESTS, encode_spans
-from heliograph.otel.libraries.providers import OtherMetrics, _Ids, _Tracers
+from heliograph.otel.libraries.providers import LibraryMetrics, _Ids, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import sampled_span, scoped_metrics_data, to_metrics_data
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
-from heliograph.otel.settings.configuration import Options, settle
+from heliograph.otel.settings.configuration import Options, resolve_settings
 
-SETTINGS: Final = settle(Options(), {})
+SETTINGS: Final = resolve_settings(Options(), {})
 
 
 ENDED: Final[list[tuple[Any, ReadableSpan]]] = []
@@ -82,7 +82,7 @@ class SharedMeters(Meters):
     def __init__(self, metric_readers: Any = (), resource: Any = None, **_: Any) -> None:
         self.resource = resource or Resource.create({})
         super().__init__(self.resource)
-        self.others = OtherMetrics(SETTINGS)
+        self.others = LibraryMetrics(SETTINGS)
         self.others.aggregate = self.numbers = Aggregate([], exemplar=sampled_span())
         self.others.connect(self)
         for reader in metric_readers:

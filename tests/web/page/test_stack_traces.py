@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from heliograph.web.panels.display_data import failed_code
-from heliograph.web.panels.stack_traces import failed_line_first, folded
+from heliograph.web.panels.stack_traces import collapse_library_frames, failed_line_first
 from tests.web.page.samples import NOW, log, span
 
 TRACE = """\
@@ -32,7 +32,7 @@ LookupError: A-17"""
 
 
 def test_neighbouring_frames_of_libraries_are_one_line() -> None:
-    assert folded(TRACE).splitlines() == [
+    assert collapse_library_frames(TRACE).splitlines() == [
         "Traceback (most recent call last):",
         "  (2 frames of uvicorn, starlette)",
         '  File "/srv/shop/main.py", line 12, in order',
@@ -52,7 +52,7 @@ def test_neighbouring_frames_of_libraries_are_one_line() -> None:
 def test_without_frames_of_the_application_the_last_one_stays() -> None:
     trace = TRACE.partition("\n\n")[0].replace("/srv", "/venv/site-packages")
 
-    assert folded(trace).splitlines() == [
+    assert collapse_library_frames(trace).splitlines() == [
         "Traceback (most recent call last):",
         "  (3 frames of uvicorn, starlette, shop)",
         '  File "/usr/lib/python3.11/json/decoder.py", line 3, in decode',
@@ -62,25 +62,25 @@ def test_without_frames_of_the_application_the_last_one_stays() -> None:
 
 @pytest.mark.parametrize("text", ["", "Error: no money\n    at pay (shop.js:3:7)", "{}"])
 def test_stack_traces_of_other_languages_are_unchanged(text: str) -> None:
-    assert folded(text) == text
+    assert collapse_library_frames(text) == text
 
 
 def test_long_stack_trace_loses_whole_leading_lines() -> None:
     lines = [f"{number:0100}" for number in range(50)]
 
-    first, *rest = folded("\n".join(lines)).splitlines()
+    first, *rest = collapse_library_frames("\n".join(lines)).splitlines()
 
     assert first == "…"
     assert rest == lines[-len(rest) :]
     assert len(rest) == 29
-    assert folded("x" * 4000) == "x" * 3000
+    assert collapse_library_frames("x" * 4000) == "x" * 3000
 
 
 def test_the_failed_line_comes_first_and_causes_follow() -> None:
     outer = '  File "/srv/shop/main.py", line 3, in buy\n    order()\n    ^^^^^^^\n'
     inner = '  File "/srv/shop/main.py", line 14'
 
-    assert failed_line_first(folded(TRACE.replace(inner, outer + inner))) == [
+    assert failed_line_first(collapse_library_frames(TRACE.replace(inner, outer + inner))) == [
         ("place", 'File "/srv/shop/main.py", line 14, in order'),
         ("code", "raise LookupError"),
         ("place", 'File "/srv/shop/main.py", line 3, in buy'),
@@ -103,7 +103,9 @@ def test_of_an_exception_group_the_failed_task_comes_first() -> None:
     try:
         raise ExceptionGroup("tasks", [task()])
     except ExceptionGroup as group:
-        lines = failed_line_first(folded("".join(traceback.format_exception(group))))
+        lines = failed_line_first(
+            collapse_library_frames("".join(traceback.format_exception(group)))
+        )
 
     assert [text for kind, text in lines if kind != "place"] == [
         'raise LookupError("A-17")',

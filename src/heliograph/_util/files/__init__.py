@@ -7,5 +7,5 @@
 *   `problems`: validation errors with their locations and suggested fixes.
 *   `shapes`, `scalar_shapes`: declarative schemas that validate a file and generate its JSON Schema
     and reference page.
-*   `folders`, `filesystems`: finding source files, and detecting the file system type.
+*   `directories`, `filesystems`: finding source files, and detecting the file system type.
 """

@@ -33,7 +33,7 @@ def filesystem(path: Path) -> str:
     return kind
 
 
-def keeps_room(path: Path) -> bool:
+def overwrites_in_place(path: Path) -> bool:
     """Return whether a memory-mapped file can still be modified when the disk is full.
 
     Copy-on-write file systems allocate new blocks for every change. If that fails, the kernel

@@ -247,7 +247,7 @@ class Number(Shape):
 
 
 @dataclass(frozen=True, slots=True)
-class Whole(Shape):
+class Integer(Shape):
     """An integer with inclusive bounds."""
 
     least: int

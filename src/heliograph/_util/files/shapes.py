@@ -22,7 +22,7 @@ from heliograph._util.files.scalar_shapes import (
     Shape,
     wrong,
 )
-from heliograph._util.files.yaml_tree import Items, Scalar, Table, read, unplaced
+from heliograph._util.files.yaml_tree import Items, Scalar, Table, from_plain, read
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -333,7 +333,7 @@ def check_values(
 ) -> Entry:
     """Validate a parsed TOML table located at `where`, and return its valid part."""
     with suppress(StopReadingError):
-        cell = record.check(unplaced(values), where, problems)
+        cell = record.check(from_plain(values), where, problems)
         if cell is not BROKEN:
             entry: Entry = cell.value
             return entry

@@ -86,13 +86,13 @@ def plain(node: Node) -> Any:
     return {key: plain(member.node) for key, member in node.members.items()}
 
 
-def unplaced(value: Any) -> Node:
+def from_plain(value: Any) -> Node:
     """Convert data from another parser to a tree in which all positions are 0."""
     if isinstance(value, dict):
-        members = {key: Member(key, 0, 0, unplaced(each)) for key, each in value.items()}
+        members = {key: Member(key, 0, 0, from_plain(each)) for key, each in value.items()}
         return Table(0, 0, members)
     if isinstance(value, list):
-        return Items(0, 0, [unplaced(each) for each in value])
+        return Items(0, 0, [from_plain(each) for each in value])
     return Scalar(value, str(value), 0, 0)
 
 
@@ -138,7 +138,7 @@ def _build_tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Tabl
         for event in yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
             builder.feed(event)
     except yaml.YAMLError as failure:
-        line, column, message, fix = explained(failure, text)
+        line, column, message, fix = explain_syntax_error(failure, text)
         problems.stop(f"not YAML: {message}", Where(file, line + 1, column + 1, ""), fix)
     root = builder.root
     if root is None or (isinstance(root, Scalar) and root.value is None):
@@ -390,7 +390,7 @@ _QUOTE_FIX: Final = "quote the whole string"
 _KEY_VALUE_FIX: Final = "write 'key: value', with a space after the colon"
 
 
-def explained(failure: Any, text: str) -> tuple[int, int, str, str]:
+def explain_syntax_error(failure: Any, text: str) -> tuple[int, int, str, str]:
     """Turn a PyYAML error into a zero-based line and column, a message, and a suggested fix.
 
     The parser reports where it got stuck, but the actual mistake is often earlier, such as on the

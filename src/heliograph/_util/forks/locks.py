@@ -43,7 +43,7 @@ _acquired: Final[list[Any]] = []
 _timed_out: Final[list[Any]] = []
 
 
-def hold(
+def hold_during_fork(
     level: LockLevel,
     locks: Callable[[], Iterable[Any]],
     restart: Callable[[], object] | None = None,
@@ -60,7 +60,7 @@ def hold(
         _child_callbacks.append(restart)
 
 
-def renew() -> None:
+def reinit_after_fork() -> None:
     """Reinitialize all locks in a child that was forked without running Python's fork hooks."""
     for level in ORDER:
         for lock in _locks[level]() if level in _locks else ():

@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 _holders: Final[WeakKeyDictionary[Any, Callable[[Any], Iterable[int]]]] = WeakKeyDictionary()
 
 
-def of_transport(transport: Any) -> list[int]:  # pragma: no cover - only runs in the child
+def transport_descriptors(transport: Any) -> list[int]:  # pragma: no cover - only runs in the child
     """Return the file descriptor of an asyncio transport, if it has one."""
     socket = transport.get_extra_info("socket")
     return [] if socket is None else [socket.fileno()]
 
 
-def keep_from_children(
-    holder: Any, get_descriptors: Callable[[Any], Iterable[int]] = of_transport
+def close_in_children(
+    holder: Any, get_descriptors: Callable[[Any], Iterable[int]] = transport_descriptors
 ) -> None:
     """Close the file descriptors of `holder` in every child that is forked while it is alive."""
     _holders[holder] = get_descriptors

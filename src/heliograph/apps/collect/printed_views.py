@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from heliograph.apps.collect.model import ExponentialPoint, SpanEvent, SpanLink, SummaryPoint
 from heliograph.apps.collect.redacted_batches import redact_batch
 from heliograph.apps.collect.terminal_text import log_line, metric_row, trace_lines
-from heliograph.apps.collect.traces import Moments, Traces
+from heliograph.apps.collect.traces import FlushDelays, Traces
 from heliograph.catalog.redaction import Secrets
 
 if TYPE_CHECKING:
@@ -47,8 +47,8 @@ View: TypeAlias = "Lines | Rows"
 class Viewer:
     """Renders log records immediately, and buffers traces and metrics until they seem complete."""
 
-    def __init__(self, moments: Moments | None = None, capacity: int = 20_000) -> None:
-        self._moments = moments or Moments()
+    def __init__(self, moments: FlushDelays | None = None, capacity: int = 20_000) -> None:
+        self._moments = moments or FlushDelays()
         self._traces = Traces(self._moments, capacity)
         self._capacity = capacity
         self._series: dict[tuple[str, ...], tuple[Metric, Point]] = {}

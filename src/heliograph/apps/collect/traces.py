@@ -23,7 +23,7 @@ _MAX_INDENT_CHARS: Final = 3 * 32
 
 
 @dataclass(frozen=True, slots=True)
-class Moments:
+class FlushDelays:
     """How long to wait for more data before showing what has arrived."""
 
     quiet: float = 0.25
@@ -60,8 +60,8 @@ class Traces:
     It retains up to `capacity` spans, even after showing them, so late spans can join their trace.
     """
 
-    def __init__(self, moments: Moments | None = None, capacity: int = 20_000) -> None:
-        self._moments = moments or Moments()
+    def __init__(self, moments: FlushDelays | None = None, capacity: int = 20_000) -> None:
+        self._moments = moments or FlushDelays()
         self._capacity = capacity
         self._count = 0
         self._known: OrderedDict[str, _TraceState] = OrderedDict()

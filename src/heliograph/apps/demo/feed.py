@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from heliograph.apps.collect.model import NumberPoint
-from heliograph.apps.collect.traces import Moments, Traces
+from heliograph.apps.collect.traces import FlushDelays, Traces
 from heliograph.apps.demo.checks import checks
 from heliograph.apps.page import panel_data
 from heliograph.web.panels.display_data import finite, series_key
@@ -147,9 +147,9 @@ class PageViewer:
 
     feed: Feed
 
-    def __init__(self, moments: Moments | None = None) -> None:
+    def __init__(self, moments: FlushDelays | None = None) -> None:
         self.feed = Feed(CAPACITIES)
-        self._traces = Traces(moments or Moments(quiet=0.5), _MAX_PENDING_SPANS)
+        self._traces = Traces(moments or FlushDelays(quiet=0.5), _MAX_PENDING_SPANS)
         self._histories: OrderedDict[str, deque[Plain]] = OrderedDict()
         self._links: OrderedDict[tuple[str, str], bool] = OrderedDict()
         self._limits: dict[tuple[str, str], float] = {}

@@ -56,7 +56,7 @@ _MAX_TYPO_LOOKUPS: Final = 1000
 _NUMBER: Final = re.compile(r"[0-9a-f]{8}[0-9a-f-]*|[0-9]+")
 
 
-class Judge:
+class Validator:
     """A thread-safe validator that collects findings from batches.
 
     `unidentified` counts spans that could not be matched to a span whose name is only described.

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final
 import anyio
 from anyio.abc import SocketAttribute
 
-from heliograph._util.forks.sockets import keep_from_children
-from heliograph._util.hosts import why_no_tls
+from heliograph._util.forks.sockets import close_in_children
+from heliograph._util.hosts import explain_tls_error
 from heliograph._util.name_lookup import addresses
 from heliograph.beam.distribution.distribution_protocol import (
     EPMD_PORT,
@@ -248,7 +248,7 @@ async def open_link(
         raise UnreachableError(
             f"cannot connect to {node} at port {port}: {_describe_error(error)}"
         ) from None
-    keep_from_children(
+    close_in_children(
         stream,
         lambda it: [it.extra(SocketAttribute.raw_socket).fileno()],  # noqa: S610 - no query
     )
@@ -299,7 +299,7 @@ async def _open_stream(host: str, port: int, tls: ssl.SSLContext | None = None) 
 
 
 def _tls_error(node: str, error: ssl.SSLError) -> RefusedError:
-    return RefusedError(f"TLS connection to {node} failed: {why_no_tls(error)}")
+    return RefusedError(f"TLS connection to {node} failed: {explain_tls_error(error)}")
 
 
 def _default_epmd_port() -> int:

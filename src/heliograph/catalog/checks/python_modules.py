@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from heliograph._util.files.folders import files_below
+from heliograph._util.files.directories import files_below
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

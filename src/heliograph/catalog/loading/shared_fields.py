@@ -13,7 +13,7 @@ from heliograph.catalog.installed_catalogs import (
     installed,
     is_path,
     not_installed_error,
-    reach,
+    resolve_zip_path,
 )
 from heliograph.catalog.loading.entry_rules import AMBIGUOUS_FIELD_HINT
 
@@ -68,7 +68,7 @@ def _names(given: Cell) -> tuple[Cell, ...]:
 def _find(given: str, beside: str) -> Path | ZipPath:
     if is_path(given):
         # Normalize `..` so that an error in a file that several catalogs import is deduplicated.
-        file = reach(Path(os.path.normpath(Path(beside).parent / given)))
+        file = resolve_zip_path(Path(os.path.normpath(Path(beside).parent / given)))
         if not file.is_file():
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])

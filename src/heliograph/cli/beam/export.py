@@ -99,7 +99,7 @@ def _check_export(
     from heliograph.beam import BeamError
     from heliograph.catalog import CatalogError, PatternError
     from heliograph.otel import ConfigurationError
-    from heliograph.otel.settings.configuration import Options, settle
+    from heliograph.otel.settings.configuration import Options, resolve_settings
 
     faults = []
     for node in config.nodes.values():
@@ -110,7 +110,7 @@ def _check_export(
     if faults:
         output.fail(ctx, ExitCode.INVALID, *faults)
     try:
-        settle(Options(endpoint=config.endpoint), strict=strict)
+        resolve_settings(Options(endpoint=config.endpoint), strict=strict)
     except ConfigurationError as error:
         output.fail(ctx, ExitCode.INVALID, *[str(each) for each in error.faults])
 

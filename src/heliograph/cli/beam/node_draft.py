@@ -89,7 +89,7 @@ async def _draft(
                 metadata = {SPAN_CONTEXT: None, **metadata}
             # `system_time` is always present, so it says nothing about the event.
             own = {key: each for key, each in measurements.items() if key != "system_time"}
-            drafter.see(renamed.get(event, event), own, metadata)
+            drafter.record(renamed.get(event, event), own, metadata)
 
         output.note(f"Discovering the events of {config.name}")
         new = {*await node.seen(_DISCOVERY_WINDOW_S)} - known

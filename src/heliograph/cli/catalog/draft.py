@@ -65,7 +65,7 @@ def draft(
 def _observe(folder: Path, output: Output) -> None:
     """Record events, and write the drafts as the last step of process shutdown."""
     from heliograph import observe
-    from heliograph._util.at_exit import at_last
+    from heliograph._util.at_exit import final_callbacks
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.find import load_installed
@@ -85,7 +85,7 @@ def _observe(folder: Path, output: Output) -> None:
         Catalog([*own, *installed]).events,
         shared={name: each for name, each in shared.items() if not each.events},
     )
-    observation, process, here = observe(recorder.see), os.getpid(), Path.cwd()
+    observation, process, here = observe(recorder.record), os.getpid(), Path.cwd()
 
     def write() -> None:
         if os.getpid() != process:  # running in a forked child
@@ -107,7 +107,7 @@ def _observe(folder: Path, output: Output) -> None:
                 "with a letter and contain only a-z, 0-9 and _."
             )
 
-    at_last.append(write)
+    final_callbacks.append(write)
 
 
 def write_drafts(drafts: Mapping[str, str], folder: Path, output: Output, nothing: str) -> None:

@@ -89,12 +89,12 @@ async def _identify(
 ) -> tuple[Any, list[Identification]]:
     """Identify a device, trying the other framing on a timeout. Also return the transport used."""
     from heliograph.modboss import DeviceError, ReplyTimeoutError
-    from heliograph.modboss.transports import otherwise
+    from heliograph.modboss.transports import with_other_framing
 
     try:
         return transport, await _probe(transport, unit, options)
     except ReplyTimeoutError:
-        if (other := otherwise(transport)) is None:
+        if (other := with_other_framing(transport)) is None:
             raise
         with suppress(DeviceError):
             return other, await _probe(other, unit, options)

@@ -63,7 +63,7 @@ def read(
     partial = partial or bool(target.schema.schema_settings.about)
     from heliograph.modboss import DecodeError, DeviceError
     from heliograph.modboss.plausibility import summaries
-    from heliograph.modboss.transports import otherwise, redact_password
+    from heliograph.modboss.transports import redact_password, with_other_framing
 
     url = redact_password(url)  # from here on, it is only used in hints
     search = schema == "sunspec" and unit is None
@@ -75,7 +75,7 @@ def read(
         others = "; --partial shows the others" if len(names) != 1 else ""
         output.fail(ctx, ExitCode.FINDINGS, f"{error}{others}")
     except DeviceError as error:
-        other = otherwise(target.transport)
+        other = with_other_framing(target.transport)
         if isinstance(error, TimeoutError) and other is not None:
             scheme = str(other).partition(":")[0]
             text = f"{error}. The server may use {scheme}: {other}"

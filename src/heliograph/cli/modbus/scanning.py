@@ -81,9 +81,9 @@ def scan(
         output.table(("unit", "answer"), [_format_result(each).split("\t") for each in found])
     output.note(f"{plural(len(found), 'unit')} responded")
     if not found:
-        from heliograph.modboss.transports import otherwise
+        from heliograph.modboss.transports import with_other_framing
 
-        if (other := otherwise(transport)) is not None:
+        if (other := with_other_framing(transport)) is not None:
             scheme = str(other).partition(":")[0]
             output.note(f"The server may use {scheme}: heliograph modbus scan {other}")
         ctx.exit(ExitCode.FINDINGS)

@@ -16,9 +16,9 @@ from typing import Final
 if sys.platform != "win32":  # `open_folder` raises an error on Windows
     import fcntl
 
-from heliograph._util.files.filesystems import REMOTE, filesystem, keeps_room
+from heliograph._util.files.filesystems import REMOTE, filesystem, overwrites_in_place
 from heliograph._util.files.reading_and_writing import write_bytes
-from heliograph._util.forks.locks import hold
+from heliograph._util.forks.locks import hold_during_fork
 
 FORMAT_VERSION: Final = 1
 """The version of the file format. Increment it whenever the files' contents change."""
@@ -116,7 +116,7 @@ def _lock(file: int, place: int) -> bool:
 
 _folders: Final[dict[tuple[int, int], Folder]] = {}
 _open_lock: Final = threading.RLock()
-hold("folders", lambda: (_open_lock,))
+hold_during_fork("folders", lambda: (_open_lock,))
 
 
 def open_folder(path: Path, service: str) -> Folder:
@@ -130,7 +130,7 @@ def open_folder(path: Path, service: str) -> Folder:
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         check_folder(path)
-        if not keeps_room(path):
+        if not overwrites_in_place(path):
             raise FolderError(
                 f"{path} is on {filesystem(path)}, where a full disk would crash the workers; "
                 "use an in-memory directory, for example in /run or /dev/shm"

@@ -33,7 +33,7 @@ from heliograph.modboss.codecs.numbers import (
     floating,
     integer,
 )
-from heliograph.modboss.codecs.texts import Ascii, Bytes, IPv4, IPv6, Mac, Pad, Utf8, Utf16
+from heliograph.modboss.codecs.strings import Ascii, Bytes, IPv4, IPv6, Mac, Pad, Utf8, Utf16
 
 __all__ = [
     "CODEC_OPTIONS",

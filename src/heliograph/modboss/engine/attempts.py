@@ -35,7 +35,7 @@ Steps: TypeAlias = Generator[Effect, Any, Any]
 _T = TypeVar("_T")
 
 
-def at_once(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run_without_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine to completion without an event loop. It may block but must never suspend."""
     try:
         coroutine.send(None)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.engine.operation_events import Origin
     from heliograph.modboss.object_types import ObjectType
-    from heliograph.modboss.schemas.impossible_values import Judge
+    from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 
 MaxGap: TypeAlias = "int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None"
 """The maximum length of a bridged gap, overall or by object type."""
@@ -61,7 +61,7 @@ class Options:
         refusals: Refusals | None = None,
         origin: Origin | None = None,
         on_decode_error: OnDecodeError = "raise",
-        judge: Judge | None = None,
+        judge: ImpossibleValueFilter | None = None,
     ) -> None:
         self.gaps: Gaps = check_gaps(max_gap)
         self.attempts: int = _check_attempts(max_attempts, retry)
@@ -76,7 +76,7 @@ class Options:
             self._check_refusals()
         self.omits: bool = _check_choice("on_decode_error", on_decode_error, "raise", "omit")
         self.origin: Origin | None = origin
-        self.judge: Judge | None = judge
+        self.judge: ImpossibleValueFilter | None = judge
 
     def _check_refusals(self) -> None:
         """Reject a `refusals` option that has the wrong type or would never be used."""

@@ -34,7 +34,7 @@ from heliograph.modboss.errors import (
 from heliograph.modboss.events import READ, READ_CALLBACK, VALUE_UNDECODED
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.modboss.schemas.field import Field
-from heliograph.modboss.schemas.impossible_values import Judge
+from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
 from heliograph.spans import EMPTY
 from heliograph.values import Error, Ok
 
@@ -315,7 +315,7 @@ class _ReadState:
         plan, judge = self.taken, self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
         if judge is None and self._schema._ignored:
-            judge = Judge(self._schema.schema_name, self._schema._ignored)
+            judge = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)
         if not judge:
             return values
         filtered = list(values)

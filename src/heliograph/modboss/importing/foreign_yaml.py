@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph._util.files.yaml_tree import explained
+from heliograph._util.files.yaml_tree import explain_syntax_error
 from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.sheets import TableError
 
@@ -107,7 +107,7 @@ def read_yaml(text: str, path: Path) -> Any:
     except TableError:
         raise
     except yaml.MarkedYAMLError as error:
-        line, _, message, fix = explained(error, text)
+        line, _, message, fix = explain_syntax_error(error, text)
         raise TableError(f"{path}:{line + 1}: not YAML: {message}; {fix}") from None
     except (
         yaml.YAMLError,

@@ -11,8 +11,8 @@ import ssl
 import sys
 from typing import TYPE_CHECKING, Any
 
-from heliograph._util.forks.sockets import keep_from_children, of_transport
-from heliograph._util.hosts import why_refused
+from heliograph._util.forks.sockets import close_in_children, transport_descriptors
+from heliograph._util.hosts import explain_strict_verification
 from heliograph._util.name_lookup import addresses
 from heliograph.modboss.faults import UnreachableError
 from heliograph.modboss.transports import Serial, Tls, Udp
@@ -57,7 +57,7 @@ async def open_connection(
     except ImportError:
         raise
     except ssl.SSLCertVerificationError as exc:
-        why = why_refused(exc)
+        why = explain_strict_verification(exc)
         advice = f"; {why}: renew it, or give Tls a context= without that check" if why else ""
         raise UnreachableError(f"{where}: no connection: {exc}{advice}") from exc
     except Exception as exc:
@@ -102,7 +102,7 @@ async def _connect(protocol: Any, where: Transport) -> asyncio.BaseTransport:
             tls_options["ssl"] = await asyncio.to_thread(where.ssl_context)
             tls_options["server_hostname"] = where.server_hostname or where.host
         connection = await _connect_tcp(protocol, where, tls_options)
-    keep_from_children(
+    close_in_children(
         protocol, _file_descriptors
     )  # uvloop's transports don't support weak references
     return connection
@@ -132,4 +132,10 @@ def _file_descriptors(protocol: Any) -> list[int]:
     if transport is None:
         return []
     port = getattr(transport, "sync_serial", None)
-    return of_transport(transport) if port is None else [port.fileno()] if port.is_open else []
+    return (
+        transport_descriptors(transport)
+        if port is None
+        else [port.fileno()]
+        if port.is_open
+        else []
+    )

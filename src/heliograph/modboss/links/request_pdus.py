@@ -14,7 +14,7 @@ from heliograph.modboss.links import function_codes as fc
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-ON: Final = 0xFF00
+COIL_ON: Final = 0xFF00
 """The value that means ON in a Write Single Coil request."""
 _MAX_QUANTITY: Final = {
     fc.READ_COILS: 2000,
@@ -27,7 +27,7 @@ _MAX_QUANTITY: Final = {
 """The maximum quantity of values per request, by function code."""
 
 
-class Asked(NamedTuple):
+class ParsedRequest(NamedTuple):
     """A parsed request."""
 
     address: int = 0
@@ -39,7 +39,7 @@ class Asked(NamedTuple):
     """The addresses to read in a Read/Write Multiple Registers request."""
 
 
-def parse(pdu: bytes) -> Asked:
+def parse(pdu: bytes) -> ParsedRequest:
     """Parse a request PDU that reads or writes registers or bits.
 
     Raises:
@@ -51,33 +51,33 @@ def parse(pdu: bytes) -> Asked:
         raise ValueError("the request is truncated") from None
 
 
-def _parse(pdu: bytes) -> Asked:
+def _parse(pdu: bytes) -> ParsedRequest:
     function = pdu[0]
     address, word = struct.unpack_from(">HH", pdu, 1)
     if function == fc.READ_WRITE_MULTIPLE_REGISTERS:
         at, count = struct.unpack_from(">HH", pdu, 5)
         if not (0 < word <= 125 and 0 < count <= 121):
             raise ValueError
-        return Asked(at, count, _registers(pdu, 9, count), range(address, address + word))
+        return ParsedRequest(at, count, _registers(pdu, 9, count), range(address, address + word))
     if function == fc.MASK_WRITE_REGISTER:
-        return Asked(address, 1, struct.unpack_from(">HH", pdu, 3))
+        return ParsedRequest(address, 1, struct.unpack_from(">HH", pdu, 3))
     if function == fc.WRITE_SINGLE_COIL:
-        if word not in {0, ON}:
+        if word not in {0, COIL_ON}:
             raise ValueError
-        return Asked(address, 1, [int(word == ON)])
+        return ParsedRequest(address, 1, [int(word == COIL_ON)])
     if function == fc.WRITE_SINGLE_REGISTER:
-        return Asked(address, 1, [word])
+        return ParsedRequest(address, 1, [word])
     if not 0 < word <= _MAX_QUANTITY[function]:
         raise ValueError
     if function == fc.WRITE_MULTIPLE_REGISTERS:
-        return Asked(address, word, _registers(pdu, 5, word))
+        return ParsedRequest(address, word, _registers(pdu, 5, word))
     if function == fc.WRITE_MULTIPLE_COILS:
         size = (word + 7) // 8
         if pdu[5] != size or len(pdu) != 6 + size:
             raise ValueError
         bits = int.from_bytes(pdu[6:], "little")
-        return Asked(address, word, [bits >> at & 1 for at in range(word)])
-    return Asked(address, word)
+        return ParsedRequest(address, word, [bits >> at & 1 for at in range(word)])
+    return ParsedRequest(address, word)
 
 
 def _registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
@@ -86,7 +86,7 @@ def _registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
     return struct.unpack_from(f">{count}H", pdu, at + 1)
 
 
-def answer_read(function: int, values: Sequence[int]) -> bytes:
+def read_response(function: int, values: Sequence[int]) -> bytes:
     """Build the response PDU for a read that returned these registers or bits."""
     if function not in fc.BIT_READS:
         return struct.pack(f">BB{len(values)}H", function, 2 * len(values), *values)
@@ -95,6 +95,6 @@ def answer_read(function: int, values: Sequence[int]) -> bytes:
     return bytes([function, size]) + bits.to_bytes(size, "little")
 
 
-def refuse(pdu: bytes, code: int) -> bytes:
+def exception_response(pdu: bytes, code: int) -> bytes:
     """Build the exception response to a request."""
     return bytes([pdu[0] | fc.EXCEPTION_BIT, code])

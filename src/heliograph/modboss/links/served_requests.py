@@ -21,7 +21,7 @@ _SPAN: Final[Any] = SERVE
 
 
 @contextmanager
-def reported(place: Mapping[str, Any] | None, unit: int, pdu: bytes) -> Iterator[list[bytes]]:
+def serve_span(place: Mapping[str, Any] | None, unit: int, pdu: bytes) -> Iterator[list[bytes]]:
     """Wrap a data access request in a span. The server appends its response to the yielded list.
 
     Args:

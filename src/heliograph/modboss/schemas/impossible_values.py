@@ -84,7 +84,7 @@ def _is_dip(before: Any, value: Any) -> bool:
     return bool(9 * before < 10 * value < 10 * before)
 
 
-class Judge:
+class ImpossibleValueFilter:
     """Detects impossible values in one device's readings."""
 
     def __init__(

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.codecs.base import Endian
     from heliograph.modboss.codecs.enums_and_flags import Unlisted
     from heliograph.modboss.codecs.numbers import FloatName, IntName
-    from heliograph.modboss.codecs.texts import Pad
+    from heliograph.modboss.codecs.strings import Pad
     from heliograph.modboss.object_types import ObjectType
     from heliograph.modboss.schemas.field import (
         Address,

@@ -27,7 +27,7 @@ from heliograph.modboss.sunspec.sunspec_schema import SunSpec
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from heliograph.modboss.schemas.impossible_values import Judge
+    from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
     from heliograph.modboss.sunspec.model_chain import Chain
 
 _MAX_CACHED_PLANS: Final = 16
@@ -302,7 +302,7 @@ class SunSpecReader:
         plan: _Plan,
         names: tuple[str, ...] | None,
         registers: _Registers,
-        judge: Judge | None,
+        judge: ImpossibleValueFilter | None,
     ) -> Reading:
         values: dict[str, Any] = {}
         times: dict[str, float] = {}

@@ -16,8 +16,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.links.frames import frames
 from heliograph.modboss.links.ports_and_sockets import open_serial
-from heliograph.modboss.links.request_pdus import ON, Asked, answer_read, parse, refuse
-from heliograph.modboss.links.served_requests import reported
+from heliograph.modboss.links.request_pdus import (
+    COIL_ON,
+    ParsedRequest,
+    exception_response,
+    parse,
+    read_response,
+)
+from heliograph.modboss.links.served_requests import serve_span
 from heliograph.modboss.virtual.injected_faults import (
     Close,
     Corrupt,
@@ -182,13 +188,13 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             if place and (peer := addr or self._transport.get_extra_info("peername")):
                 place = {**place, "client_address": peer[0]}
             try:
-                with reported(place, frame.unit, frame.pdu) as self._responses:
+                with serve_span(place, frame.unit, frame.pdu) as self._responses:
                     await self._respond(frame, addr)
             except Exception as error:  # noqa: BLE001 - keep serving later requests
                 _log.error("failed to handle a request: %r", error)
                 if (device := self._served.devices.get(frame.unit)) is not None:
                     device.failures.append(error)
-                self._send(frame, refuse(frame.pdu, _DEVICE_FAILURE), addr)
+                self._send(frame, exception_response(frame.pdu, _DEVICE_FAILURE), addr)
 
     async def _respond(self, frame: Frame, addr: Any) -> None:
         if frame.unit == 0 and self._served.serial:
@@ -199,7 +205,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         device = self._served.devices.get(frame.unit)
         if device is None:
             if not self._served.serial:
-                self._send(frame, refuse(frame.pdu, _GATEWAY_TARGET_FAILED), addr)
+                self._send(frame, exception_response(frame.pdu, _GATEWAY_TARGET_FAILED), addr)
             return
         response, faults = self._carry_out(frame.pdu, device)
         kinds = {type(fault): fault for fault in faults}
@@ -222,9 +228,9 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     def _carry_out(self, pdu: bytes, device: VirtualDevice) -> tuple[bytes, tuple[Fault, ...]]:
         """Execute a request on a device, and return the response PDU and the faults to inject."""
         try:
-            asked = parse(pdu) if pdu[0] in FUNCTIONS else Asked()
+            asked = parse(pdu) if pdu[0] in FUNCTIONS else ParsedRequest()
         except ValueError:
-            return refuse(pdu, _ILLEGAL_VALUE), ()
+            return exception_response(pdu, _ILLEGAL_VALUE), ()
         request, faults = device.admit(
             pdu[0],
             asked.address,
@@ -234,9 +240,11 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
             plan=self._served.plan,
         )
         if request.refused is not None:
-            return refuse(pdu, request.refused), faults
+            return exception_response(pdu, request.refused), faults
         if pdu[0] not in FUNCTIONS:
-            return pdu if pdu[0] == _DIAGNOSTICS else refuse(pdu, _ILLEGAL_FUNCTION), faults
+            return pdu if pdu[0] == _DIAGNOSTICS else exception_response(
+                pdu, _ILLEGAL_FUNCTION
+            ), faults
         if any(isinstance(each, Silence) and each.deaf for each in faults):
             return b"", faults
         lengths = [each.count for each in faults if isinstance(each, WrongCount)]
@@ -289,7 +297,9 @@ def _request_size(pdu: bytes) -> int:
     return 7 if pdu[0] == 22 else 5 if pdu[0] in FUNCTIONS or pdu[0] == _DIAGNOSTICS else 0
 
 
-def _execute(pdu: bytes, asked: Asked, device: VirtualDevice, lengths: Sequence[int]) -> bytes:
+def _execute(
+    pdu: bytes, asked: ParsedRequest, device: VirtualDevice, lengths: Sequence[int]
+) -> bytes:
     """Execute a request and build its response. `lengths` overrides the count of values read."""
     function, (address, count, values, read) = pdu[0], asked
     kind = FUNCTIONS[function].object_type
@@ -300,11 +310,11 @@ def _execute(pdu: bytes, asked: Asked, device: VirtualDevice, lengths: Sequence[
         device.store(kind, address, values)
         if function in {5, 6}:  # echo the stored value, which may differ from the request
             [held] = device.fetch(kind, address, 1)
-            return struct.pack(">BHH", function, address, held * ON if function == 5 else held)
+            return struct.pack(">BHH", function, address, held * COIL_ON if function == 5 else held)
         if read is None:
             return pdu if function == 22 else pdu[:5]
         address, count = read.start, len(read)
     found = device.fetch(kind, address, count)
     for length in lengths:
         found = [*found, *length * [0]][:length]
-    return answer_read(function, found)
+    return read_response(function, found)

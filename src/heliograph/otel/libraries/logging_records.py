@@ -33,7 +33,7 @@ from heliograph.catalog.exported import (
 )
 from heliograph.catalog.redaction import REDACTED, is_secret, redact_text, sensitive_log_fields
 from heliograph.otel.libraries.log_fields import CORRELATION_FIELDS
-from heliograph.otel.process.forks import HOME, begin_anew
+from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
 from heliograph.otel.recording.attributes import add_text, free_value
 from heliograph.otel.recording.exceptions import (
     class_name,
@@ -115,8 +115,8 @@ class LoggingRecords:
         extra = vars(record)
         if "measurements" in extra and extra.get("event") in self._events:
             return
-        if not HOME[0]:
-            begin_anew()
+        if not PROCESS_INITIALIZED[0]:
+            restart_after_fork()
         text, fields, raised = _parse_record(record)
         log_record = LogRecord(
             timestamp=int(record.created * 1e9),

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 OWN_PAGE: Final = "heliograph.own_page"
 """The attribute that marks a span as excluded."""
 
-METRICS: Final = "http.server."
+HTTP_SERVER_METRIC_PREFIX: Final = "http.server."
 """The name prefix of HTTP server metrics."""
 _ACTIVE_REQUESTS: Final = "http.server.active_requests"
 # Instrumentations set these if header capture is enabled.
@@ -44,7 +44,7 @@ _current_request: Final[ContextVar[_CountedRequest | None]] = ContextVar(
 )
 
 
-def leave_out_request() -> None:
+def exclude_current_request() -> None:
     """Exclude the current request, which is for one of our pages, from traces and metrics."""
     # Setting an attribute on an ended span would log a warning on every scrape.
     if (span := get_current_span()).is_recording():

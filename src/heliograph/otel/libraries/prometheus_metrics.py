@@ -234,12 +234,12 @@ _active: Final[list[PrometheusMetrics]] = []
 """The instance that currently exports the registry, if any."""
 
 
-def program_points() -> Iterable[MetricPoints]:
+def prometheus_client_points() -> Iterable[MetricPoints]:
     """Return the current prometheus_client totals, except those aggregated across workers."""
     return [metric for each in list(_active) for metric in each.snapshot()]
 
 
-def program_texts(
+def prometheus_client_texts(
     points: Iterable[MetricPoints], process_of: Callable[[Any], object], *, openmetrics: bool
 ) -> tuple[list[MetricPoints], list[str]]:
     """Return the points that are not from prometheus_client, and prometheus_client's text output.

@@ -45,8 +45,8 @@ from heliograph.catalog.units import same_family
 from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.series.values_without_events import VALUE, counted, scalars
-from heliograph.otel.libraries.own_pages import METRICS, without_own_pages
-from heliograph.otel.libraries.second_exporters import is_second
+from heliograph.otel.libraries.duplicate_exporters import is_second
+from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -289,7 +289,7 @@ class SharedInstruments:
         if not isinstance(instrument, _OBSERVABLES):
             sdk = getattr(instrument, method)
             record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
-            if definition.name.startswith(METRICS):
+            if definition.name.startswith(HTTP_SERVER_METRIC_PREFIX):
                 record = without_own_pages(definition.name, record)
                 if definition.scope.name == "opentelemetry.instrumentation.django":
                     record = _without_raw_target(record)

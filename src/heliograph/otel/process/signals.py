@@ -28,8 +28,14 @@ from pathlib import Path
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.otel.process.ending import End, end_and_wait, ends, in_callbacks, waited_for
-from heliograph.otel.process.forks import HOME, follow_hooks
+from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_other_hooks
+from heliograph.otel.process.shutdown import (
+    Shutdown,
+    ends,
+    in_callbacks,
+    shut_down_and_wait,
+    waited_for,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -51,7 +57,7 @@ _LOCKING: Final = re.compile(r"(heliograph|opentelemetry(?!\.instrumentation)|pr
 _LOCKING_AROUND: Final = {"logging", "importlib._bootstrap"}
 
 _held: Final[set[int]] = set()
-_by_signal: Final[list[tuple[End, int, list[BaseProcess]]]] = []
+_by_signal: Final[list[tuple[Shutdown, int, list[BaseProcess]]]] = []
 """The end that a signal has begun, that signal, and the children that the process had then."""
 _on_its_way: Final[dict[int, object]] = {}
 """The signals that `_come_back` sends until their handler runs."""
@@ -82,7 +88,7 @@ def export_first(handler: Callable[..., None]) -> Callable[..., None]:
     """Export from the signal on: the server waits for long requests, until something kills it."""
 
     def handle(*arguments: Any) -> None:
-        End("killed soon")
+        Shutdown("killed soon")
         handler(*arguments)
 
     return handle
@@ -100,7 +106,7 @@ def _is_handled_in_c(number: int) -> bool:
 
 def _end_by(number: int, frame: FrameType | None) -> None:
     _on_its_way.pop(number, None)
-    if not HOME[0]:
+    if not PROCESS_INITIALIZED[0]:
         # A child that has not begun anew has nothing to export: what waits is its parent's.
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
@@ -111,11 +117,11 @@ def _end_by(number: int, frame: FrameType | None) -> None:
     if os.getpid() == 1:
         # The first process of a container: Linux ignores the default handling there. So the program
         # goes on until it is killed, mostly ten seconds later.
-        end_and_wait("killed soon")
+        shut_down_and_wait("killed soon")
         return
     if not _by_signal:
         children = active_children()
-        _by_signal.append((End("now"), number, children))
+        _by_signal.append((Shutdown("now"), number, children))
     while not _by_signal[0][0].wait(_SLICE):
         if (in_callbacks or _may_hold_a_lock(frame)) and _come_back(number):
             return
@@ -289,4 +295,4 @@ if sys.platform != "win32":
     os.register_at_fork(
         before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child
     )
-    follow_hooks()  # or the child's new threads would inherit the block
+    restart_after_other_hooks()  # or the child's new threads would inherit the block

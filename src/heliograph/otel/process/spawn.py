@@ -85,7 +85,7 @@ def _configure_child(
     return _InheritedSettings(arguments, directory)
 
 
-def hand_down(number: int, arguments: Mapping[str, Any]) -> None:
+def pass_settings_to_children(number: int, arguments: Mapping[str, Any]) -> None:
     """Make child processes call `configure` with the same arguments as bridge `number`."""
     catalogs = arguments["catalogs"]
     if isinstance(catalogs, Catalog):
@@ -96,7 +96,7 @@ def hand_down(number: int, arguments: Mapping[str, Any]) -> None:
     _inherited_config()[f"heliograph.otel.{number}"] = _InheritedSettings(arguments, directory)
 
 
-def stop_handing_down(number: int) -> None:
+def stop_passing_settings(number: int) -> None:
     """Stop passing the settings of bridge `number` to child processes."""
     _inherited_config().pop(f"heliograph.otel.{number}", None)
 

@@ -27,7 +27,7 @@ from opentelemetry.propagators.textmap import (
     default_setter,
 )
 
-from heliograph._core.context import bound_as_baggage, ever_bound, received
+from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
@@ -76,7 +76,7 @@ class Baggage:
         _attached.append(self)
         if self._accepted:
             ever_bound.set()
-            received.append(self._receive)
+            baggage_sources.append(self._receive)
         current = get_global_textmap()
         if not isinstance(current, _BoundFieldsPropagator):
             set_global_textmap(_BoundFieldsPropagator(current))
@@ -84,8 +84,8 @@ class Baggage:
     def detach(self) -> None:
         if self in _attached:
             _attached.remove(self)
-        if self._receive in received:
-            received.remove(self._receive)
+        if self._receive in baggage_sources:
+            baggage_sources.remove(self._receive)
 
     def _receive(self) -> Mapping[str, Any]:
         current = get_all()

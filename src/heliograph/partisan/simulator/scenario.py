@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
-from heliograph._util.files.scalar_shapes import Choice, Flag, Text, Whole
+from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 if TYPE_CHECKING:
@@ -137,20 +137,20 @@ _OVERLAY: Final = Record(
     "Settings of the overlay",
     _keys(
         kind=Choice("overlay", ("hyparview", "scamp_v1", "scamp_v2")),
-        active=Whole(1, 1_000),
-        passive=Whole(1, 10_000),
-        active_walk=Whole(0, 64),
-        passive_walk=Whole(0, 64),
-        shuffle_active=Whole(0, 32),
-        shuffle_passive=Whole(0, 32),
-        attempts=Whole(1, 10_000),
+        active=Integer(1, 1_000),
+        passive=Integer(1, 10_000),
+        active_walk=Integer(0, 64),
+        passive_walk=Integer(0, 64),
+        shuffle_active=Integer(0, 32),
+        shuffle_passive=Integer(0, 32),
+        attempts=Integer(1, 10_000),
         check=Flag(),
         look_over=Flag(),
-        acquaintances=Whole(0, 10_000),
+        acquaintances=Integer(0, 10_000),
         probes=Flag(),
         xbot=Flag(),
-        unbiased=Whole(0, 1_000),
-        contacts=Whole(0, 1_000),
+        unbiased=Integer(0, 1_000),
+        contacts=Integer(0, 1_000),
     ),
 )
 _TREE: Final = Record(
@@ -159,8 +159,8 @@ _TREE: Final = Record(
     _keys(
         kind=Choice("tree", ("plumtree", "flood")),
         shared=Flag(),
-        threshold=Whole(0, 1_000),
-        exchanged=Whole(0, 1_000),
+        threshold=Integer(0, 1_000),
+        exchanged=Integer(0, 1_000),
     ),
 )
 _SCENARIO: Final = Record(
@@ -170,20 +170,20 @@ _SCENARIO: Final = Record(
         Key("kind", Choice("kind", tuple(KINDS)), f"One of {', '.join(KINDS)}", required=True),
         *_keys(
             name=Text(),
-            nodes=Whole(2, 99_999),
-            seed=Whole(0, _MAX_SEED),
-            seeds=Whole(1, 10_000),
-            settle=Whole(0, 10_000),
-            warm_up=Whole(0, 10_000),
-            broadcasts=Whole(1, 100_000),
+            nodes=Integer(2, 99_999),
+            seed=Integer(0, _MAX_SEED),
+            seeds=Integer(1, 10_000),
+            settle=Integer(0, 10_000),
+            warm_up=Integer(0, 10_000),
+            broadcasts=Integer(1, 100_000),
             senders=Choice("sender", ("random", "one")),
-            levels=ListOf(Whole(0, 99), least=1),
-            cycles=Whole(0, 1_000),
-            interval=Whole(1, 3_600_000),
-            latency=ListOf(Whole(1, 1_000), size=2),
+            levels=ListOf(Integer(0, 99), least=1),
+            cycles=Integer(0, 1_000),
+            interval=Integer(1, 3_600_000),
+            latency=ListOf(Integer(1, 1_000), size=2),
             detection=Choice("detection", ("send", "reset")),
-            keep_alive=Whole(0, 3_600_000),
-            sources=Whole(1, 99_999),
+            keep_alive=Integer(0, 3_600_000),
+            sources=Integer(1, 99_999),
             overlay=_OVERLAY,
             tree=_TREE,
         ),

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import anyio
 import anyio.abc
 
-from heliograph._util.forks.sockets import keep_from_children
+from heliograph._util.forks.sockets import close_in_children
 
 if TYPE_CHECKING:
     from anyio.abc import ByteStream, SocketStream
@@ -29,7 +29,7 @@ async def connected_socket(host: str, port: int) -> socket.socket:
     """Return a socket that is connected to an IP address."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     connection = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    keep_from_children(connection, lambda it: [it.fileno()])
+    close_in_children(connection, lambda it: [it.fileno()])
     try:
         connection.setblocking(False)
         with suppress(BlockingIOError):

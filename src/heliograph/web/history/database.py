@@ -16,7 +16,7 @@ import zlib
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
-from heliograph._util.files.filesystems import keeps_room
+from heliograph._util.files.filesystems import overwrites_in_place
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -130,7 +130,9 @@ def connected(file: Path, pages: int = 0) -> Iterator[sqlite3.Connection]:
 
 def _create_schema(connection: sqlite3.Connection, file: Path) -> None:
     # WAL mode maps a file into memory, which risks SIGBUS on a full copy-on-write file system.
-    connection.execute(f"PRAGMA journal_mode = {'WAL' if keeps_room(file) else 'TRUNCATE'}")
+    connection.execute(
+        f"PRAGMA journal_mode = {'WAL' if overwrites_in_place(file) else 'TRUNCATE'}"
+    )
     with suppress(sqlite3.OperationalError):  # already created by another worker or release
         connection.executescript(f"BEGIN IMMEDIATE; {_BASE_SCHEMA} COMMIT;")
     if connection.in_transaction:

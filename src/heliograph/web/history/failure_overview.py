@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.outcomes import FAILED, IS_REQUEST
 from heliograph.web.history.request_fields import is_request
-from heliograph.web.panels.stack_traces import failed_place, has_own_frames
+from heliograph.web.panels.stack_traces import failure_location, has_own_frames
 
 if TYPE_CHECKING:
     import sqlite3
@@ -54,7 +54,7 @@ def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str
 
 def cause_in(raised: Mapping[str, Any]) -> tuple[str, str] | None:
     """Return the fingerprint and source location from the attributes of one exception."""
-    found = failed_place(str(raised.get(_STACKTRACE, "")))
+    found = failure_location(str(raised.get(_STACKTRACE, "")))
     if found is None:
         return None
     file, line, function = found

@@ -14,7 +14,7 @@ from heliograph.metrics.aggregate import attached, instrument_of
 from heliograph.metrics.points import HistogramPoint, NumberPoint
 from heliograph.metrics.quantiles import explicit, exponential, quantile
 from heliograph.otel.libraries.library_points import library_points
-from heliograph.otel.libraries.prometheus_metrics import program_points
+from heliograph.otel.libraries.prometheus_metrics import prometheus_client_points
 from heliograph.web.history.history import Series
 from heliograph.web.panels import display_data as shapes
 
@@ -84,7 +84,7 @@ def _points() -> Iterator[tuple[str, MetricPoints, Point]]:
             sender = process if aggregate.workers is None else "all"
             for metric in aggregate.collect(looking=True):
                 yield from ((sender, metric, point) for point in metric.points)
-    for metric in (*library_points(), *program_points()):
+    for metric in (*library_points(), *prometheus_client_points()):
         yield from ((process, metric, point) for point in metric.points)
 
 

@@ -8,7 +8,11 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.plain import Limits, pairs, plain, rendered
-from heliograph.web.panels.stack_traces import failed_line_first, folded, has_own_frames
+from heliograph.web.panels.stack_traces import (
+    collapse_library_frames,
+    failed_line_first,
+    has_own_frames,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -211,7 +215,7 @@ def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
     converted = {key: _json_safe(value) for key, value in pairs(found, _LIMITS).items()}
     trace = found.get(_STACKTRACE)
     if isinstance(trace, str):
-        converted[_STACKTRACE] = folded(trace)
+        converted[_STACKTRACE] = collapse_library_frames(trace)
     return converted
 
 

@@ -25,7 +25,7 @@ _MAX_LENGTH: Final = 3000
 """Longer stack traces lose their beginning, because the exception is at the end."""
 
 
-def folded(text: str) -> str:
+def collapse_library_frames(text: str) -> str:
     """Collapse each run of library frames in a stack trace into one line.
 
     If there are only library frames, the last one is kept. If the result is still too long, whole
@@ -82,7 +82,7 @@ def has_own_frames(text: str) -> bool:
     return any(not _library(frame[1]) for frame in map(_FRAME.match, text.splitlines()) if frame)
 
 
-def failed_place(text: str) -> tuple[str, str, str] | None:
+def failure_location(text: str) -> tuple[str, str, str] | None:
     """Return the file, line and function of the innermost application frame, if there is one.
 
     The path keeps one directory, because names such as `views.py` are ambiguous on their own and

@@ -14,7 +14,7 @@ from heliograph import EMPTY
 from heliograph.modboss import AsyncDevice, ModbossError
 from heliograph.modboss.plausibility import inspect, summaries
 from heliograph.modboss.profiles import find_devices
-from heliograph.modboss.transports import full_url, otherwise
+from heliograph.modboss.transports import full_url, with_other_framing
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -147,7 +147,7 @@ async def _plausibility_comments(transport: Transport, found: Identification) ->
 def _unresponsive_comments(transport: Transport, error: Exception) -> Iterator[str]:
     yield f"# {transport} does not respond: {' '.join(str(error).split()) or type(error).__name__}"
     yield f"#   find its unit id: heliograph modbus scan {quote(full_url(transport))}"
-    if (other := otherwise(transport)) is not None:
+    if (other := with_other_framing(transport)) is not None:
         yield f"#   or, behind a transparent serial converter: heliograph modbus scan {other}"
 
 

@@ -41,14 +41,16 @@ def checked(
             value = int(value)  # integer codecs reject 3000.0
         encoded = mapping.encode(value)
         if mapping.object_type == "coil" and any(each not in (0, 1) for each in encoded):
-            raise RefusedError(ILLEGAL_VALUE, f"{name}: a coil is 0 or 1, not {named(value)}")
+            raise RefusedError(
+                ILLEGAL_VALUE, f"{name}: a coil is 0 or 1, not {format_value(value)}"
+            )
         found = plain_value(mapping.decode([int(each) for each in encoded]))
     except ModbossError:
         raise
     except (TypeError, ValueError, ArithmeticError) as error:
         raise RefusedError(ILLEGAL_VALUE, f"{name}: {error}") from None
     if not isinstance(found, int | float | str) or (isinstance(found, float) and isnan(found)):
-        raise RefusedError(ILLEGAL_VALUE, f"{name}: {named(found)} is not a single value")
+        raise RefusedError(ILLEGAL_VALUE, f"{name}: {format_value(found)} is not a single value")
     if (reason := rule.forbids(found)) is not None:
         raise RefusedError(ILLEGAL_VALUE, f"{name}: {reason}")
     return found
@@ -70,7 +72,7 @@ def plain_value(value: Any) -> Any:
     return float(value) if isinstance(value, Decimal) else value
 
 
-def named(value: Any) -> str:
+def format_value(value: Any) -> str:
     """Format a value for an event."""
     text = digits(value) if isinstance(value, float) else str(value)
     return "unknown" if value is None else text[:_MAX_VALUE_CHARS]

@@ -11,9 +11,9 @@ from functools import cached_property
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.gateway.config.alarm_limits import number
-from heliograph.apps.gateway.config.written_values import named
-from heliograph.apps.gateway.devices.states import words
+from heliograph.apps.gateway.config.alarm_limits import to_finite_float
+from heliograph.apps.gateway.config.written_values import format_value
+from heliograph.apps.gateway.devices.states import to_text_value
 from heliograph.apps.gateway.page.curves import Curves
 from heliograph.apps.gateway.page.moving import continued
 from heliograph.apps.gateway.page.observed import Observed, latest, place_of
@@ -376,7 +376,7 @@ class Plant:
             for group in sorted(self._polls.groups(name), key=_AT)
             if group.failure is None and self._is_fresh(time.time() - group.at, group.every)
             for mapping, value in group.values.items()
-            if (found := number(value)) is not None
+            if (found := to_finite_float(value)) is not None
         }
 
     def _is_fresh(self, age: float, every: float | None) -> bool:
@@ -515,7 +515,11 @@ class Plant:
         found = []
         for each in latest([*own, *self._traffic.writes]):
             lease = None if "refused" in each else leases.pop((each["device"], each["value"]), None)
-            more = {} if lease is None else {"until": _ms(lease.until), "safe": named(lease.safe)}
+            more = (
+                {}
+                if lease is None
+                else {"until": _ms(lease.until), "safe": format_value(lease.safe)}
+            )
             found.append({**each, **more})
         return found
 
@@ -559,10 +563,10 @@ def _plain(mapping: modboss.Mapping, value: Any) -> float | bool | str | None:
     """Give a value as JSON has it: a number, a truth, or what it says in words."""
     if value is None or isinstance(value, bool):
         return value
-    said = words(mapping, value)
+    said = to_text_value(mapping, value)
     if said is not None:
         return said.text
-    found = number(value)
+    found = to_finite_float(value)
     if found is not None:
         return float(f"{found:.9g}")
     return None if isinstance(value, float) else str(value)
@@ -579,4 +583,8 @@ def _numbers(device: Mapping[str, Any]) -> dict[str, float]:
     if device["state"] != "ok":
         return {}
     given = device.get("numbers") or {each["name"]: each["value"] for each in device["values"]}
-    return {name: found for name, value in given.items() if (found := number(value)) is not None}
+    return {
+        name: found
+        for name, value in given.items()
+        if (found := to_finite_float(value)) is not None
+    }

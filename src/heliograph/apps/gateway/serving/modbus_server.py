@@ -18,8 +18,8 @@ from heliograph.apps.gateway.events import (
 )
 from heliograph.apps.gateway.exception_codes import DEVICE_FAILURE, NO_ANSWER, RefusedError
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
-from heliograph.modboss.links.request_pdus import refuse
-from heliograph.modboss.links.served_requests import reported
+from heliograph.modboss.links.request_pdus import exception_response
+from heliograph.modboss.links.served_requests import serve_span
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -174,7 +174,7 @@ class ModbusServer:
             except (TimeoutError, EOFError):
                 raise ValueError("it sent an incomplete request") from None
             self._clients[task] = self._clients.pop(task)  # now the most recently active
-            with reported(place, unit, pdu) as answers:
+            with serve_span(place, unit, pdu) as answers:
                 answers.append(answer := await self._answer(unit, pdu, client))
             writer.write(_HEADER.pack(number, 0, len(answer) + 1, unit) + answer)
             async with asyncio.timeout(_IO_TIMEOUT_S):
@@ -185,15 +185,15 @@ class ModbusServer:
     async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:
         target, began = self.targets.get(unit, self.targets.get(None)), time.monotonic_ns()
         if target is None:
-            return refuse(pdu, NO_ANSWER)
+            return exception_response(pdu, NO_ANSWER)
         source: Source | Literal["refused"]
         try:
             source, answer = await target.answer(pdu, client)
         except RefusedError as refusal:
-            source, answer = "refused", refuse(pdu, refusal.code)
+            source, answer = "refused", exception_response(pdu, refusal.code)
         except Exception as error:  # noqa: BLE001 - the connection may serve other devices too
             self._faults.log(target.device, "serving", error)
-            source, answer = "refused", refuse(pdu, DEVICE_FAILURE)
+            source, answer = "refused", exception_response(pdu, DEVICE_FAILURE)
         if CLIENT_SERVED.handlers:
             CLIENT_SERVED.execute(
                 {"answer_time": time.monotonic_ns() - began},

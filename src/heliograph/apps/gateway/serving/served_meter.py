@@ -15,7 +15,7 @@ from heliograph.apps.gateway.exception_codes import (
     RefusedError,
 )
 from heliograph.modboss import ModbossError
-from heliograph.modboss.links.request_pdus import answer_read, parse
+from heliograph.modboss.links.request_pdus import parse, read_response
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -64,7 +64,7 @@ class ServedMeter:
             found = self._meter.read(request.address, request.size, self._fresh_values())
         except ModbossError:  # one of the values is currently missing
             raise RefusedError(NO_ANSWER) from None
-        return "memory", answer_read(pdu[0], found)
+        return "memory", read_response(pdu[0], found)
 
     def _fresh_values(self) -> dict[str, Any]:
         groups = self._groups(self.device)

@@ -16,7 +16,7 @@ from heliograph import Telemetry
 from heliograph.catalog import Catalog
 from heliograph.otel import configure
 from heliograph.otel.delivery.protobuf import REQUESTS
-from heliograph.otel.settings.configuration import Options, settle
+from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.store import Keep
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ _STALL_TIMEOUT_S: Final = 20.0
 _POLL_INTERVAL_S: Final = 0.1
 
 
-def send_left(
+def export_buffer(
     folder: str,
     endpoint: str | None,
     headers: Mapping[str, str],
@@ -48,7 +48,7 @@ def send_left(
     # A container may set these for its service, but this process must not add its own telemetry.
     for name in ("HELIOGRAPH_EVERYTHING", "HELIOGRAPH_WORKERS"):
         os.environ.pop(name, None)
-    settle(Options(endpoint=endpoint, headers=headers or None), strict=True)
+    resolve_settings(Options(endpoint=endpoint, headers=headers or None), strict=True)
     bridge = configure(
         endpoint,
         headers=headers or None,

@@ -17,25 +17,25 @@ from typing import Final, Literal, TypeAlias
 
 _log: Final = logging.getLogger("heliograph.otel")
 
-When: TypeAlias = Literal["now", "first", "last", "killed soon"]
+ShutdownPhase: TypeAlias = Literal["now", "first", "last", "killed soon"]
 """The shutdown phase: the process exits immediately (`now`), the other `atexit` handlers are about
 to run (`first`) or have run (`last`), or the process continues until it is killed."""
 
 # Extra time beyond the deadline, for the cleanup that follows the final export.
 _CLEANUP_GRACE_S: Final = 0.5
 
-ends: Final[list[tuple[Callable[[When], object], Callable[[], bool]]]] = []
+ends: Final[list[tuple[Callable[[ShutdownPhase], object], Callable[[], bool]]]] = []
 """Pairs of a shutdown function and a check that the current thread holds none of its locks."""
 deadlines: Final[list[Callable[[], Callable[[], float]]]] = []
 """Called when shutdown starts. Each returns a function that returns the monotonic deadline."""
 waited_for: Final[list[None]] = []
-"""An atomic counter, with one item for each `end_and_wait` call in progress."""
+"""An atomic counter, with one item for each `shut_down_and_wait` call in progress."""
 in_callbacks: Final[list[None]] = []
-"""An atomic counter, with one item for each thread that is inside `calling_back`."""
+"""An atomic counter, with one item for each thread that is inside `running_gauge_callbacks`."""
 
 
 @contextmanager
-def calling_back() -> Generator[None]:
+def running_gauge_callbacks() -> Generator[None]:
     """Mark a block that may call gauge callbacks, which could be waiting for the main thread."""
     in_callbacks.append(None)
     try:
@@ -44,11 +44,11 @@ def calling_back() -> Generator[None]:
         del in_callbacks[-1:]  # the list is empty in a child that was forked inside the block
 
 
-class End:
+class Shutdown:
     """A shutdown in progress. Creating an instance starts it."""
 
-    def __init__(self, when: When) -> None:
-        self.when: When = when
+    def __init__(self, when: ShutdownPhase) -> None:
+        self.when: ShutdownPhase = when
         self.done: threading.Event = threading.Event()
         self._deadlines = [deadline() for deadline in deadlines]
         # Python can't start threads at interpreter shutdown, so this one was started in advance.
@@ -83,29 +83,29 @@ class End:
         return True
 
 
-_shutdown_thread: Final[list[tuple[threading.Thread, SimpleQueue[End | None]]]] = []
+_shutdown_thread: Final[list[tuple[threading.Thread, SimpleQueue[Shutdown | None]]]] = []
 """The shutdown thread and the queue that wakes it."""
 
 
 def start_thread() -> None:
     """Start the shutdown thread. It keeps running after the bridges have been shut down."""
-    requests: SimpleQueue[End | None] = SimpleQueue()
+    requests: SimpleQueue[Shutdown | None] = SimpleQueue()
     thread = threading.Thread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
     with suppress(RuntimeError):  # without a thread, shutdown runs in the calling thread
         thread.start()
         _shutdown_thread[:] = [(thread, requests)]
 
 
-def _run(requests: SimpleQueue[End | None]) -> None:
+def _run(requests: SimpleQueue[Shutdown | None]) -> None:
     while (end := requests.get()) is not None:
         end.run()
 
 
-def end_and_wait(when: When = "now") -> None:
+def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
     """Run the shutdown, and block until it finishes or its deadline expires."""
     waited_for.append(None)
     try:
-        end, is_over = End(when), False
+        end, is_over = Shutdown(when), False
         while not is_over:
             # The application's signal handler may call `sys.exit`, but we are exiting anyway.
             with suppress(SystemExit):

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._util.files.filesystems import keeps_room
+from heliograph._util.files.filesystems import overwrites_in_place
 from heliograph.store.directories import (
     MEMORY_LINK_NAME,
     Claim,
@@ -113,7 +113,9 @@ class StoreLocations:
             devices = [each and each.stat().st_dev for each in (self.disk, self.memory)]
         except OSError:  # one of them has been deleted
             return False
-        return devices[0] is not None and devices[0] == devices[1] and keeps_room(self.folder)
+        return (
+            devices[0] is not None and devices[0] == devices[1] and overwrites_in_place(self.folder)
+        )
 
     def is_in_memory(self, segment: Segment) -> bool:
         """Return whether a segment has not been moved to the disk directory yet."""
@@ -128,7 +130,7 @@ class StoreLocations:
         folder = self.disk
         if folder is None or not self.is_disk_usable():
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.folder))
-        check_room(folder)
+        check_free_space(folder)
         return self._create_segment(folder, signal, number)
 
     def in_memory(self, signal: Signal, number: int) -> Segment:
@@ -166,7 +168,7 @@ class StoreLocations:
         )
         if unused:
             return Segment(unused.pop(), number, max_size)
-        check_room(folder)
+        check_free_space(folder)
         # The two alternate files use the next numbers, which are reserved for them.
         paths = [folder / f"{signal}-{number + each:012}{SUFFIX}" for each in range(3)]
         return Segment(PageCacheFile(paths, 2 * max_size, unused), number, max_size)
@@ -227,7 +229,7 @@ class StoreLocations:
             self.claim = self.claim.without(disk)
             self._delete_unused()
         try:
-            check_room(disk)
+            check_free_space(disk)
             if self.problem is not None or not os.access(disk, os.W_OK):
                 probe = disk / "probe"
                 probe.write_bytes(bytes(4096))
@@ -239,7 +241,7 @@ class StoreLocations:
         return exists
 
 
-def check_room(folder: Path) -> None:
+def check_free_space(folder: Path) -> None:
     """Raise `OSError` if a disk's free space is down to the reserve for other users."""
     disk = os.statvfs(folder)
     reserve = min(_RESERVED_BYTES, disk.f_blocks * disk.f_frsize // _RESERVED_DIVISOR)

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from heliograph.web.asgi import AsgiApplication
 
 
-def only_with(token: str, serve: AsgiApplication, url_source: str) -> AsgiApplication:
+def require_path_token(token: str, serve: AsgiApplication, url_source: str) -> AsgiApplication:
     """Serve an application below `/<token>/`, and respond with 403 to any other path.
 
     `url_source` completes the sentence "Open the URL that ..." in that response.

@@ -7,13 +7,13 @@ import threading
 import time
 from typing import TYPE_CHECKING, Final, Protocol
 
-from heliograph._util.forks.locks import hold
+from heliograph._util.forks.locks import hold_during_fork
 from heliograph.otel.process.exits import watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from heliograph.otel.process.ending import When
+    from heliograph.otel.process.shutdown import ShutdownPhase
 
 
 class ShutdownTarget(Protocol):
@@ -53,23 +53,23 @@ _flush_thread_started: Final[list[None]] = []
 _registered: Final[dict[int, ShutdownTarget]] = {}
 
 
-def at_exit(ending: ShutdownTarget) -> None:
+def register_for_shutdown(ending: ShutdownTarget) -> None:
     """Register a component to be shut down at process exit."""
     _registered[id(ending)] = ending
     watch(_shut_down_all, _can_shut_down, _deadline)
 
 
-def no_longer_at_exit(ending: ShutdownTarget) -> None:
+def unregister_for_shutdown(ending: ShutdownTarget) -> None:
     """Unregister a component that has already shut down."""
     _registered.pop(id(ending), None)
 
 
-def living() -> list[ShutdownTarget]:
+def running_bridges() -> list[ShutdownTarget]:
     """Return the running bridges and other registered components, oldest first."""
     return list(_registered.values())
 
 
-def _shut_down_all(when: When) -> None:
+def _shut_down_all(when: ShutdownPhase) -> None:
     if when == "killed soon":
         if not _flush_thread_started:
             _flush_thread_started.append(None)
@@ -82,7 +82,7 @@ def _shut_down_all(when: When) -> None:
     started_at = time.monotonic()
     waits = [
         each.begin_ending(started_at + each.exit_timeout, flush_given=when == "now")
-        for each in living()
+        for each in running_bridges()
         if when != "first" or each.uses_others
     ]
     for wait in waits:
@@ -90,22 +90,22 @@ def _shut_down_all(when: When) -> None:
 
 
 def _deadline() -> Callable[[], float]:
-    started_at, ending = time.monotonic(), living()
+    started_at, ending = time.monotonic(), running_bridges()
     latest = max((each.exit_timeout for each in ending), default=0.0) + started_at
     return lambda: max([latest, *(each.ends_by for each in ending)])
 
 
 def _flush_until_killed() -> None:
-    while living():
+    while running_bridges():
         time.sleep(_FLUSH_INTERVAL_S)  # sleep first, because most processes exit within this time
-        for each in living():
+        for each in running_bridges():
             each.flush(_FLUSH_INTERVAL_S)
 
 
 def _can_shut_down() -> bool:
-    return all(each.may_end() for each in living())
+    return all(each.may_end() for each in running_bridges())
 
 
-changing: Final = threading.RLock()
+lifecycle_lock: Final = threading.RLock()
 """Held while a bridge starts or stops. It is reentrant because a signal may trigger shutdown."""
-hold("bridges", lambda: (changing,))
+hold_during_fork("bridges", lambda: (lifecycle_lock,))
