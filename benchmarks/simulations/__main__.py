@@ -2,7 +2,7 @@
 """Run scenarios and write their tables and plots: `python -m benchmarks.simulations [NAME...]`.
 
 Scenarios lie in `examples/cluster/simulations`; tables and plots go to `build/simulations`, and
-docs/contributing/overlays.md quotes them. The same scenario gives the same files, byte for byte.
+docs/contributing/protocols.md quotes them. The same scenario gives the same files, byte for byte.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An event passes the modules that the page for newcomers lists, in that order."""
+"""A span passes through the modules in the order that the architecture page lists."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ from tests.otel.bakery import bakery
 from tests.otel.endpoints import http_receiver
 
 SOURCE = Path(heliograph.__file__).parent
-PAGE = SOURCE.parents[1] / "docs" / "contributing" / "follow-one-event.md"
+PAGE = SOURCE.parents[1] / "docs" / "contributing" / "architecture.md"
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("keeps", [False, True])
 def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> None:
-    way, with_keep, _ = PAGE.read_text("utf-8").split("\n## ")
+    sections = dict(part.split("\n", 1) for part in PAGE.read_text("utf-8").split("\n## "))
+    way, with_keep = sections["Export path"], sections["Disk buffer path"]
     listed = re.findall(r"^\| `(heliograph/.*?)`", way, re.MULTILINE)
     if keeps:
         listed[-2:-2] = re.findall(r"^\| `(heliograph/.*?)`", with_keep, re.MULTILINE)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The handler of the page "Broadcast to a cluster", through restarts and splits."""
+"""The replicated map from the messaging guide converges after restarts and partitions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from heliograph.partisan.wire.messages import UNDEFINED
 
 CHANNELS = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
 SETTINGS = Atom("settings")
-PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "broadcast.md"
+PAGE = Path(__file__).parents[3] / "docs" / "clustering" / "messaging.md"
 
 
 class Replicas:
