@@ -2,7 +2,7 @@
 # The events of Ecto 3.14, as its documentation lists them: https://ecto.hexdocs.pm/Ecto.Repo.html#module-telemetry-events
 # A repository names its query event after its module: Shop.Repo emits `shop.repo.query`. heliograph detects these names on the node.
 catalog: ecto
-version: 1.0.0
+version: 1.0.1
 brief: Ecto repository queries.
 schema_url: https://heliograph.example/schemas/ecto/1.0.0
 stability: development

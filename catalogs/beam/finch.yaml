@@ -2,7 +2,7 @@
 # The events of Finch 0.23, the HTTP client that Req uses, as its documentation lists them: https://finch.hexdocs.pm/Finch.Telemetry.html
 # A key `request__host` is the field `host` of the struct `request`; its headers and its body stay on the node.
 catalog: finch
-version: 1.0.0
+version: 1.0.1
 brief: HTTP requests that an application makes with Finch or Req.
 schema_url: https://heliograph.example/schemas/finch/1.0.0
 stability: development

@@ -2,7 +2,7 @@
 # The events of Oban 2.23, as its documentation lists them: https://oban.hexdocs.pm/Oban.Telemetry.html
 # A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
 catalog: oban
-version: 1.0.0
+version: 1.0.1
 brief: Oban jobs and queues.
 schema_url: https://heliograph.example/schemas/oban/1.0.0
 stability: development

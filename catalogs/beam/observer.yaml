@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../catalog.schema.json
 # Events that heliograph.beam emits about itself, on the observed node's dispatcher.
 catalog: beam
-version: 0.1.0
+version: 0.1.1
 brief: Health of the connection to an observed Erlang or Elixir node.
 schema_url: https://heliograph.example/schemas/beam/0.1.0
 stability: development

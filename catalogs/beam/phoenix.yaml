@@ -5,7 +5,7 @@
 #   all others: https://phoenix.hexdocs.pm/Phoenix.Logger.html
 # A key `conn__status` is the field `status` of the struct `conn`; the rest of the struct stays on the node.
 catalog: phoenix
-version: 1.0.0
+version: 1.0.1
 brief: Requests, sockets, channels and live views of a Phoenix application.
 schema_url: https://heliograph.example/schemas/phoenix/1.0.0
 stability: development

@@ -2,7 +2,7 @@
 # VM statistics, with the event names of telemetry_poller 1.3: https://telemetry-poller.hexdocs.pm/
 # heliograph.beam polls them itself, so they are reported exactly once, with or without telemetry_poller.
 catalog: vm
-version: 1.0.0
+version: 1.0.1
 brief: Memory, run queue lengths and system counts of an Erlang VM.
 schema_url: https://heliograph.example/schemas/vm/1.0.0
 stability: development

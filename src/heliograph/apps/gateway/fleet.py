@@ -116,7 +116,7 @@ class Fleet:
         others, files = set[str](), {self._name: self._identities}
         if self.peers is not None:
             others, files = self.peers.living, {**self.peers.files, **files}
-        return self._sharing.update(self._identities, others, time.monotonic_ns(), files)
+        return self._sharing.see(self._identities, others, time.monotonic_ns(), files)
 
     def take(self) -> frozenset[str]:
         """Return the devices to start polling now."""
