@@ -567,7 +567,7 @@ _NON_COUNTING_READER: Final = _TermReader(DEFAULT_LIMITS, counts=False)
 def _read(
     data: bytes, pos: int, size: int, limits: Limits = DEFAULT_LIMITS, level: int = 0
 ) -> Decoded:
-    """Read the term at `pos`, which occupies at most `size` bytes."""
+    """Read the term at `pos`. `size` is an upper bound on its length in bytes."""
     uncounted = limits is DEFAULT_LIMITS and size <= limits.elements
     reader = _NON_COUNTING_READER if uncounted else _TermReader(limits)
     return _READERS[data[pos]](reader, data, pos, limits.depth - level)

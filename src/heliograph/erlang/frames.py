@@ -35,8 +35,8 @@ def frame(payload: bytes) -> bytes:
 class FrameReader:
     """Splits a byte stream into frames.
 
-    Each byte of a large frame is copied only once, when the frame is complete. The reader buffers
-    at most one frame.
+    Each byte of a large frame is copied only once, when the frame is complete. The reader never
+    buffers more than one frame.
 
     Args:
         limit: The maximum frame size, in bytes.

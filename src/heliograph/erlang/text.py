@@ -91,7 +91,7 @@ _UNESCAPED: Final = {shown[1]: plain for plain, shown in _ESCAPE_SEQUENCES.items
     "d": "\x7f",
     "s": " ",
 }
-# Python refuses to convert larger integers to decimal, because that takes quadratic time.
+# Converting a larger integer to decimal raises ValueError, because it takes quadratic time.
 _MAX_DECIMAL_BITS: Final = 4300 * 3
 _MAX_SEGMENT_BITS: Final = 1 << 16
 
