@@ -22,10 +22,10 @@ import pytest
 from heliograph.apps.free_ports import reserve_ports
 from heliograph.apps.gateway import Gateway
 from heliograph.apps.gateway.device_assignment import owner
-from heliograph.apps.gateway.page.curves import POINTS, Curves
+from heliograph.apps.gateway.page.curves import MAX_POINTS, Curves
+from heliograph.apps.gateway.page.event_stats import EventStats, SlidingWindow
+from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.gateway_page import files
-from heliograph.apps.gateway.page.moving import continued
-from heliograph.apps.gateway.page.observed import Minute, Observed
 from heliograph.apps.gateway.page.traffic import Traffic, rows
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
@@ -255,7 +255,7 @@ def test_it_has_the_devices_that_another_gateway_reads(
                 read_here, peers.read_here = peers.read_here, lambda _: [old]
                 await shown(gateway, lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
                 # A gateway that hangs says nothing, and its last word on the device runs out.
-                monkeypatch.setattr("heliograph.apps.gateway.page.plant.OLD", 0)
+                monkeypatch.setattr("heliograph.apps.gateway.page.plant.STALE_AFTER_S", 0)
                 state = await shown(gateway, bool)
                 assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
                 monkeypatch.undo()
@@ -335,9 +335,9 @@ def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
     assert [len(each["client"]) for each in traffic.present()["g2"]["clients"]] == [301] * 500
 
     for wrong in ({"requests": "many"}, {"memory": float("nan")}, {"device": 7}, {"as": []}):
-        with pytest.raises(ValueError, match="is no row of a page"):
+        with pytest.raises(ValueError, match="invalid page row"):
             traffic.take("g2", rows({**lists, "clients": [{**client, **wrong}]}))
-    monkeypatch.setattr("heliograph.apps.gateway.page.traffic.OLD", 0)
+    monkeypatch.setattr("heliograph.apps.gateway.page.traffic.STALE_AFTER_S", 0)
     assert traffic.present() == {}
 
 
@@ -388,7 +388,7 @@ def test_a_broker_is_away_while_it_hangs_and_no_longer(
             given = {**document, "mqtt": {"broker": broker.url}, "page": "127.0.0.1:0"}
             async with running(tmp_path, given) as run:
                 state = await shown(run.gateway, lambda state: state["sending"][0]["away"])
-                assert state["sending"][0]["error"] == "no answer"
+                assert state["sending"][0]["error"] == "no response"
                 monkeypatch.undo()
                 broker._process.send_signal(signal.SIGCONT)
                 state = await shown(run.gateway, lambda state: state["sending"][0]["sent"])
@@ -480,7 +480,7 @@ def test_a_refused_file_is_shown_until_another_one_is_taken(tmp_path: Path) -> N
 def test_a_silent_device_stays_silent_when_it_changes_its_gateway() -> None:
     device = {"by": "g1", "state": "failing", "since": 5, "failure": "no answer", "values": [1]}
     for by, state in ((None, "elsewhere"), ("g2", "starting"), ("g2", "failing")):
-        device = continued(device, {"by": by, "state": state, "since": 90, "values": []})
+        device = carry_over_state(device, {"by": by, "state": state, "since": 90, "values": []})
         assert [device[key] for key in ("by", "state", "since", "values")] == [
             by,
             "failing",
@@ -490,12 +490,12 @@ def test_a_silent_device_stays_silent_when_it_changes_its_gateway() -> None:
 
     for state in ("ok", "failing"):
         read = {"by": "g2", "state": state, "since": 99, "values": [2]}
-        device = continued(device, read)
+        device = carry_over_state(device, read)
         assert device == read
 
 
 def test_the_last_minute_slides() -> None:
-    minute = Minute()
+    minute = SlidingWindow()
     for second in range(100):
         minute.add(second, {"requests": 1, "failed": second >= 90})
 
@@ -506,15 +506,15 @@ def test_the_last_minute_slides() -> None:
 
 
 def test_the_wait_behind_a_silent_device_is_not_counted_for_its_neighbour() -> None:
-    observed = Observed(lambda _: ("converter", 502, 2))
+    observed = EventStats(lambda _: ("converter", 502, 2))
     for unit in (1, 2):  # both were asked ten seconds ago, and the first has held the line
         about = {"server_address": "converter", "server_port": 502, "unit_id": unit, "result": []}
-        observed._requested("modboss.read_callback.stop", {"duration": 10**10}, about, None)
+        observed._on_request("modboss.read_callback.stop", {"duration": 10**10}, about, None)
     first, second = (observed.requests(("converter", 502, unit)) for unit in (1, 2))
     assert second["p95"] < 10_000 <= first["p95"]
 
     # The device comes back from another gateway: what was known of it has a gap.
-    observed._took("gateway.device.taken", {}, {"device": "pump"}, None)
+    observed._on_device_taken("gateway.device.taken", {}, {"device": "pump"}, None)
     assert observed.requests(("converter", 502, 2))["requests"] == 0
 
 
@@ -525,8 +525,8 @@ def test_a_curve_grows_to_six_hours() -> None:
         curves.add({"pump": {"temp": value}})
         points = curves.of("pump", "temp") or []
         assert points[-1] == value
-        assert len(points) <= POINTS
-    assert POINTS * curves.step == 6 * 3600
+        assert len(points) <= MAX_POINTS
+    assert MAX_POINTS * curves.step == 6 * 3600
 
 
 def test_a_curve_has_gaps_where_nothing_was_read() -> None:

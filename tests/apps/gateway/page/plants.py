@@ -79,7 +79,7 @@ def fall_silent(each: dict[str, Any], now: int, minutes: int, state: str = "fail
             "at": now - 9000 + 3050 * index,
             "asked": "5 input registers from 0",
             "took": 3000,
-            "said": "no answer",
+            "said": "no response",
         }
         for index in range(3)
     ]
@@ -110,7 +110,7 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         "version": "0.2.0",
         "since": now - 9 * 60 * MINUTE,
         "name": "dairy north",
-        "open_to": "this machine",
+        "open_to": "localhost only",
         "devices": devices,
         "lines": lines,
         "curves": {"every": EVERY, "since": now - 9 * 60 * MINUTE},

@@ -22,9 +22,9 @@ def test_all_is_well(chromium: Browser) -> None:
     with served(plant(3)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text("#verdict").split("\n") == [
-            "All 3 devices answer",
+            "All 3 devices are responding",
             "",
-            "No alarm. All values have arrived where they go.",
+            "No alarms. All values have been delivered.",
         ]
         assert page.count("#needs") == 0
         assert page.do("document.title") == "dairy north"
@@ -59,16 +59,16 @@ def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: 
 def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
     with served(plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert page.text("h1").split("\n") == ["1 alarm", "1 of 30 devices does not answer"]
+        assert page.text("h1").split("\n") == ["1 alarm", "1 of 30 devices is not responding"]
         said = page.text("#needs")
         for each in (
             "boiler-2: flow_temp is 82.4 °C",
-            "chiller-15 does not answer",
-            "6 other devices on the same line answer, so look at this one",
-            "its unit id 16",
+            "chiller-15 is not responding",
+            "6 other devices on the same line are responding, so check this device",
+            "unit ID (16)",
             "10.0.4.13 is too slow for its 8 devices",
-            "41,200 items wait on the disk, which has room for 29 days. Nothing is lost.",
-            "meter-30 gives no load",
+            "41,200 items are queued on disk, with capacity for 29 days. Nothing has been lost.",
+            "meter-30 has no value for load",
         ):
             assert each in said
         assert "was " in page.text(".tile.failing")
@@ -80,13 +80,15 @@ def test_it_promises_nothing_of_a_full_disk_or_of_lost_readings(chromium: Browse
     collector["unkept"] = "the disk is full"
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert "41,200 items wait, and some may get lost: the disk is full." in page.text("#needs")
-        assert not re.search("Nothing is lost|room for 29 days", page.text("main"))
+        assert "41,200 items are queued, and some may be lost: the disk is full." in page.text(
+            "#needs"
+        )
+        assert not re.search("Nothing has been lost|capacity for 29 days", page.text("main"))
 
         lost = "2,000 items for the collector were lost."
         collector |= {"unkept": "", "lost": 2000}
         page.wait(f"document.querySelector('#needs').textContent.includes({lost!r})")
-        assert "Nothing is lost" not in page.text("main")
+        assert "Nothing has been lost" not in page.text("main")
 
         collector |= {"away": 0, "waiting": 0}
         page.wait("document.querySelector('#sending .good')")
@@ -107,7 +109,7 @@ def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path
             page.wait("document.querySelector('#needs')")
             whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
             assert sorted(each.strip() for each in page.do(whats)) == [
-                "pump lacks 2 values: probe, stage",
+                "pump is missing 2 values: probe, stage",
                 "pump: faults is dry",
                 "pump: grid is 49.97",
             ]
@@ -129,7 +131,7 @@ def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
     state["devices"][0] |= {"doubt": "frequency is 500 Hz: a grid has 50 or 60 Hz", "doubted": 2}
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert "gives 2 values that cannot be right" in page.text("#needs")
+        assert "reports 2 implausible values" in page.text("#needs")
         assert "frequency is 500 Hz" in page.text("#needs")
 
 
@@ -141,7 +143,7 @@ def test_a_silent_line_is_one_entry(chromium: Browser) -> None:
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.count("#needs a") == 1
-        assert "None of the 7 devices behind 10.0.4.12 answers" in page.text("#needs")
+        assert "None of the 7 devices behind 10.0.4.12 is responding" in page.text("#needs")
 
 
 def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
@@ -149,7 +151,7 @@ def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
     fall_silent(state["devices"][0], state["now"], 60, "silent")
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
-        assert page.text("h1") == "2 of 3 devices answer, 1 is asleep"
+        assert page.text("h1") == "2 of 3 devices are responding, 1 is asleep"
         assert "asleep since" in page.text(".card")
         assert page.count("#needs") == 0
 
@@ -158,11 +160,11 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
     state = fleet(plant(6))
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert page.text("h1") == "5 of 6 devices answer, 1 not known yet"
+        assert page.text("h1") == "5 of 6 devices are responding, 1 unknown"
         assert re.fullmatch(
-            r"g1 reads 3 devices\ng2 gone since .*\ng3 reads 2 devices", page.text(".gateways")
+            r"g1 polls 3 devices\ng2 down since .*\ng3 polls 2 devices", page.text(".gateways")
         )
-        assert "g2 is gone\nNo gateway reads these of its devices now: boiler-1." in page.text(
+        assert "g2 is down\nDevices that no other gateway has taken over: boiler-1." in page.text(
             "#needs"
         )
         assert page.text(".card.elsewhere .main").startswith("was ")
@@ -187,10 +189,10 @@ def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
     state["gateways"].append(other)
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
-        assert page.text("#verdict .under") == "No alarm."
-        assert "g2 reads 0 devices, and does not report" in page.text(".gateways")
+        assert page.text("#verdict .under") == "No alarms."
+        assert "g2 polls 0 devices, but is not reporting" in page.text(".gateways")
         for part in ("#lines", "#sending", "#clients", "#writes"):
-            assert "g2 does not report, and is left out here." in page.text(part)
+            assert "g2 is not reporting and is not included here." in page.text(part)
 
         other["state"] = "running"
         away = {**collector, "away": state["now"], "waiting": 5}
@@ -198,10 +200,10 @@ def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
         state["sending"] = [away, {**away, "gateway": "g2"}, {**broker, "gateway": "g2"}]
         page.wait("document.querySelector('#needs')")
         assert page.text("#verdict .under") == (
-            "No alarm. 10 items wait for the collector. "
-            "At least 5 readings wait for the MQTT broker."
+            "No alarms. 10 items are queued for the collector. "
+            "At least 5 readings are queued for the MQTT broker."
         )
-        assert "The collector of g2 is away" in page.text("#needs")
+        assert "The collector of g2 is unavailable" in page.text("#needs")
         assert page.errors == []
 
 
@@ -211,7 +213,7 @@ def test_a_device_differs_only_from_neighbours_that_agree(chromium: Browser) -> 
     meters[0]["value"] = 12.0
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert "meter-31 gives 12 kW power" in page.text("#needs")
+        assert "meter-31 reports 12 kW power" in page.text("#needs")
         for number, each in enumerate(meters):
             each["value"] = 2.0**number
         page.wait("!document.querySelector('#needs')")
@@ -241,7 +243,7 @@ def test_the_keyboard_is_enough(chromium: Browser) -> None:
         page.wait("document.querySelector('#find')")
         page.press("/")
         page.wait("document.activeElement.id === 'find'")
-        page.call("Input.insertText", {"text": "no answer"})
+        page.call("Input.insertText", {"text": "no response"})
         page.wait("document.querySelectorAll('.tile').length === 1")
         page.press("Tab", "Enter")
         page.wait("document.querySelector('#subject')?.textContent === 'chiller-15'")
@@ -282,10 +284,10 @@ def test_an_outage_is_said_and_ends_by_itself(chromium: Browser) -> None:
         page.wait("document.querySelector('.live .card')")
     with page:
         page.wait("document.querySelector('body.lost')")
-        assert re.fullmatch(r"no answer since \d\d:\d\d, trying again", page.text("#state"))
+        assert re.fullmatch(r"no response since \d\d:\d\d, retrying", page.text("#state"))
         assert page.count(".card") == 3
-        assert page.text("#lost").startswith("The gateway does not answer. This is how it was at ")
-        assert page.do("document.title") == "no answer · dairy north"
+        assert page.text("#lost").startswith("The gateway is not responding. Showing data from ")
+        assert page.do("document.title") == "no response · dairy north"
         with served(state, int(url.rpartition(":")[2].strip("/"))):
             page.wait("document.querySelector('body.live')")
 
@@ -316,14 +318,14 @@ def test_a_hint_names_the_cause_and_not_what_follows_from_it(chromium: Browser) 
         line |= {"problem": SLOW, "busy": busy}
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
-        assert page.text("h1") == "2 of 30 devices give no values"
+        assert page.text("h1") == "2 of 30 devices return no values"
         whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
         assert page.do(whats) == [
-            "chiller-11 does not answer",
-            "boiler-1 refuses to be read",
-            "Readings were left out on 2 connections",
+            "chiller-11 is not responding",
+            "boiler-1 rejects read requests",
+            "Polls were skipped on 2 connections",
         ]
-        assert "The connection works, so look at the device itself" in page.text("#needs")
+        assert "The connection works, so check the device's display" in page.text("#needs")
 
 
 def test_texts_stay_texts(chromium: Browser) -> None:

@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The page of a gateway, which shows the plant to browsers. It has no way to a device."""
+"""The gateway's read-only web page (dashboard). It never sends requests to a device."""

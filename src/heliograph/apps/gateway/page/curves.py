@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The last hours of each value, in memory and without a clock."""
+"""In-memory history of each value, for the page's charts. The caller decides when to sample."""
 
 from __future__ import annotations
 
@@ -10,44 +10,45 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-POINTS: Final = 72
-"""Of a curve, at most. Our choice: as many as a small drawing can show."""
-_LAST: Final = 300.0
-"""Seconds between two points in the end: 72 are six hours then."""
-_FIRST: Final = _LAST / 256
+MAX_POINTS: Final = 72
+"""The maximum number of points per series, which is about as many as a sparkline can show."""
+_MAX_STEP_S: Final = 300.0
+"""The final sampling interval, at which a full series covers six hours."""
+_INITIAL_STEP_S: Final = _MAX_STEP_S / 256
 
 
 class Curves:
-    """Keeps a point of each value from time to time.
+    """Stores a downsampled time series for each value.
 
-    It begins with short steps, so that a new page has a curve soon. When it is full, it leaves out
-    every other point and goes on with steps that are twice as long, until it has six hours.
+    The sampling interval starts short, so that charts appear soon after startup. Whenever the
+    series are full, every other point is dropped and the interval doubles, until they cover six
+    hours.
 
     Attributes:
-        step: Seconds between two points.
+        step: The current sampling interval, in seconds.
     """
 
     def __init__(self) -> None:
-        self.step: float = _FIRST
-        self._known: dict[str, dict[str, array[float]]] = {}
-        """Device -> value -> its points, the newest last. All end at the same time."""
+        self.step: float = _INITIAL_STEP_S
+        self._series: dict[str, dict[str, array[float]]] = {}
+        """Points by device and value name, oldest first. All series end at the same time."""
         self._count = 0
 
-    def add(self, present: Mapping[str, Mapping[str, float]]) -> None:
-        """Take the present numbers of all devices by name; what is left out is not known now."""
-        if self._count == POINTS:
-            if self.step < _LAST:
+    def add(self, sample: Mapping[str, Mapping[str, float]]) -> None:
+        """Append a sample of all values. A missing value is a gap; a missing device is evicted."""
+        if self._count == MAX_POINTS:
+            if self.step < _MAX_STEP_S:
                 self.step *= 2
                 self._count //= 2
-                for values in self._known.values():
+                for values in self._series.values():
                     for name, points in values.items():
                         values[name] = points[::-2][::-1]
             else:
                 self._count -= 1
         self._count += 1
-        self._known = {device: self._known.get(device, {}) for device in present}
-        for device, numbers in present.items():
-            values = self._known[device]
+        self._series = {device: self._series.get(device, {}) for device in sample}
+        for device, numbers in sample.items():
+            values = self._series[device]
             for name in numbers.keys() - values.keys():
                 values[name] = array("d")
             for name, points in values.items():
@@ -55,8 +56,8 @@ class Curves:
                 del points[: -self._count]
 
     def of(self, device: str, name: str) -> list[float | None] | None:
-        """Give the points of a value, None for each without a number; None if it has had none."""
-        points = self._known.get(device, {}).get(name)
+        """Return a value's points, with None for gaps, or None if it was never sampled."""
+        points = self._series.get(device, {}).get(name)
         if points is None:
             return None
         known = [None if math.isnan(each) else round(each, 4) for each in points]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a gateway's page learns from events: requests to devices, clients, and writes."""
+"""Collect the page's statistics from events: device request latency, clients and the write log."""
 
 from __future__ import annotations
 
@@ -15,202 +15,208 @@ from heliograph.apps.gateway import events
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-Place: TypeAlias = tuple[object, object, object]
-"""Host or serial port, TCP port, and unit id."""
+DeviceAddress: TypeAlias = tuple[object, object, object]
+"""A device's address: the host or serial port, the TCP port and the unit ID."""
 
-_MINUTE: Final = 60.0
-_PART: Final = 1.0
-_FINE: Final = 10
-"""Durations are counted in steps of a tenth of their power of two."""
-_TRIES: Final = 5
-"""Requests that are shown of a failed reading."""
-_FAULTS: Final = 3
-"""Problems of a refused file that are shown; the log has all."""
-WRITES: Final = 100
-"""Writes that are kept."""
-_REQUESTS: Final = tuple(
+_WINDOW_S: Final = 60.0
+_SLOT_S: Final = 1.0
+_BUCKETS_PER_DOUBLING: Final = 10
+"""The resolution of the logarithmic latency histogram."""
+_MAX_ATTEMPTS_SHOWN: Final = 5
+"""The maximum number of requests shown for a failed poll."""
+_MAX_CONFIG_ERRORS_SHOWN: Final = 3
+"""The maximum number of errors shown for a rejected configuration. The log has all of them."""
+MAX_WRITES: Final = 100
+"""The maximum number of entries in the write log."""
+_REQUEST_EVENTS: Final = tuple(
     f"modboss.{kind}_callback.{end}" for kind in ("read", "write") for end in ("stop", "exception")
 )
-_WRITTEN: Final = tuple(
+_WRITE_EVENTS: Final = tuple(
     f"gateway.write.{each}" for each in ("done", "refused", "reverted", "overruled")
 )
 
 
-class Minute:
-    """Counts of the last minute. What is older leaves them in steps of a second.
+class SlidingWindow:
+    """Counters over a one-minute sliding window that advances in one-second slots.
 
-    The keys are `requests`, `failed`, `remembered` for answers to clients for which the device was
-    not asked, `busy` for microseconds of requests, and a number for each step of durations.
+    The keys are `requests`, `failed`, `remembered` (client requests served from the cache), `busy`
+    (total request time in microseconds), and an integer for each latency bucket.
     """
 
-    __slots__ = ("_parts", "_total")
+    __slots__ = ("_slots", "_total")
 
     def __init__(self) -> None:
         self._total: Counter[str | int] = Counter()
-        self._parts: deque[tuple[float, dict[str | int, int]]] = deque()
-        """When each part began, and what it has of the total."""
+        self._slots: deque[tuple[float, dict[str | int, int]]] = deque()
+        """The start time of each slot, and its contribution to the total."""
 
     def add(self, now: float, counts: Mapping[str | int, int]) -> None:
-        """Count something that happens now, in seconds of the monotonic clock."""
-        if not self._parts or now - self._parts[-1][0] >= _PART:
+        """Add counts at the monotonic time `now`, in seconds."""
+        if not self._slots or now - self._slots[-1][0] >= _SLOT_S:
             self.counts(now)
-            self._parts.append((now, {}))
-        part, total = self._parts[-1][1], self._total
+            self._slots.append((now, {}))
+        slot, total = self._slots[-1][1], self._total
         for key, count in counts.items():
-            part[key] = part.get(key, 0) + count
+            slot[key] = slot.get(key, 0) + count
             total[key] += count
 
     def counts(self, now: float) -> Counter[str | int]:
-        """Give what was counted in the minute before now."""
-        while self._parts and now - self._parts[0][0] > _MINUTE:
-            self._total -= Counter(self._parts.popleft()[1])
+        """Expire old slots and return the totals for the minute before `now`."""
+        while self._slots and now - self._slots[0][0] > _WINDOW_S:
+            self._total -= Counter(self._slots.popleft()[1])
         return self._total
 
 
-def _most(counts: Mapping[str | int, int]) -> float | None:
-    """Give the milliseconds within which 95 % of the answers came; None without any."""
+def _p95_ms(counts: Mapping[str | int, int]) -> float | None:
+    """Return the p95 latency in milliseconds, or None if no request succeeded."""
     steps = sorted((key, count) for key, count in counts.items() if isinstance(key, int))
     wanted, counted = 0.95 * sum(count for _, count in steps), 0
     for step, count in steps:
         counted += count
         if counted >= wanted:
-            return math.ceil(10_000 * 2 ** (step / _FINE)) / 10
+            return math.ceil(10_000 * 2 ** (step / _BUCKETS_PER_DOUBLING)) / 10
     return None
 
 
-class Observed:
-    """Handles events until `detach`.
+class EventStats:
+    """Attaches event handlers and collects their statistics until `detach` is called.
 
     Args:
-        place: Says where a device is that this gateway polls.
+        place: Returns the address of a device that this gateway polls.
 
     Attributes:
-        writes: What was written and refused, the newest first.
-        file_problems: Why the gateway has refused its changed file, until it takes one.
+        writes: Completed and rejected writes, newest first.
+        file_problems: Why the last configuration reload was rejected; empty after a successful one.
     """
 
-    def __init__(self, place: Callable[[str], Place]) -> None:
+    def __init__(self, place: Callable[[str], DeviceAddress]) -> None:
         self._place = place
-        self._taken: dict[Place, float] = {}
-        """When this gateway began to poll each device, in seconds of the monotonic clock."""
-        self.writes: deque[dict[str, Any]] = deque(maxlen=WRITES)
+        self._polling_since: dict[DeviceAddress, float] = {}
+        """The monotonic time at which this gateway started polling each device."""
+        self.writes: deque[dict[str, Any]] = deque(maxlen=MAX_WRITES)
         self.file_problems: list[dict[str, Any]] = []
-        self._requests: defaultdict[Place, Minute] = defaultdict(Minute)
-        self._free: dict[tuple[object, object], float] = {}
-        """When the latest request on each line ended, in seconds of the monotonic clock."""
-        self._answered: dict[Place, float] = {}
-        self._began = time.monotonic()
-        self._tries: dict[Place, list[dict[str, Any]]] = {}
-        """The requests of each device's last failed reading, until one was answered."""
-        self._clients: defaultdict[tuple[str, str], Minute] = defaultdict(Minute)
+        self._requests: defaultdict[DeviceAddress, SlidingWindow] = defaultdict(SlidingWindow)
+        self._line_free_at: dict[tuple[object, object], float] = {}
+        """The monotonic time at which the latest request on each line finished."""
+        self._last_success_at: dict[DeviceAddress, float] = {}
+        self._started = time.monotonic()
+        self._attempts: dict[DeviceAddress, list[dict[str, Any]]] = {}
+        """The requests of each device's last failed poll, up to the first that succeeded."""
+        self._clients: defaultdict[tuple[str, str], SlidingWindow] = defaultdict(SlidingWindow)
 
     def attach_frequent(self) -> None:
-        """Count requests from now on. That costs each request some time."""
-        self._began = time.monotonic()
-        heliograph.attach_many((id(self), "requests"), _REQUESTS, self._requested)
-        heliograph.attach((id(self), "clients"), "gateway.client.served", self._served)
-        heliograph.attach((id(self), "taken"), events.DEVICE_TAKEN.name, self._took)
+        """Start counting requests, which adds some overhead to each of them."""
+        self._started = time.monotonic()
+        heliograph.attach_many((id(self), "requests"), _REQUEST_EVENTS, self._on_request)
+        heliograph.attach((id(self), "clients"), "gateway.client.served", self._on_client_served)
+        heliograph.attach((id(self), "taken"), events.DEVICE_TAKEN.name, self._on_device_taken)
 
     def attach_rare(self) -> None:
-        """Keep writes and refused files from now on."""
-        heliograph.attach_many((id(self), "writes"), _WRITTEN, self._written)
+        """Start recording writes and rejected configuration reloads."""
+        heliograph.attach_many((id(self), "writes"), _WRITE_EVENTS, self._on_write)
         reloads = (events.RELOADED.name, events.RELOAD_REFUSED.name)
-        heliograph.attach_many((id(self), "file"), reloads, self._reloaded)
+        heliograph.attach_many((id(self), "file"), reloads, self._on_reload)
 
     def detach(self) -> None:
-        """Take no more."""
+        """Detach all handlers."""
         for each in ("requests", "writes", "clients", "taken", "file"):
-            with suppress(heliograph.HandlerNotFoundError):  # it has failed, or was never needed
+            with suppress(heliograph.HandlerNotFoundError):  # it crashed or was never attached
                 heliograph.detach((id(self), each))
 
-    def _reloaded(
+    def _on_reload(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
         self.file_problems = []
         if faults := metadata.get("faults"):
-            about = "The changed file was refused; the gateway goes on with the one before"
-            problem = {"part": "file", "about": about, "failure": " ".join(faults[:_FAULTS])}
+            about = "The changed configuration was rejected; the previous one is still in use"
+            problem = {
+                "part": "file",
+                "about": about,
+                "failure": " ".join(faults[:_MAX_CONFIG_ERRORS_SHOWN]),
+            }
             self.file_problems.append({**problem, "since": round(1000 * time.time())})
 
     # -- Requests to devices ----------------------------------------------------------------------
 
-    def requests(self, place: Place) -> dict[str, Any]:
-        """Say how the requests to a device went in the last `counted` seconds, at most 60."""
+    def requests(self, place: DeviceAddress) -> dict[str, Any]:
+        """Return a device's request statistics for the last `counted` seconds, at most 60."""
         now = time.monotonic()
         counts = self._requests[place].counts(now)
-        seconds = min(_MINUTE, max(1.0, now - self._taken.get(place, self._began)))
+        seconds = min(_WINDOW_S, max(1.0, now - self._polling_since.get(place, self._started)))
         return {
             "counted": round(seconds),
             "requests": counts["requests"],
             "failed": counts["failed"],
-            "p95": _most(counts),
+            "p95": _p95_ms(counts),
             "busy": round(counts["busy"] / 1e6 / seconds, 4),
         }
 
-    def unanswered(self, place: Place) -> float:
-        """Give the seconds since a request to a device last succeeded; 0 if none has."""
+    def unanswered(self, place: DeviceAddress) -> float:
+        """Return the seconds since a request to a device last succeeded, or 0 if none has."""
         now = time.monotonic()
-        return now - self._answered.get(place, now)
+        return now - self._last_success_at.get(place, now)
 
-    def tries(self, place: Place) -> list[dict[str, Any]]:
-        """List the requests of the last reading that failed, with the answer to the next one."""
-        return self._tries.get(place, [])
+    def tries(self, place: DeviceAddress) -> list[dict[str, Any]]:
+        """Return the requests of the last failed poll, and the successful request after them."""
+        return self._attempts.get(place, [])
 
-    def _took(
+    def _on_device_taken(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
-        # Another gateway may have polled it meanwhile, so what is known from before has a gap.
+        # Another gateway may have polled the device in between, so older statistics have a gap.
         place = self._place(metadata["device"])
-        self._taken[place] = time.monotonic()
+        self._polling_since[place] = time.monotonic()
         self._requests.pop(place, None)
-        self._answered.pop(place, None)
+        self._last_success_at.pop(place, None)
 
-    def _requested(
+    def _on_request(
         self,
         event: str,
         measurements: Mapping[str, Any],
         metadata: Mapping[str, Any],
         _config: object,
     ) -> None:
-        place = place_of(metadata)
-        # A line carries one request at a time. The wait behind another one is not the device's.
+        place = address_of(metadata)
+        # A line carries one request at a time, so exclude the time queued behind another request.
         now = time.monotonic()
-        took = min(measurements["duration"] / 1e9, now - self._free.get(place[:2], -math.inf))
-        self._free[place[:2]] = now
+        duration_s = min(
+            measurements["duration"] / 1e9, now - self._line_free_at.get(place[:2], -math.inf)
+        )
+        self._line_free_at[place[:2]] = now
         failure = metadata["reason"] if event.endswith(".exception") else None
         if failure is None:
             failure = getattr(metadata["result"], "reason", None)
-        outcome = _step(took) if failure is None else "failed"
-        counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * took), outcome: 1}
+        outcome = _latency_bucket(duration_s) if failure is None else "failed"
+        counts: dict[str | int, int] = {"requests": 1, "busy": round(1e6 * duration_s), outcome: 1}
         self._requests[place].add(now, counts)
         if failure is None:
-            self._answered[place] = now
-        known = self._tries.get(place)
+            self._last_success_at[place] = now
+        known = self._attempts.get(place)
         if failure is None and (known is None or "good" in known[-1]):
             return
-        tried = {
-            "at": round(1000 * (time.time() - took)),
-            "asked": _asked(event, metadata),
-            "took": round(1000 * took, 2),
-            "said": "answered" if failure is None else str(failure) or type(failure).__name__,
+        attempt = {
+            "at": round(1000 * (time.time() - duration_s)),
+            "asked": _describe_request(event, metadata),
+            "took": round(1000 * duration_s, 2),
+            "said": "responded" if failure is None else str(failure) or type(failure).__name__,
         }
         if failure is None:
-            tried["good"] = True
+            attempt["good"] = True
         if known is None or "good" in known[-1]:
-            known = self._tries[place] = []
-        known.append(tried)
-        del known[:-_TRIES]
+            known = self._attempts[place] = []
+        known.append(attempt)
+        del known[:-_MAX_ATTEMPTS_SHOWN]
 
     # -- Clients ----------------------------------------------------------------------------------
 
     def clients(self) -> list[tuple[str, str, Mapping[str | int, int]]]:
-        """List the clients of the last minute, with the devices that they read; forget others."""
+        """Return the last minute's counts per client and device, and evict idle clients."""
         now = time.monotonic()
         for key in [key for key, minute in self._clients.items() if not minute.counts(now)]:
             del self._clients[key]
         return [(*key, minute.counts(now)) for key, minute in self._clients.items()]
 
-    def _served(
+    def _on_client_served(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
         remembered = metadata["source"] in {"memory", "joined"}
@@ -220,7 +226,7 @@ class Observed:
 
     # -- Writes -----------------------------------------------------------------------------------
 
-    def _written(
+    def _on_write(
         self, event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
         found = {
@@ -235,36 +241,36 @@ class Observed:
         if event == "gateway.write.refused":
             found["refused"], found["reason"] = found["reason"], ""
         elif event == "gateway.write.reverted":
-            found["reason"] = f"the lease has ended; it was held by {found['writer']}"
+            found["reason"] = f"the lease held by {found['writer']} expired"
             found["writer"] = "the gateway"
         elif event == "gateway.write.overruled":
-            found["reason"] = f"{found['writer']} had written another value"
-            found["writer"] = "another program"
-        if self.writes and found["at"] < (before := _place_in_time(self.writes[0])):
+            found["reason"] = f"{found['writer']} had written a different value"
+            found["writer"] = "another client"
+        if self.writes and found["at"] < (before := _write_order(self.writes[0])):
             found["order"] = before + 1  # the clock was set back
         self.writes.appendleft(found)
 
 
 def latest(writes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Give the writes that are kept, the newest first."""
-    return sorted(writes, key=lambda each: -_place_in_time(each))[:WRITES]
+    """Return the most recent writes, newest first."""
+    return sorted(writes, key=lambda each: -_write_order(each))[:MAX_WRITES]
 
 
-def _place_in_time(write: Mapping[str, Any]) -> float:
+def _write_order(write: Mapping[str, Any]) -> float:
     return float(write.get("order", write["at"]))
 
 
-def place_of(about: Mapping[str, Any]) -> Place:
-    """Say where a device is, by what events of requests to it carry."""
+def address_of(about: Mapping[str, Any]) -> DeviceAddress:
+    """Return a device's address from the metadata of a request event."""
     return about.get("server_address"), about.get("server_port"), about.get("unit_id")
 
 
-def _asked(event: str, metadata: Mapping[str, Any]) -> str:
+def _describe_request(event: str, metadata: Mapping[str, Any]) -> str:
     count, kind = metadata["address_count"], metadata["object_type"].replace("_", " ")
     verb = "write " if ".write_" in event else ""
     return f"{verb}{count} {kind}{'s' * (count != 1)} from {metadata['starting_address']}"
 
 
-def _step(seconds: float) -> int:
-    """Count a duration in steps of 7 %, rounded up so that "95 % under" is true."""
-    return math.ceil(_FINE * math.log2(max(seconds, 1e-4)))
+def _latency_bucket(seconds: float) -> int:
+    """Return a duration's latency bucket, rounding up so that the p95 is an upper bound."""
+    return math.ceil(_BUCKETS_PER_DOUBLING * math.log2(max(seconds, 1e-4)))

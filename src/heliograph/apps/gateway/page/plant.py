@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a gateway's page shows, as plain data: times in milliseconds since the epoch."""
+"""Build the JSON state that the gateway's page displays. Times are milliseconds since the epoch."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from heliograph.apps.gateway.config.alarm_limits import to_finite_float
 from heliograph.apps.gateway.config.written_values import format_value
 from heliograph.apps.gateway.devices.states import to_text_value
 from heliograph.apps.gateway.page.curves import Curves
-from heliograph.apps.gateway.page.moving import continued
-from heliograph.apps.gateway.page.observed import Observed, latest, place_of
-from heliograph.apps.gateway.page.traffic import OLD, Traffic, rows
+from heliograph.apps.gateway.page.event_stats import EventStats, address_of, latest
+from heliograph.apps.gateway.page.failover import carry_over_state
+from heliograph.apps.gateway.page.traffic import STALE_AFTER_S, Traffic, rows
 from heliograph.modboss.faults import ExceptionReplyError
 
 if TYPE_CHECKING:
@@ -34,25 +34,25 @@ if TYPE_CHECKING:
 
 _log: Final = logging.getLogger("heliograph.gateway")
 
-_FIRST: Final = 4
-"""Values that each device shows in the overview."""
-_MANY: Final = 60
-"""Devices beyond which the overview draws one curve of each."""
-_WATCHED: Final = 10.0
-"""Seconds after a browser's question in which other gateways are asked each second."""
-_WHOLE: Final = 200
-"""Values of one device that another gateway gets, so that a message has room."""
-_OPENED: Final = 8
-"""Opened devices for which other gateways are asked at a time."""
-_AHEAD: Final = 2.0
-"""Seconds before a curve's next point in which other gateways are asked for it."""
-_AWAITED: Final = 0.5
-"""Seconds for which a page that was just opened waits for the other gateways."""
-_OF_A_CONVERTER: Final = (10, 11)
-"""Exception codes by which a converter says that the device behind it is silent."""
-_AT: Final = attrgetter("at")
-_COUNTS: Final = frozenset({"counted", "requests", "failed", "p95", "busy"})
-_MAIN: Final = (
+_OVERVIEW_VALUES: Final = 4
+"""The number of values per device in the overview."""
+_MAX_TILED_DEVICES: Final = 60
+"""With more devices than this, the overview only shows one chart per device."""
+_ACTIVE_WINDOW_S: Final = 10.0
+"""How long after a browser's request the other gateways are polled every second."""
+_MAX_PEER_VALUES: Final = 200
+"""The maximum number of values per device sent to another gateway, to bound the message size."""
+_MAX_OPEN_DEVICES: Final = 8
+"""The maximum number of devices whose details are requested from other gateways at a time."""
+_SAMPLE_LEAD_S: Final = 2.0
+"""How long before the next chart sample the other gateways are polled for their values."""
+_REFRESH_TIMEOUT_S: Final = 0.5
+"""How long a newly opened page waits for the other gateways' reports."""
+_GATEWAY_EXCEPTION_CODES: Final = (10, 11)
+"""The Modbus exception codes with which a converter reports an unreachable device behind it."""
+_BY_TIME: Final = attrgetter("at")
+_REQUEST_STAT_KEYS: Final = frozenset({"counted", "requests", "failed", "p95", "busy"})
+_PRIORITY_VALUES: Final = (
     "active_power",
     "charge",
     "energy",
@@ -62,14 +62,14 @@ _MAIN: Final = (
     "temperature",
     "voltage",
 )
-"""What people want to know first of a device whose values have the common names."""
+"""The standard value names that are shown first, in order of importance."""
 
 
 class Plant:
-    """Puts together what the parts of a gateway know.
+    """Combines the state of a gateway's components into the data for its page.
 
     Args:
-        config: Returns what the gateway's file holds now.
+        config: Returns the gateway's current configuration.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Plant:
         fleet: Fleet,
         polls: Polls,
         watch: AlarmWatch,
-        troubles: ComponentHealth,
+        health: ComponentHealth,
         sending: Sending,
         set_points: Iterable[SetPoint],
     ) -> None:
@@ -86,76 +86,80 @@ class Plant:
         self._fleet = fleet
         self._polls = polls
         self._watch = watch
-        self._troubles = troubles
+        self._health = health
         self._sending = sending
         self._set_points = set_points
-        self._began = time.time()
+        self._started = time.time()
         self._curves = Curves()
-        self._curves_began = time.monotonic()
+        self._curves_started = time.monotonic()
         self._curve_due = 0.0
-        self._begun = self._faulty = False
-        self._asked = -_WATCHED
-        """When a browser asked last, in seconds of the monotonic clock."""
+        self._collecting = self._error_logged = False
+        self._last_request_at = -_ACTIVE_WINDOW_S
+        """The monotonic time of the latest request from a browser."""
         self._opened: dict[str, float] = {}
-        """Devices of other gateways -> when a browser asked for all of them, as `_asked`."""
+        """The monotonic time at which a browser last requested each remote device's details."""
         self._slow: Mapping[str, Exception] = {}
         self._shown: dict[str, dict[str, Any]] = {}
         """The devices of the latest `state`, by name."""
         self._grouped: tuple[GatewayConfig | None, str] = None, ""
-        self._observed = Observed(self._place)
+        self._observed = EventStats(self._place)
         self._traffic = Traffic()
-        self._readers: dict[str, set[str]] = {}
-        """Each gateway of the fleet that lives -> the devices that it reads."""
-        self._gone: dict[str, tuple[float, set[str]]] = {}
-        """Each one that lives no more -> since when, and which devices it read."""
+        self._devices_by_gateway: dict[str, set[str]] = {}
+        """The devices that each live gateway in the fleet polls."""
+        self._down: dict[str, tuple[float, set[str]]] = {}
+        """For each gateway that is down: since when, and which devices it used to poll."""
 
     def start(self) -> None:
-        """Keep what is rare from now on: a page may come later, here or at another gateway."""
+        """Start recording infrequent events, in case any gateway serves a page later."""
         self._observed.attach_rare()
         if (peers := self._fleet.peers) is not None:
             peers.read_here = self.read_here
-            peers.numbers_here = lambda name: dict([*self._numbers(name).items()][:_WHOLE])
+            peers.numbers_here = lambda name: dict(
+                [*self._numbers(name).items()][:_MAX_PEER_VALUES]
+            )
             peers.traffic_here = lambda: rows(self._lists())
             peers.traffic_there = self._traffic.take
 
     def begin(self) -> None:
-        """Keep from now on what the page shows of the last hours, if it does not yet."""
-        if not self._begun:
-            self._begun = True
-            self._curves, self._curves_began = Curves(), time.monotonic()
+        """Start collecting chart history and request statistics, unless already started."""
+        if not self._collecting:
+            self._collecting = True
+            self._curves, self._curves_started = Curves(), time.monotonic()
             self._observed.attach_frequent()
 
     def end(self) -> None:
-        """Keep no more."""
-        self._begun = False
+        """Stop collecting."""
+        self._collecting = False
         self._observed.detach()
 
     def look(self) -> None:
-        """Take note of the present; to be called about once a second."""
-        if self._begun:
+        """Sample the current state. Call this about once per second."""
+        if self._collecting:
             try:
-                self._look()
-            except Exception:  # noqa: BLE001 - a fault of the page must not end the gateway
-                if not self._faulty:
-                    self._faulty = True
-                    _log.exception("the gateway's page misses some of what it shows")
+                self._sample()
+            except Exception:  # noqa: BLE001 - a bug in the page must not crash the gateway
+                if not self._error_logged:
+                    self._error_logged = True
+                    _log.exception("cannot update the gateway's page, so it may be incomplete")
 
-    def _look(self) -> None:
+    def _sample(self) -> None:
         now, peers = time.monotonic(), self._fleet.peers
         self._sending.look()
-        self._observed.clients()  # which forgets those that have gone
-        new = self._fleet.living - self._readers.keys()
-        self._look_at_fleet()
+        self._observed.clients()  # evicts idle clients
+        new = self._fleet.living - self._devices_by_gateway.keys()
+        self._update_fleet()
         self._slow = self._polls.slow_lines()
-        self._opened = {name: at for name, at in self._opened.items() if now - at < _WATCHED}
-        # Also while no browser looks: the curves must be whole when the page is opened.
-        # A new gateway counts its requests from the first question on.
-        for_curves = now > self._curve_due - _AHEAD
-        due = new or for_curves or now - self._asked < _WATCHED
+        self._opened = {
+            name: at for name, at in self._opened.items() if now - at < _ACTIVE_WINDOW_S
+        }
+        # Poll for chart samples even without a browser, so that charts are complete when one opens.
+        # Also poll a new gateway immediately, because it only counts requests once it was polled.
+        for_curves = now > self._curve_due - _SAMPLE_LEAD_S
+        due = new or for_curves or now - self._last_request_at < _ACTIVE_WINDOW_S
         if peers is not None and due and self._config().page is not None:
-            peers.look([*self._opened][-_OPENED:], numbers=for_curves)
+            peers.look([*self._opened][-_MAX_OPEN_DEVICES:], numbers=for_curves)
         if now >= self._curve_due:
-            # A device keeps its curves while it changes its gateway.
+            # A device keeps its history when it moves to another gateway.
             devices = self._config().devices
             present: dict[str, dict[str, float]] = {name: {} for name in devices}
             if peers is not None:
@@ -163,61 +167,67 @@ class Plant:
                     present |= {
                         name: _numbers(each)
                         for name, (each, at) in shown.items()
-                        if now - at < OLD and name in devices
-                        # A gateway that has stood still describes its readings from before.
-                        if self._is_fresh(each.get("age", 0.0), _every(devices[name]))
+                        if now - at < STALE_AFTER_S and name in devices
+                        # A gateway that was suspended reports outdated readings.
+                        if self._is_fresh(each.get("age", 0.0), _poll_interval(devices[name]))
                     }
             present |= {name: self._numbers(name) for name in self._polls.statuses()}
             self._curves.add(present)
-            self._curve_due = max(self._curve_due, now - _AHEAD) + self._curves.step
+            self._curve_due = max(self._curve_due, now - _SAMPLE_LEAD_S) + self._curves.step
 
-    # -- What the page asks for -------------------------------------------------------------------
+    # -- Endpoints --------------------------------------------------------------------------------
 
     @cached_property
     def _version(self) -> str:
-        from heliograph import __version__  # which reads a file each time
+        from heliograph import __version__  # cached because each access reads a file
 
         return __version__
 
     async def refresh(self) -> None:
-        """Ask the other gateways if no browser has looked lately: their words are old then."""
+        """Poll the other gateways if their reports are stale because no browser was active."""
         peers, now = self._fleet.peers, time.monotonic()
-        if peers is not None and now - self._asked >= _WATCHED:
+        if peers is not None and now - self._last_request_at >= _ACTIVE_WINDOW_S:
             peers.look([])
             for _ in range(10):
                 if peers.living <= self._traffic.present().keys():
                     break
-                await asyncio.sleep(_AWAITED / 10)
+                await asyncio.sleep(_REFRESH_TIMEOUT_S / 10)
 
     def state(self) -> dict[str, Any]:
-        """Describe the plant, without curves."""
+        """Return the state of the whole fleet, without chart data."""
         config = self._config()
-        before = self._shown if time.monotonic() - self._asked < _WATCHED else {}
-        self._asked = time.monotonic()
+        before = self._shown if time.monotonic() - self._last_request_at < _ACTIVE_WINDOW_S else {}
+        self._last_request_at = time.monotonic()
         own = {each["name"]: each for each in self.read_here()}
         self._shown = {
-            name: continued(before.get(name), own.get(name) or _overview(self._from_peer(device)))
+            name: carry_over_state(
+                before.get(name), own.get(name) or _overview(self._from_peer(device))
+            )
             for name, device in config.devices.items()
         }
         devices = [*self._shown.values()]
-        self._look_at_fleet()
-        told = {k: v for k, v in self._traffic.present().items() if k in self._fleet.living}
-        told[config.name] = self._lists()
+        self._update_fleet()
+        reports = {k: v for k, v in self._traffic.present().items() if k in self._fleet.living}
+        reports[config.name] = self._lists()
 
         def of_all(part: str) -> list[dict[str, Any]]:
-            return [{**row, "gateway": name} for name in sorted(told) for row in told[name][part]]
+            return [
+                {**row, "gateway": name} for name in sorted(reports) for row in reports[name][part]
+            ]
 
         return {
             "now": _ms(time.time()),
             "gateway": config.name,
             "version": self._version,
-            "since": _ms(self._began),
+            "since": _ms(self._started),
             "name": config.path.absolute().parent.name if config.cluster is None else config.name,
-            "curves": self._about_curves(),
+            "curves": self._curve_timing(),
             "devices": devices,
             "lines": self._lines(devices),
             "alarms": self._alarms(),
-            "gateways": self._gateways({name: each["gateway"][0] for name, each in told.items()}),
+            "gateways": self._gateways(
+                {name: each["gateway"][0] for name, each in reports.items()}
+            ),
             "clients": of_all("clients"),
             "writes": self._writes(),
             "sending": of_all("sending"),
@@ -225,34 +235,41 @@ class Plant:
         }
 
     def read_here(self, whole: Collection[str] = ()) -> list[dict[str, Any]]:
-        """Describe the devices that this gateway reads, also for the pages of other gateways.
+        """Describe the devices that this gateway polls, for its own page and those of its peers.
 
-        Those in `whole` come with all their values, and with their last failed reading.
+        The devices named in `whole` include all values and the details of their last failed poll.
         """
         self.begin()
         config, found = self._config(), []
         for name, status in self._polls.statuses().items():
             if name not in config.devices:
-                continue  # a reload is about to give it up
-            values = self._values(config.devices[name], status, None if name in whole else _FIRST)
-            found.append({**self._about(config.devices[name], status), "values": values[:_WHOLE]})
+                continue  # a reload is about to remove the device
+            values = self._values(
+                config.devices[name], status, None if name in whole else _OVERVIEW_VALUES
+            )
+            found.append(
+                {
+                    **self._describe(config.devices[name], status),
+                    "values": values[:_MAX_PEER_VALUES],
+                }
+            )
             if name in whole:
                 found[-1]["tries"] = self._observed.tries(self._place(name))
         return found
 
     def curves(self) -> dict[str, Any]:
-        """Give the curves of the values that the latest `state` has shown."""
+        """Return the chart data for the values in the latest `state`."""
         devices = self._shown.values()
-        most, found = 1 if len(devices) > _MANY else _FIRST, {}
+        max_values, found = 1 if len(devices) > _MAX_TILED_DEVICES else _OVERVIEW_VALUES, {}
         for device in devices:
             name, values = device["name"], device["values"]
-            shown = values[:most] + [each for each in values[most:] if "alarm" in each]
+            shown = values[:max_values] + [each for each in values[max_values:] if "alarm" in each]
             curves = {each["name"]: self._curves.of(name, each["name"]) for each in shown}
             found[name] = {key: curve for key, curve in curves.items() if curve is not None}
-        return {**self._about_curves(), "curves": found}
+        return {**self._curve_timing(), "curves": found}
 
     def device(self, name: str) -> dict[str, Any] | None:
-        """Describe a device with all its values and their curves; None if there is none."""
+        """Return a device with all its values and chart data, or None if it isn't configured."""
         devices = self._config().devices
         if name not in devices:
             return None
@@ -261,21 +278,21 @@ class Plant:
             self._opened[name] = time.monotonic()
             found = self._from_peer(device)
         else:
-            found = {**self._about(device, status), "values": self._values(device, status)}
+            found = {**self._describe(device, status), "values": self._values(device, status)}
             found["tries"] = self._observed.tries(self._place(name))
-        found = continued(self._shown.get(name), found)
+        found = carry_over_state(self._shown.get(name), found)
         values = [
             each
             if (curve := self._curves.of(name, each["name"])) is None
             else {**each, "curve": curve}
             for each in found["values"]
         ]
-        return {"tries": [], **found, "curves": self._about_curves(), "values": values}
+        return {"tries": [], **found, "curves": self._curve_timing(), "values": values}
 
     # -- Devices ----------------------------------------------------------------------------------
 
     def _grouping(self) -> str:
-        """Choose the tag that most devices have, by which the page groups them."""
+        """Return the tag by which the page groups devices: the one that most devices have."""
         config = self._config()
         if self._grouped[0] is not config:
             counted = Counter(tag for device in config.devices.values() for tag in device.tags)
@@ -283,20 +300,20 @@ class Plant:
         return self._grouped[1]
 
     def _entry(self, device: DeviceConfig) -> dict[str, Any]:
-        """Say what the gateway's file does of a device."""
+        """Return the configured attributes of a device."""
         return {
             "name": device.name,
             "group": device.tags.get(self._grouping(), ""),
             "line": str(device.transport).removeprefix("tcp://"),
             "unit": device.unit,
             "schema": device.place,
-            "every": _every(device),
+            "every": _poll_interval(device),
         }
 
-    def _about(self, device: DeviceConfig, status: Status) -> dict[str, Any]:
+    def _describe(self, device: DeviceConfig, status: Status) -> dict[str, Any]:
         place, groups = self._place(device.name), self._polls.groups(device.name)
         quiet = status.state in {"failing", "silent"}
-        # The state changes only when all attempts of a reading have failed, many seconds later.
+        # The state only changes after all retries have failed, many seconds after the outage began.
         lasted = max(status.lasted, self._observed.unanswered(place)) if quiet else status.lasted
         found: dict[str, Any] = {
             **self._entry(device),
@@ -308,7 +325,7 @@ class Plant:
         if status.failure:
             found["failure"] = status.failure
             codes = [g.failure.code for g in groups if isinstance(g.failure, ExceptionReplyError)]
-            if codes and codes[0] not in _OF_A_CONVERTER:
+            if codes and codes[0] not in _GATEWAY_EXCEPTION_CODES:
                 found["refused"] = codes[0]
         if status.doubts:
             found |= {"doubt": next(iter(status.doubts.values())), "doubted": len(status.doubts)}
@@ -322,20 +339,20 @@ class Plant:
 
     def _place(self, name: str) -> tuple[object, object, object]:
         device = self._polls.device(name)
-        return (None, None, None) if device is None else place_of(device.unit.operation)
+        return (None, None, None) if device is None else address_of(device.unit.operation)
 
     def _values(
-        self, device: DeviceConfig, status: Status, most: int | None = None
+        self, device: DeviceConfig, status: Status, max_values: int | None = None
     ) -> list[dict[str, Any]]:
-        """List the values of a device, the most important first.
+        """Return a device's values, most important first.
 
-        With `most`, so many come, and beyond them those with an alarm and those that are missing.
+        If `max_values` is given, return only that many, plus any that are in alarm or missing.
         """
         mappings, groups = self._polls.mappings(device.name), self._polls.groups(device.name)
-        # A value can be in several groups: the latest reading counts.
-        readers = {name: group for group in sorted(groups, key=_AT) for name in group.values}
-        # What a device lacks from the beginning is no news: many leave half of their map empty.
-        # A value with a limit is news all the same, since its alarm cannot be raised.
+        # If a value is in several groups, the latest reading wins.
+        readers = {name: group for group in sorted(groups, key=_BY_TIME) for name in group.values}
+        # Values that were never available aren't reported, because many devices implement only part
+        # of their register map. Values with a limit are, because their alarm can't be raised.
         lost = {
             name: each
             for name, each in status.missing.items()
@@ -344,47 +361,51 @@ class Plant:
         known = readers.keys() | lost.keys()
         names = _ranked(device, [n for group in groups for n in group.names if n in known])
         raised = {each.mapping for each in self._watch.alarms if each.device == device.name}
-        shown = names[:most] + [
-            name for name in names[len(names[:most]) :] if name in raised or name in lost
+        shown = names[:max_values] + [
+            name for name in names[len(names[:max_values]) :] if name in raised or name in lost
         ]
         found = []
         for name in shown:
             mapping, limits = mappings.get(name), device.limits.get(name)
             reader = readers.get(name)
             value = None if reader is None else reader.values[name]
-            made: dict[str, Any] = {
+            entry: dict[str, Any] = {
                 "name": name,
                 "unit": "" if mapping is None else mapping.unit or "",
-                "value": None if mapping is None else _plain(mapping, value),
+                "value": None if mapping is None else _to_json(mapping, value),
             }
-            if most is None and reader is not None and (reader.every or 0) > _every(device):
-                made["age"] = round(max(0.0, time.time() - reader.at), 1)
+            if (
+                max_values is None
+                and reader is not None
+                and (reader.every or 0) > _poll_interval(device)
+            ):
+                entry["age"] = round(max(0.0, time.time() - reader.at), 1)
             if limits is not None:
                 sides = {"above": limits.above, "below": limits.below}
-                made |= {side: limit for side, limit in sides.items() if limit is not None}
+                entry |= {side: limit for side, limit in sides.items() if limit is not None}
             if name in raised:
-                made["alarm"] = True
+                entry["alarm"] = True
             if name in lost:
-                made |= {"missing": lost[name].reason, "since": _ms(lost[name].since)}
-            found.append(made)
+                entry |= {"missing": lost[name].reason, "since": _ms(lost[name].since)}
+            found.append(entry)
         return found
 
     def _numbers(self, name: str) -> dict[str, float]:
-        """Give what curves show of a device now."""
+        """Return a device's current numeric values, for sampling."""
         return {
             mapping: found
-            for group in sorted(self._polls.groups(name), key=_AT)
+            for group in sorted(self._polls.groups(name), key=_BY_TIME)
             if group.failure is None and self._is_fresh(time.time() - group.at, group.every)
             for mapping, value in group.values.items()
             if (found := to_finite_float(value)) is not None
         }
 
     def _is_fresh(self, age: float, every: float | None) -> bool:
-        """Say whether a reading may be a point of a curve: a late one has not failed yet."""
-        return every is None or age < max(every + OLD, self._curves.step)
+        """Return whether a reading is recent enough to sample. An overdue poll may not fail yet."""
+        return every is None or age < max(every + STALE_AFTER_S, self._curves.step)
 
     def _from_peer(self, device: DeviceConfig) -> dict[str, Any]:
-        """Give what the gateway that reads a device has said of it."""
+        """Return a device's state as reported by the gateway that polls it."""
         name, peers = device.name, self._fleet.peers
         reader = self._fleet.poller_of(name)
         known = None if peers is None or reader is None else peers.shown.get(reader, {}).get(name)
@@ -396,23 +417,27 @@ class Plant:
             found.pop("numbers", None)
             if found["state"] in {"failing", "silent"}:  # the other gateway's clock may differ
                 found["since"] = _ms(time.time() - found["age"])
-            if late >= OLD:  # its gateway hangs: a failure stands, but "it answers" is not known
+            if (
+                late >= STALE_AFTER_S
+            ):  # the report is stale: keep a failure, but don't claim success
                 state = "elsewhere" if found["state"] == "ok" else found["state"]
-                found = {k: v for k, v in found.items() if k not in _COUNTS} | {"state": state}
+                found = {k: v for k, v in found.items() if k not in _REQUEST_STAT_KEYS} | {
+                    "state": state
+                }
         return {**found, **self._entry(device), "by": reader}
 
     @staticmethod
     def _lines(devices: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-        """Add up the requests of all devices behind each address."""
+        """Aggregate the request statistics of the devices on each line."""
         found: dict[str, dict[str, Any]] = {}
         units = set()
         for each in devices:
-            if not each.keys() >= _COUNTS:
+            if not each.keys() >= _REQUEST_STAT_KEYS:
                 continue
             new = {"address": each["line"], "devices": 0, "requests": 0, "failed": 0, "busy": 0.0}
             line = found.setdefault(each["line"], {**new, "p95": None, "counted": each["counted"]})
             line["devices"] += 1
-            # Two entries of a file can name one unit. Each has the counts of both.
+            # Two configured devices can refer to the same unit, and then share their statistics.
             if (unit := (each["by"], each["line"], each["unit"])) in units:
                 continue
             units.add(unit)
@@ -425,11 +450,11 @@ class Plant:
                 line["problem"] = each["slow"]
         return [*found.values()]
 
-    # -- The rest ---------------------------------------------------------------------------------
+    # -- Alarms, gateways, writes and clients -----------------------------------------------------
 
-    def _about_curves(self) -> dict[str, Any]:
-        # The browser cuts off what is from before `since`, so it must move when the clock is set.
-        since = time.time() - (time.monotonic() - self._curves_began)
+    def _curve_timing(self) -> dict[str, Any]:
+        # The browser drops points before `since`, so it must follow changes to the system clock.
+        since = time.time() - (time.monotonic() - self._curves_started)
         return {"every": round(1000 * self._curves.step), "since": _ms(since)}
 
     def _alarms(self) -> list[dict[str, Any]]:
@@ -438,7 +463,7 @@ class Plant:
             if each.device not in devices:
                 continue
             mapping = devices[each.device].schema.mappings.get(each.mapping)
-            made = {
+            entry = {
                 "device": each.device,
                 "value": each.mapping,
                 "side": each.side,
@@ -447,65 +472,65 @@ class Plant:
                 "unit": "" if mapping is None else mapping.unit or "",
                 "since": _ms(each.since),
             }
-            found.append(made)
+            found.append(entry)
         return found
 
     def _lists(self) -> dict[str, list[dict[str, Any]]]:
-        """Describe what passes through this gateway, and what of it does not work."""
+        """Return this gateway's export status, clients, writes and problems."""
         clients = self._clients()
         return {
-            "gateway": [{"since": _ms(self._began), "clients": len(clients)}],
+            "gateway": [{"since": _ms(self._started), "clients": len(clients)}],
             "sending": self._sending.state(),
             "clients": clients,
             "writes": [*self._observed.writes],
             "problems": self._problems(),
         }
 
-    def _gateways(self, told: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
-        """List the gateways. One that is not in `told` hangs, or is of release 0.1.0."""
+    def _gateways(self, reports: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
+        """List the gateways. One that is missing from `reports` is unresponsive or runs 0.1.0."""
         own = self._config().name
         living = [
             {
                 "name": name,
-                "state": "here" if name == own else "running" if name in told else "mute",
+                "state": "here" if name == own else "running" if name in reports else "mute",
                 "devices": len(devices),
-                **{key: told[name][key] for key in ("since", "clients") if name in told},
+                **{key: reports[name][key] for key in ("since", "clients") if name in reports},
             }
-            for name, devices in self._readers.items()
+            for name, devices in self._devices_by_gateway.items()
         ]
         gone = [
             {"name": name, "state": "gone", "devices": 0, "since": _ms(at), "took": sorted(devices)}
-            for name, (at, devices) in self._gone.items()
+            for name, (at, devices) in self._down.items()
         ]
         return sorted([*living, *gone], key=lambda each: str(each["name"]))
 
-    def _look_at_fleet(self) -> None:
-        """Take note of which gateway reads what, and of those that have gone."""
-        before, living = self._readers, self._fleet.living
-        self._readers = {name: set() for name in living}
+    def _update_fleet(self) -> None:
+        """Record which gateway polls which devices, and which gateways have gone down."""
+        before, living = self._devices_by_gateway, self._fleet.living
+        self._devices_by_gateway = {name: set() for name in living}
         for name in self._config().devices:
-            if (reader := self._fleet.poller_of(name)) in self._readers:
-                self._readers[reader].add(name)
+            if (reader := self._fleet.poller_of(name)) in self._devices_by_gateway:
+                self._devices_by_gateway[reader].add(name)
         for name in before.keys() - living:
-            self._gone[name] = time.time(), before[name]
-        # One that was stopped for good leaves the cluster, and is no trouble.
+            self._down[name] = time.time(), before[name]
+        # A gateway that was shut down deliberately leaves the cluster, so it isn't listed as down.
         members = self._fleet.members
-        self._gone = {k: v for k, v in self._gone.items() if k in members and k not in living}
+        self._down = {k: v for k, v in self._down.items() if k in members and k not in living}
 
     def _problems(self) -> list[dict[str, Any]]:
-        """List what does not work, and is not among the lines, the gateways or the broker."""
+        """List the problems that aren't already shown for a line, a gateway or the broker."""
         mqtt = self._config().mqtt
         broker = None if mqtt is None else f"{mqtt.host}:{mqtt.port}"
         return self._observed.file_problems + [
             each
-            for each in self._troubles.state()
+            for each in self._health.state()
             if each["part"] != "line"
             and (each["part"] != "mqtt" or each["about"] != broker)
-            and (each["part"] != "peer" or each["about"].partition(" ")[0] not in self._gone)
+            and (each["part"] != "peer" or each["about"].partition(" ")[0] not in self._down)
         ]
 
     def _writes(self) -> list[dict[str, Any]]:
-        """List what was written, with the lease of the latest value where there is one."""
+        """Return the write log. The latest write of a value includes its active lease, if any."""
         leases = {
             (each.device, each.mapping): each
             for each in self._set_points
@@ -527,7 +552,7 @@ class Plant:
         devices, found = self._config().devices, []
         for client, name, counts in self._observed.clients():
             serves = devices[name].serve if name in devices else ()
-            made = {
+            entry = {
                 "client": client,
                 "device": name,
                 "listens": " or ".join(each.listen for each in serves),
@@ -536,7 +561,7 @@ class Plant:
                 "refused": counts["failed"],
                 "memory": round(counts["remembered"] / counts["requests"], 3),
             }
-            found.append(made)
+            found.append(entry)
         return sorted(found, key=lambda each: -each["requests"])
 
 
@@ -544,28 +569,32 @@ def _ms(seconds: float) -> int:
     return round(1000 * seconds)
 
 
-def _every(device: DeviceConfig) -> float:
+def _poll_interval(device: DeviceConfig) -> float:
     return min(group.every for group in device.groups)
 
 
 def _ranked(device: DeviceConfig, names: Sequence[str]) -> list[str]:
-    """Put values with a limit first, and then those that tell most of a device with a profile."""
-    written_here = device.content or ":" in device.place  # its author has chosen the order
+    """Sort values with an alarm limit first, then, for a built-in profile, by importance."""
+    is_custom_schema = (
+        device.content or ":" in device.place
+    )  # keep the order of a user's own schema
 
     def rank(name: str) -> tuple[bool, int]:
-        known = not written_here and name in _MAIN
-        return name not in device.limits, _MAIN.index(name) if known else len(_MAIN)
+        known = not is_custom_schema and name in _PRIORITY_VALUES
+        return name not in device.limits, _PRIORITY_VALUES.index(name) if known else len(
+            _PRIORITY_VALUES
+        )
 
     return sorted(dict.fromkeys(names), key=rank)
 
 
-def _plain(mapping: modboss.Mapping, value: Any) -> float | bool | str | None:
-    """Give a value as JSON has it: a number, a truth, or what it says in words."""
+def _to_json(mapping: modboss.Mapping, value: Any) -> float | bool | str | None:
+    """Convert a value for JSON: a number, a boolean or a label."""
     if value is None or isinstance(value, bool):
         return value
-    said = to_text_value(mapping, value)
-    if said is not None:
-        return said.text
+    label = to_text_value(mapping, value)
+    if label is not None:
+        return label.text
     found = to_finite_float(value)
     if found is not None:
         return float(f"{found:.9g}")
@@ -573,13 +602,13 @@ def _plain(mapping: modboss.Mapping, value: Any) -> float | bool | str | None:
 
 
 def _overview(device: dict[str, Any]) -> dict[str, Any]:
-    """Leave out the values that a device has only because a browser has opened it."""
-    first, others = device["values"][:_FIRST], device["values"][_FIRST:]
+    """Omit the values that a peer only sent because a browser opened the device's details."""
+    first, others = device["values"][:_OVERVIEW_VALUES], device["values"][_OVERVIEW_VALUES:]
     return {**device, "values": first + [v for v in others if "alarm" in v or "missing" in v]}
 
 
 def _numbers(device: Mapping[str, Any]) -> dict[str, float]:
-    """Give the numbers of a device as another gateway describes it."""
+    """Extract the numeric values from another gateway's description of a device."""
     if device["state"] != "ok":
         return {}
     given = device.get("numbers") or {each["name"]: each["value"] for each in device["values"]}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where the values of a gateway go, and what waits for a collector or a broker that is away."""
+"""Export status for the page: the availability and backlog of the collector and the MQTT broker."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.config.gateway_config import GatewayConfig
     from heliograph.apps.gateway.mqtt.publisher import Publisher
 
-_LATE: Final = 10.0
-"""Seconds that data may wait before they count as waiting, above what a batch takes."""
-_KNOWN: Final = 60.0
-"""Seconds of waiting data from which their rate is known well enough."""
+_BACKLOG_THRESHOLD_S: Final = 10.0
+"""The age at which buffered data counts as a backlog, chosen to exceed the normal batch delay."""
+_MIN_ESTIMATE_WINDOW_S: Final = 60.0
+"""How old a backlog must be before its growth rate is used to estimate the remaining capacity."""
 _UNITS: Final = ((86400.0, "day"), (3600.0, "hour"), (60.0, "minute"))
 
 
 class Sending:
-    """Describes the collector and the broker.
+    """Reports the status of the collector and the MQTT broker.
 
     Args:
-        config: What the gateway has started with.
-        exports: Returns what has been exported, as `Gateway.exports` does.
-        kept: Returns what waits on the disk, as `Kept.state` does.
-        broker: Returns what publishes to the broker; None without one.
+        config: The configuration with which the gateway started.
+        exports: Returns the export statistics, like `Gateway.exports`.
+        kept: Returns the state of the disk buffer.
+        broker: Returns the MQTT publisher, or None if there is none.
     """
 
     def __init__(
@@ -44,21 +44,23 @@ class Sending:
         self._exports = exports
         self._kept = kept
         self._broker = broker
-        self._away: dict[str, float] = {}
-        """Where values go -> since when it has not taken them."""
+        self._unavailable_since: dict[str, float] = {}
+        """The time since which each failing destination has been unavailable."""
         self._sent = 0
-        """The most that was counted. The export takes back what it is going to send again."""
+        """The highest exported count so far. The exporter lowers its count when it resends data."""
 
     def look(self) -> None:
-        """Take note of what is away; to be called about once a second."""
+        """Record which destinations are unavailable. Call this about once per second."""
         failures = {each["to"]: each["error"] for each in self._targets()}
-        self._away = {to: self._away.get(to, time.time()) for to in failures if failures[to]}
+        self._unavailable_since = {
+            to: self._unavailable_since.get(to, time.time()) for to in failures if failures[to]
+        }
 
     def state(self) -> list[dict[str, Any]]:
-        """Describe them as plain data."""
+        """Return the status of each destination as JSON-compatible data."""
         found = []
         for each in self._targets():
-            since = self._away.get(each["to"], 0.0)
+            since = self._unavailable_since.get(each["to"], 0.0)
             found.append({**each, "away": round(1000 * since)})
         return found
 
@@ -70,7 +72,7 @@ class Sending:
             yield {
                 "to": "MQTT broker",
                 "address": f"{'mqtts' if mqtt.encrypted else 'mqtt'}://{mqtt.host}:{mqtt.port}",
-                "error": _said(broker.failure),
+                "error": _describe_failure(broker.failure),
                 "waiting": broker.missed.waiting,
                 "sent": broker.sent,
                 "lost": broker.missed.lost,
@@ -78,7 +80,7 @@ class Sending:
                 "kept": self._config.keep is not None,
                 "noun": "reading",
                 "earlier": broker.missed.earlier,
-                "unkept": "the disk does not take them" if broker.missed.in_memory else "",
+                "unkept": "they cannot be written to disk" if broker.missed.in_memory else "",
             }
 
     @cached_property
@@ -91,11 +93,11 @@ class Sending:
         return f"{found.scheme}://{found.netloc}"
 
     def _exported(self, exports: Mapping[str, Any]) -> dict[str, Any]:
-        errors = [each.get("error") or "no answer" for each in exports.values() if each["away"]]
+        errors = [each.get("error") or "no response" for each in exports.values() if each["away"]]
         self._sent = max(self._sent, sum(each["exported"] for each in exports.values()))
         found: dict[str, Any] = {
             "error": errors[0] if errors else "",
-            # The export counts points, spans and log events, the gateway's own among them.
+            # Items are metric points, spans and log records, including the gateway's own.
             "noun": "item",
             "sent": self._sent,
             "lost": sum(sum(each["dropped"].values()) for each in exports.values()),
@@ -106,26 +108,28 @@ class Sending:
         kept = self._kept()
         signals = kept.get("waiting", {}).values()
         oldest = min((each["since"] for each in signals if "since" in each), default=time.time())
-        waited = time.time() - oldest
-        late = errors or waited > _LATE
-        found["waiting"] = sum(each["items"] for each in signals) if late else 0
+        backlog_age_s = time.time() - oldest
+        has_backlog = errors or backlog_age_s > _BACKLOG_THRESHOLD_S
+        found["waiting"] = sum(each["items"] for each in signals) if has_backlog else 0
         found["unkept"] = kept.get("problem", "")
         size = sum(each["bytes"] for each in signals)
-        if late and waited > _KNOWN and size:
-            room = (kept["limit"] - size) / size * waited
-            found["room"] = _in_words(min(room, self._config.keep.age - waited))
+        if has_backlog and backlog_age_s > _MIN_ESTIMATE_WINDOW_S and size:
+            remaining_s = (kept["limit"] - size) / size * backlog_age_s
+            found["room"] = _format_duration(
+                min(remaining_s, self._config.keep.age - backlog_age_s)
+            )
         return found
 
 
-def _said(failure: Exception | None) -> str:
-    """Give a failure in words. A time-out has none of its own."""
+def _describe_failure(failure: Exception | None) -> str:
+    """Describe a failure, with a fallback for timeouts, which have no message."""
     if failure is None:
         return ""
-    return getattr(failure, "strerror", None) or str(failure) or "no answer"
+    return getattr(failure, "strerror", None) or str(failure) or "no response"
 
 
-def _in_words(seconds: float) -> str:
-    """Round a time down to its largest unit."""
+def _format_duration(seconds: float) -> str:
+    """Format a duration, rounded down to its largest unit."""
     for length, unit in _UNITS:
         if (count := int(seconds / length)) > 0:
             return f"{count} {unit}{'s' * (count != 1)}"

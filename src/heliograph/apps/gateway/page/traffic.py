@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What passes through each gateway of a fleet: values to their targets, clients and writes.
+"""Exchange export status, clients, writes and problems between the gateways of a fleet.
 
-A gateway describes it in flat rows. The key `list` of a row says in which list of the page it is.
+A gateway sends this data as flat rows. Each row's `list` key names the list that it belongs to.
 """
 
 from __future__ import annotations
@@ -10,79 +10,85 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.gateway.page.observed import latest
+from heliograph.apps.gateway.page.event_stats import latest
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-OLD: Final = 5.0
-"""Seconds after which another gateway's word no longer describes the present."""
+STALE_AFTER_S: Final = 5.0
+"""The age at which another gateway's report is considered stale."""
 
-_LONGEST: Final = 300
-"""Characters of a text that goes to another gateway."""
-_MOST: Final = {"clients": 500, "problems": 50}
-"""Rows of a list that go to another gateway; the other lists have limits of their own."""
-_NEEDED: Final = {
+_MAX_STRING_CHARS: Final = 300
+"""Longer strings are truncated before they are sent to another gateway."""
+_MAX_ROWS: Final = {"clients": 500, "problems": 50}
+"""The maximum number of rows sent per list. The other lists are already bounded."""
+_REQUIRED_FIELDS: Final = {
     "gateway": ("", "since clients"),
     "sending": ("to address", "away waiting sent lost"),
     "clients": ("client device listens", "requests memory"),
     "writes": ("device value new writer", "at"),
     "problems": ("part about failure", ""),
 }
-"""The texts and the numbers that the page needs in a row of each list."""
+"""The required string fields and numeric fields for the rows of each list."""
 
 
 def rows(lists: Mapping[str, Iterable[Mapping[str, Any]]]) -> Iterator[dict[str, Any]]:
-    """Put a gateway's lists into the form in which they go to another one."""
+    """Flatten a gateway's lists into rows for sending to another gateway."""
     for name, found in lists.items():
-        for row in [*found][: _MOST.get(name)]:
-            yield {"list": name, **{key: _cut(value) for key, value in row.items()}}
+        for row in [*found][: _MAX_ROWS.get(name)]:
+            yield {"list": name, **{key: _truncate(value) for key, value in row.items()}}
 
 
-def _cut(value: object) -> object:
-    return f"{value[:_LONGEST]}…" if isinstance(value, str) and len(value) > _LONGEST else value
+def _truncate(value: object) -> object:
+    return (
+        f"{value[:_MAX_STRING_CHARS]}…"
+        if isinstance(value, str) and len(value) > _MAX_STRING_CHARS
+        else value
+    )
 
 
 class Traffic:
-    """Keeps what the other gateways have said.
+    """Stores the latest reports from the other gateways.
 
     Attributes:
-        writes: Their latest writes. Those of a gateway that is gone stay.
+        writes: Their latest writes, including those of gateways that have since gone down.
     """
 
     def __init__(self) -> None:
         self.writes: list[dict[str, Any]] = []
-        self._told: dict[str, tuple[float, dict[str, list[dict[str, Any]]]]] = {}
+        self._reports: dict[str, tuple[float, dict[str, list[dict[str, Any]]]]] = {}
 
     def take(self, gateway: str, found: Iterable[dict[str, Any]]) -> None:
-        """Take a gateway's rows in the place of those before; a ValueError refuses them all."""
-        lists: dict[str, list[dict[str, Any]]] = {name: [] for name in _NEEDED}
+        """Replace a gateway's report. Raise ValueError and keep the old one if a row is invalid."""
+        lists: dict[str, list[dict[str, Any]]] = {name: [] for name in _REQUIRED_FIELDS}
         for row in found:
-            if row["list"] in lists:  # later versions may have others
-                lists[row["list"]].append({**_checked(row), "gateway": gateway})
+            if row["list"] in lists:  # later versions may send additional lists
+                lists[row["list"]].append({**_validate(row), "gateway": gateway})
         if len(lists["gateway"]) != 1:
-            raise ValueError("the rows do not say since when they count")
+            raise ValueError("expected exactly one `gateway` row")
         known = {tuple(each.items()): each for each in (*lists.pop("writes"), *self.writes)}
         self.writes = latest(known.values())
         self.present()
-        self._told[gateway] = time.monotonic(), lists
+        self._reports[gateway] = time.monotonic(), lists
 
     def present(self) -> dict[str, dict[str, list[dict[str, Any]]]]:
-        """Give the lists of each gateway that has just sent them; forget the others."""
+        """Evict stale reports, and return the lists of the remaining gateways."""
         now = time.monotonic()
-        self._told = {name: each for name, each in self._told.items() if now - each[0] < OLD}
-        return {name: lists for name, (_, lists) in self._told.items()}
+        self._reports = {
+            name: each for name, each in self._reports.items() if now - each[0] < STALE_AFTER_S
+        }
+        return {name: lists for name, (_, lists) in self._reports.items()}
 
 
-def _checked(row: dict[str, Any]) -> dict[str, Any]:
-    texts, numbers = (each.split() for each in _NEEDED[row["list"]])
+def _validate(row: dict[str, Any]) -> dict[str, Any]:
+    strings, numbers = (each.split() for each in _REQUIRED_FIELDS[row["list"]])
     if not (
-        all(isinstance(row.get(key), str) for key in texts)
+        all(isinstance(row.get(key), str) for key in strings)
         and all(isinstance(row.get(key), int | float) for key in numbers)
         and all(
             isinstance(each, str | int) or (isinstance(each, float) and math.isfinite(each))
             for each in row.values()
         )
     ):
-        raise ValueError(f"{str(row)[:200]} is no row of a page")
+        raise ValueError(f"invalid page row: {str(row)[:200]}")
     return row

@@ -1,33 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page of a gateway: which devices answer, what they measure, what needs attention, and who else reads and writes.
-// All of it is drawn from the gateway's latest answer. What is equal to before stays untouched.
+// The gateway's web page: device status, values, problems, clients and writes.
+// The page is rendered from the latest state, and only the DOM nodes that differ are updated.
 
-import { asking } from "./answers.js";
+import { stateFetcher } from "./state.js";
 import { devicePage } from "./device.js";
-import { CARDS, colour, devicesPanel, map } from "./devices.js";
+import { MAX_CARDS, colour, devicesPanel, map } from "./devices.js";
 import { at, h, say } from "./dom.js";
 import { plural } from "./format.js";
 import { counted, losses, needs, needsPanel, target, waits } from "./needs.js";
 import { Plant } from "./plant.js";
 import { poll } from "./poll.js";
-import { renewChildren } from "./renew.js";
+import { renewChildren } from "./patch.js";
 import { clientsPanel, linesPanel, sendingPanel, writesPanel } from "./traffic.js";
 import { clock, count } from "./words.js";
 
-// What the user has chosen.
+// The user's filter and expanded sections.
 const view = { text: "", opened: new Set(), all: false, redraw: draw };
 let plant = null;
-// The demo's strip. Its first and last texts come without a plant, since no gateway runs then.
+// The demo's banner. Its first and last messages arrive without a plant, because no gateway is running then.
 let story = null;
-// Milliseconds: a story goes fast, and its end is served for a moment only.
-const STORY_PAUSE = 1000;
-let hurry = 0;
-// Milliseconds after which a question is late, and after which it counts as unanswered. A pulled cable gives no error for long.
-const LATE = 1000;
-const OVERDUE = 8000;
+// The demo is polled more often, because it changes quickly and its result is only served briefly.
+const DEMO_POLL_INTERVAL_MS = 1000;
+let demoTimer = 0;
+// When a request counts as slow, and when as failed. Without a timeout, an unplugged cable would go unnoticed for long.
+const SLOW_RESPONSE_MS = 1000;
+const RESPONSE_TIMEOUT_MS = 8000;
 const timers = [];
 const isLost = () => document.body.className === "lost";
-const ask = asking();
+const ask = stateFetcher();
 
 const chosen = () => new URLSearchParams(location.hash.slice(1)).get("device");
 
@@ -36,11 +36,11 @@ function filter() {
     view.text = event.target.value;
     draw();
   }
-  const words = { placeholder: "name, group, address, no answer", "aria-label": "Show only some devices", autocomplete: "off" };
+  const words = { placeholder: "name, group, address, no response", "aria-label": "Filter devices", autocomplete: "off" };
   return h("input", { id: "find", type: "search", ...words, oninput: choose });
 }
 
-/** The button that shows all that needs attention. */
+/** The button that expands the "Needs attention" list. */
 function more(text) {
   function choose() {
     view.all = true;
@@ -50,20 +50,20 @@ function more(text) {
   return h("button", { type: "button", class: "plain link", id: "more", onclick: choose }, text);
 }
 
-function answering() {
+function deviceSummary() {
   const all = plant.devices.length;
   const devices = plural(all, "device");
   const [good, failing, silent] = ["ok", "failing", "silent"].map((state) => plant.count(state));
   const unknown = all - good - failing - silent;
-  const [one, several] = plant.devices.some((each) => each.refused) ? ["gives no values", "give no values"] : ["does not answer", "do not answer"];
-  if (unknown === all) return plant.count("starting") || !plant.mute.length ? `Reading ${devices} for the first time` : `Nothing is known of ${devices}`;
-  if (failing) return [h("b", { class: "bad" }, count(failing)), ` of ${devices} ${failing === 1 ? one : several}${unknown ? `, ${count(unknown)} not known yet` : ""}`];
-  if (good === all) return all === 1 ? `${devices} answers` : [h("b", { class: "good" }, `All ${count(all)}`), " devices answer"];
-  const others = [silent && `, ${count(silent)} ${silent === 1 ? "is" : "are"} asleep`, unknown && `, ${count(unknown)} not known yet`];
-  return [h("b", { class: "good" }, count(good)), ` of ${devices} ${good === 1 ? "answers" : "answer"}`, others.filter(Boolean)];
+  const [one, several] = plant.devices.some((each) => each.refused) ? ["returns no values", "return no values"] : ["is not responding", "are not responding"];
+  if (unknown === all) return plant.count("starting") || !plant.mute.length ? `Reading ${devices} for the first time` : `No data for ${devices}`;
+  if (failing) return [h("b", { class: "bad" }, count(failing)), ` of ${devices} ${failing === 1 ? one : several}${unknown ? `, ${count(unknown)} unknown` : ""}`];
+  if (good === all) return all === 1 ? `${devices} is responding` : [h("b", { class: "good" }, `All ${count(all)}`), " devices are responding"];
+  const others = [silent && `, ${count(silent)} ${silent === 1 ? "is" : "are"} asleep`, unknown && `, ${count(unknown)} unknown`];
+  return [h("b", { class: "good" }, count(good)), ` of ${devices} ${good === 1 ? "is responding" : "are responding"}`, others.filter(Boolean)];
 }
 
-/** A target of each kind, with the sums of all gateways. */
+/** Returns one destination of each kind, with its counts summed over all gateways. */
 function targets(sending) {
   return [...Map.groupBy(sending, (each) => each.to).values()].map((all) => {
     const sum = (key) => all.reduce((total, each) => total + (each[key] ?? 0), 0);
@@ -73,15 +73,15 @@ function targets(sending) {
 
 function delivery() {
   const { sending } = plant;
-  const waiting = (each) => `${each.earlier ? "At least " : ""}${counted(each, each.waiting, "waits", "wait")} for the ${target(each)}.`;
+  const waiting = (each) => `${each.earlier ? "At least " : ""}${counted(each, each.waiting, "is queued", "are queued")} for the ${target(each)}.`;
   const away = targets(sending.filter((each) => each.away));
-  if (away.length) return away.map((each) => (each.waiting ? waiting(each) : `The ${target(each)} is away.`)).join(" ");
+  if (away.length) return away.map((each) => (each.waiting ? waiting(each) : `The ${target(each)} is unavailable.`)).join(" ");
   const late = targets(sending.filter((each) => each.kept && each.waiting));
   if (late.length) return late.map(waits).join(" ");
-  // Good news needs the word of each gateway, and something that has arrived.
+  // Only report success if every gateway has reported and has delivered something.
   const all = plant.gateways.every((each) => each.state !== "mute" && (each.state === "gone" || sending.some((row) => row.gateway === each.name)));
   if (!all || !sending.every((each) => each.sent && !each.lost && !each.earlier)) return "";
-  return `All values${plant.gateways.some((each) => each.state === "gone") ? " of the running gateways" : ""} have arrived where they go.`;
+  return `All values${plant.gateways.some((each) => each.state === "gone") ? " of the running gateways" : ""} have been delivered.`;
 }
 
 function gateways() {
@@ -91,8 +91,8 @@ function gateways() {
       "span",
       { class: each.state === "gone" ? "gone" : "quiet" },
       h("span", { class: `by ${colour(plant, each.name)}`, title: each.name }, plant.short(each.name)),
-      each.state === "gone" ? ` gone since ${clock(each.since, plant.now)}` : ` reads ${plural(plant.devices.filter((device) => device.by === each.name).length, "device")}`,
-      each.state === "mute" && ", and does not report",
+      each.state === "gone" ? ` down since ${clock(each.since, plant.now)}` : ` polls ${plural(plant.devices.filter((device) => device.by === each.name).length, "device")}`,
+      each.state === "mute" && ", but is not reporting",
     ),
   );
   return h("p", { class: "gateways" }, all);
@@ -100,15 +100,15 @@ function gateways() {
 
 function verdict() {
   const alarms = plant.alarms.length;
-  const few = plant.devices.length <= CARDS;
-  const words = [alarms ? "" : "No alarm.", delivery(), ...targets(plant.sending).map(losses)].filter(Boolean).join(" ");
+  const few = plant.devices.length <= MAX_CARDS;
+  const words = [alarms ? "" : "No alarms.", delivery(), ...targets(plant.sending).map(losses)].filter(Boolean).join(" ");
   return h(
     "section",
-    { class: `verdict${few ? " few" : " panel"}`, id: "verdict", "aria-label": "How the plant is doing" },
+    { class: `verdict${few ? " few" : " panel"}`, id: "verdict", "aria-label": "Plant status" },
     h(
       "div",
       {},
-      h("h1", { class: "big" }, alarms > 0 && h("span", {}, h("b", { class: "warn" }, count(alarms)), alarms === 1 ? " alarm" : " alarms"), h("span", {}, answering())),
+      h("h1", { class: "big" }, alarms > 0 && h("span", {}, h("b", { class: "warn" }, count(alarms)), alarms === 1 ? " alarm" : " alarms"), h("span", {}, deviceSummary())),
       h("p", { class: "under" }, words),
       gateways(),
     ),
@@ -129,9 +129,9 @@ function empty() {
   return h(
     "section",
     { class: "panel first", id: "empty" },
-    h("h1", {}, "No device yet"),
-    h("p", {}, "The gateway runs, and its file names no device."),
-    h("h2", {}, "Let it ask what is at an address, and write the file:"),
+    h("h1", {}, "No devices yet"),
+    h("p", {}, "The gateway is running, but no devices are configured."),
+    h("h2", {}, "Detect the device at an address and generate a configuration:"),
     h("pre", {}, "heliograph gateway init 192.168.1.31:502"),
     h("h2", {}, "No device at hand? Simulate one:"),
     h("pre", {}, "heliograph modbus serve --schema boiler.yaml --set 'flow_temp=sine(65, 15, 60)'"),
@@ -141,12 +141,12 @@ function empty() {
 function gone(name) {
   return [
     h("p", { id: "crumbs" }, h("a", { class: "button", href: "#", id: "back" }, "‹ All devices")),
-    h("section", { class: "panel first", id: "gone" }, h("h1", {}, name), h("p", {}, "The gateway's file names no such device.")),
+    h("section", { class: "panel first", id: "gone" }, h("h1", {}, name), h("p", {}, "No device with this name is configured.")),
   ];
 }
 
 function lost() {
-  return h("p", { class: "panel", id: "lost" }, `The gateway does not answer. This is how it was at ${clock(plant.heard, Date.now())}.`);
+  return h("p", { class: "panel", id: "lost" }, `The gateway is not responding. Showing data from ${clock(plant.heard, Date.now())}.`);
 }
 
 function parts() {
@@ -156,8 +156,8 @@ function parts() {
 }
 
 function title() {
-  if (document.hidden) return plant.name; // a hidden page does not ask, so its counts would grow old
-  if (isLost()) return `no answer · ${plant.name}`;
+  if (document.hidden) return plant.name; // a hidden page doesn't poll, so counts would go stale
+  if (isLost()) return `no response · ${plant.name}`;
   const silent = plant.count("failing");
   const alarms = plant.alarms.length;
   return chosen() ?? [silent && `${silent} without values`, alarms && plural(alarms, "alarm"), plant.name].filter(Boolean).join(" · ");
@@ -173,7 +173,7 @@ function draw() {
 }
 
 async function turn() {
-  if (!timers.length) timers.push(setTimeout(() => isLost() || show("waiting"), LATE), setTimeout(() => show("lost"), OVERDUE));
+  if (!timers.length) timers.push(setTimeout(() => isLost() || show("waiting"), SLOW_RESPONSE_MS), setTimeout(() => show("lost"), RESPONSE_TIMEOUT_MS));
   const state = await ask(chosen());
   story = state.story;
   if (state.devices) plant = new Plant(state);
@@ -185,13 +185,13 @@ function show(found, error) {
   at("story").hidden = !story;
   say(at("told"), story?.text ?? "");
   at("done").value = story?.done ?? 0;
-  say(at("state"), state !== "lost" ? state : plant ? `no answer since ${clock(plant.heard, Date.now())}, trying again` : "no answer, trying again");
+  say(at("state"), state !== "lost" ? state : plant ? `no response since ${clock(plant.heard, Date.now())}, retrying` : "no response, retrying");
   at("state").title = error?.message ?? "";
   at("state").className = `state ${state}`;
   document.body.className = state;
 }
 
-/** Goes to the part or the device that the address names. */
+/** Navigates to the section or device in the URL fragment. */
 function go() {
   draw();
   const name = chosen();
@@ -220,15 +220,15 @@ addEventListener("keydown", (event) => {
   else found.click();
 });
 
-// Ages go on counting while no answer comes.
+// Keep the displayed ages counting while the gateway is not responding.
 setInterval(() => ["waiting", "lost"].includes(document.body.className) && !document.hidden && draw(), 1000);
-// Only the title changes. A page is also hidden when it is left, and drawing it then would delay the next one.
+// Only update the title. This event also fires when the user leaves the page, and rendering would delay the next one.
 document.addEventListener("visibilitychange", () => plant && (document.title = title()));
 
 const again = poll(turn, ({ found = "lost", error }) => {
   show(found, error);
-  for (const each of [...timers.splice(0), hurry]) clearTimeout(each);
-  if (story && !story.ended && !error) hurry = setTimeout(again, STORY_PAUSE);
+  for (const each of [...timers.splice(0), demoTimer]) clearTimeout(each);
+  if (story && !story.ended && !error) demoTimer = setTimeout(again, DEMO_POLL_INTERVAL_MS);
   if (plant && !at("main").hasChildNodes()) go();
   else if (!story?.ended) draw();
 });

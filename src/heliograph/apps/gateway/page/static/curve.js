@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// The last hours of a value as a line, with its limits if it comes near them.
+// Draws a value's history as an SVG sparkline, with any alarm limits that are close to it.
 
 import { s } from "./dom.js";
 import { switches } from "./words.js";
 
 const HEIGHT = 30;
-// A limit is drawn if it is less than this many heights of the curve away. Otherwise it would flatten the curve.
-const NEAR = 1.2;
+// A limit is only drawn within this multiple of the chart's range, because a distant one would flatten the line.
+const MAX_LIMIT_DISTANCE = 1.2;
 
 function limitsNear(value, low, high) {
   return [value.below, value.above].filter((limit) => {
     if (limit === null || limit === undefined) return false;
     const away = Math.max(low - limit, limit - high, 0);
-    return away < NEAR * Math.max(high - low, Math.abs(limit) * 0.02);
+    return away < MAX_LIMIT_DISTANCE * Math.max(high - low, Math.abs(limit) * 0.02);
   });
 }
 
-/** With `area`, what is below the line is filled. */
+/** Draws a sparkline. With `area`, the area below the line is filled. */
 export function curve(value, { area = false } = {}) {
   const points = value.curve;
   const known = points.filter((each) => each !== null);
@@ -37,7 +37,7 @@ export function curve(value, { area = false } = {}) {
     else path += steps ? `H${x(index)}V${y(each)}` : `L${x(index)} ${y(each)}`;
     begin ??= index;
     if ((points[index + 1] ?? null) !== null) return;
-    path += "h0.01"; // a point alone is seen, too
+    path += "h0.01"; // makes an isolated point visible
     if (area) filled += `${path.slice(path.lastIndexOf("M"))}V${HEIGHT}H${x(begin)}Z`;
     begin = null;
   });

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page of one device: each value with its curve, how it is read, and what happened to it.
+// The device details view: a chart for each value, polling statistics and recent activity.
 
 import { curve } from "./curve.js";
 import { age, present } from "./devices.js";
@@ -15,8 +15,8 @@ const isSet = (value) => value !== undefined && value !== null && value !== "";
 function series(plant, device, value) {
   const known = value.curve.filter((each) => each !== null);
   const ends = known.length && !switches(value) ? [...new Set([Math.min(...known), Math.max(...known)].map(digits))] : [];
-  const range = ends.length ? `curve ${ends.length > 1 ? "from" : "at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
-  // Only values that are read more seldom than the others have an age of their own.
+  const range = ends.length ? `${ends.length > 1 ? "range" : "constant at"} ${ends.join(" to ")} ${unit(value.unit)}` : "";
+  // Only values that are polled less often than the rest have their own age.
   const seldom = isSet(value.age) && !value.missing;
   const limits = [isSet(value.below) && `below ${exact(value.below)}`, isSet(value.above) && `above ${exact(value.above)}`].filter(Boolean);
   return h(
@@ -29,29 +29,29 @@ function series(plant, device, value) {
 }
 
 function condition(plant, device) {
-  if (device.state === "silent") return `Asleep since ${clock(device.since, plant.now)}, which its silent hours allow.`;
-  if (device.state === "failing") return `No ${device.refused ? "values" : "answer"} for ${ago(plant.time - device.since)}. The curves end where its values do.`;
-  if (device.state === "starting") return "Reading it for the first time.";
-  if (device.state === "elsewhere") return device.by ? `Gateway ${device.by} reads it.` : "Another gateway is about to read it.";
-  return `Read ${age(plant, device) || "0 s"} ago. The curves begin at ${clock(plant.begin, plant.now)}.`;
+  if (device.state === "silent") return `Asleep since ${clock(device.since, plant.now)}, during its configured silent hours.`;
+  if (device.state === "failing") return `No ${device.refused ? "values" : "response"} for ${ago(plant.time - device.since)}. The charts end at the last reading.`;
+  if (device.state === "starting") return "Waiting for the first reading.";
+  if (device.state === "elsewhere") return device.by ? `Gateway ${device.by} polls this device.` : "Another gateway is about to take over this device.";
+  return `Read ${age(plant, device) || "0 s"} ago. The charts start at ${clock(plant.begin, plant.now)}.`;
 }
 
 function about(plant, device) {
   const line = plant.lines.find((each) => each.address === device.line);
   const facts = {
     address: device.line,
-    "unit id": device.unit,
+    "unit ID": device.unit,
     schema: device.schema,
-    "read every": isSet(device.every) && `${device.every} s`,
-    "read by": device.by,
+    "poll interval": isSet(device.every) && `${device.every} s`,
+    "polled by": device.by,
     group: device.group,
     [`requests in the last ${device.counted < 60 ? `${device.counted} s` : "minute"}`]: device.requests,
-    "of these failed": device.failed,
-    "95 % answered under": device.p95 && duration(1e6 * device.p95),
-    "line is busy": line && `${percent(line.busy)} of the time, with the gateway's own requests`,
+    "failed requests": device.failed,
+    "p95 latency": device.p95 && duration(1e6 * device.p95),
+    "line utilization": line && `${percent(line.busy)} (the gateway's own requests)`,
   };
   const known = Object.entries(facts).filter(([, fact]) => isSet(fact) && fact !== false);
-  return panel("about-device", "How it is read", "", h("dl", {}, known.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, String(fact))])));
+  return panel("about-device", "Polling", "", h("dl", {}, known.map(([name, fact]) => [h("dt", {}, name), h("dd", {}, String(fact))])));
 }
 
 function tries(device) {
@@ -64,10 +64,10 @@ function tries(device) {
       h("span", { class: "under" }, `${new Date(each.at).toLocaleTimeString("en-GB")}, after ${duration(1e6 * each.took)}`),
     ),
   );
-  return panel("tries", "Its last failed reading", "", h("div", { class: "rows" }, rows));
+  return panel("tries", "Last failed poll", "", h("div", { class: "rows" }, rows));
 }
 
-/** What the page shows of one device. */
+/** Renders the details view of a device. */
 export function devicePage(plant, device) {
   const its = needs(plant).filter((each) => each.to === address(device.name));
   const clients = plant.clients.filter((each) => each.device === device.name);

@@ -1,34 +1,34 @@
 // SPDX-License-Identifier: Apache-2.0
-// The devices: a few as cards, dozens as tiles, hundreds as a line for each group. Each keeps its place.
+// The device list: cards for a few devices, tiles for dozens, collapsible groups for hundreds. The order is stable.
 
 import { curve } from "./curve.js";
 import { h, s, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
 import { address, isLow, isQuiet, lack } from "./plant.js";
-import { ago, clock, digits, middle, shown } from "./words.js";
+import { ago, clock, digits, median, shown } from "./words.js";
 
 const STATES = {
-  ok: "answers",
+  ok: "online",
   alarm: "alarm",
-  failing: "no answer",
+  failing: "no response",
   silent: "asleep",
   starting: "first reading",
-  elsewhere: "not known yet",
+  elsewhere: "unknown",
 };
-/** Up to so many devices are cards, and up to so many are tiles. */
-export const CARDS = 8;
-export const TILES = 60;
-const VALUES = 4;
+/** The maximum number of devices that are shown as cards, and as tiles. */
+export const MAX_CARDS = 8;
+export const MAX_TILES = 60;
+const VALUES_PER_TILE = 4;
 
-/** The gateway that reads a device, if there are several. */
+/** A badge for the gateway that polls a device, shown only in a fleet. */
 function reader(plant, device) {
   if (plant.gateways.length < 2 || !device.by) return null;
-  return h("span", { class: `by ${colour(plant, device.by)}`, title: `read by ${device.by}` }, plant.short(device.by));
+  return h("span", { class: `by ${colour(plant, device.by)}`, title: `polled by ${device.by}` }, plant.short(device.by));
 }
 
 export const colour = (plant, gateway) => `m${plant.gateways.findIndex((each) => each.name === gateway) % 8}`;
 
-/** How old a device's values are; nothing if it has none. */
+/** The formatted age of a device's values, or "" if it has none. */
 export const age = (plant, device) => (typeof device.age === "number" ? ago(plant.time - plant.now + 1000 * device.age) : "");
 
 function condition(plant, device) {
@@ -43,14 +43,14 @@ function condition(plant, device) {
     case "elsewhere":
       return h("span", { class: "quiet" }, STATES[device.state]);
     default:
-      return h("span", { class: "quiet num", title: "since its last answer" }, age(plant, device));
+      return h("span", { class: "quiet num", title: "time since the last response" }, age(plant, device));
   }
 }
 
 /** The last value that was read. */
 const last = (value) => value.value ?? value.curve.findLast((each) => each !== null) ?? null;
 
-/** A value now, or in grey what it was. */
+/** The current value, or the last known value in gray. */
 export function present(value, device) {
   const old = isQuiet(device) || value.missing;
   const text = !old ? h("b", {}, shown(value)) : last(value) === null ? "–" : `was ${shown(value, last(value))}`;
@@ -66,7 +66,7 @@ function tile(plant, device) {
     "a",
     { class: `tile ${plant.kind(device)}`, href: address(device.name), "data-key": device.name },
     head(plant, device),
-    device.values.slice(0, VALUES).map((value) =>
+    device.values.slice(0, VALUES_PER_TILE).map((value) =>
       h("span", { class: `value${value.alarm ? " alarm" : ""}` }, h("span", { class: "name one" }, value.name), curve(value), present(value, device)),
     ),
   );
@@ -74,7 +74,7 @@ function tile(plant, device) {
 
 function hours(plant, value) {
   if (!value.curve.some((each) => each !== null)) return null;
-  const begin = plant.now - plant.begin < 120_000 ? `${ago(plant.now - plant.begin)} before` : clock(plant.begin, plant.now);
+  const begin = plant.now - plant.begin < 120_000 ? `${ago(plant.now - plant.begin)} ago` : clock(plant.begin, plant.now);
   return h("span", { class: "hours" }, h("span", {}, begin), h("span", {}, clock(plant.now)));
 }
 
@@ -96,7 +96,7 @@ function card(plant, device) {
   );
 }
 
-/** A bar for each device of the most frequent kind: one that differs from its neighbours is seen at once. */
+/** Draws a bar for each device of the most common type, which makes outliers easy to spot. */
 function bars(alike, usual) {
   const most = Math.max(...alike.filter((each) => each.state === "ok").map((each) => each.values[0].value), 0) || 1;
   return s(
@@ -111,14 +111,14 @@ function bars(alike, usual) {
   );
 }
 
-function said(plant, all) {
+function groupSummary(plant, all) {
   const failing = all.filter((each) => each.state === "failing").length;
   const alarms = all.filter((each) => plant.kind(each) === "alarm").length;
   const asleep = all.filter((each) => each.state === "silent").length;
   const good = all.filter((each) => each.state === "ok").length;
   if (failing) return h("b", { class: "bad" }, `${failing} of ${all.length} without values`);
   if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
-  return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${good < all.length ? `${good} of ` : ""}${all.length} answer`);
+  return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${good < all.length ? `${good} of ` : ""}${all.length} responding`);
 }
 
 function line(plant, device) {
@@ -141,7 +141,7 @@ function group(plant, name, all, { opened, redraw }) {
   const values = found.map((each) => each.value);
   const range = found.length ? `${found[0].name} ${digits(Math.min(...values))} to ${digits(Math.max(...values))} ${unit(found[0].unit)}` : "no values";
   const open = opened.has(name);
-  // Not the event `toggle`: it comes late, and what is drawn meanwhile would close the group again.
+  // The `toggle` event fires too late: a render in between would close the group again.
   function toggle(event) {
     event.preventDefault();
     if (!opened.delete(name)) opened.add(name);
@@ -150,7 +150,7 @@ function group(plant, name, all, { opened, redraw }) {
   return h(
     "details",
     { "data-key": name || "–", open },
-    h("summary", { onclick: toggle }, h("b", { class: "one" }, name || "others"), said(plant, all), bars(alike, middle(values)), h("span", { class: "range quiet" }, range)),
+    h("summary", { onclick: toggle }, h("b", { class: "one" }, name || "others"), groupSummary(plant, all), bars(alike, median(values)), h("span", { class: "range quiet" }, range)),
     h("div", { class: "inner" }, open && all.map((each) => line(plant, each))),
   );
 }
@@ -167,10 +167,10 @@ function list(plant, view) {
   const { text } = view;
   const found = matching(plant, text);
   if (!found.length) {
-    return h("p", { class: "nothing" }, h("b", {}, `No device has “${text.trim()}”.`), "The filter looks at names, groups, addresses, schemas and states.");
+    return h("p", { class: "nothing" }, h("b", {}, `No device matches “${text.trim()}”.`), "The filter searches names, groups, addresses, schemas and states.");
   }
   const groups = [...Map.groupBy(found, (each) => each.group)];
-  if (found.length > TILES) return h("div", { class: "many" }, groups.map(([name, all]) => group(plant, name, all, view)));
+  if (found.length > MAX_TILES) return h("div", { class: "many" }, groups.map(([name, all]) => group(plant, name, all, view)));
   return groups.map(([name, all]) =>
     h(
       "div",
@@ -181,10 +181,10 @@ function list(plant, view) {
   );
 }
 
-/** All devices. `view` has the filter's `text`, the `opened` groups and `redraw()`; `filter` is the field for the text. */
+/** Renders all devices. `view` has the filter `text`, the `opened` groups and `redraw()`. `filter` is the search input. */
 export function devicesPanel(plant, view, filter) {
   const { devices } = plant;
-  if (devices.length <= CARDS) {
+  if (devices.length <= MAX_CARDS) {
     const columns = devices.length < 4 ? devices.length : devices.length === 4 || devices.length > 6 ? 4 : 3;
     const all = h("section", { class: `cards in${columns}`, id: "devices", "aria-label": "Devices" }, devices.map((each) => card(plant, each)));
     walkable(all, "a");
@@ -195,9 +195,9 @@ export function devicesPanel(plant, view, filter) {
   return h("section", { class: "panel", id: "devices" }, h("div", { class: "title" }, h("h2", {}, "Devices"), filter), all);
 }
 
-/** A square for each device, in the order of the list. The list itself is what the keyboard and readers use. */
+/** Draws a status square for each device, in list order. Keyboards and screen readers use the list instead. */
 export function map(plant) {
-  const small = plant.devices.length > TILES;
+  const small = plant.devices.length > MAX_TILES;
   return h(
     "div",
     { class: `map${small ? " small" : ""}`, "aria-hidden": "true" },

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What needs attention, the most urgent first, each with a hint where to look.
+// The "Needs attention" list, most urgent first, with a troubleshooting hint for each entry.
 
 import { curve } from "./curve.js";
 import { h, prose, walkable } from "./dom.js";
@@ -7,17 +7,17 @@ import { plural, unit } from "./format.js";
 import { address, host } from "./plant.js";
 import { clock, count, exact, measured, shown } from "./words.js";
 
-// So many are shown at first.
-const FIRST = 6;
-// A line that is busy for less than this share of the time is not the reason for late readings.
-const BUSY = 0.5;
+// The number of entries shown before the list is expanded.
+const COLLAPSED_ENTRIES = 6;
+// Below this utilization, a line isn't the cause of late polls.
+const MIN_SLOW_UTILIZATION = 0.5;
 
 function alarms(plant) {
   return plant.alarms.map((alarm) => {
     const value = plant.named.get(alarm.device)?.values.find((each) => each.name === alarm.value);
-    // The alarm has the value that raised it. Another gateway's word on the present one may be older than that.
+    // The alarm carries the value that raised it. Another gateway's report of the current value may be older.
     const beyond = typeof value?.value === "number" && (alarm.side === "above" ? value.value > alarm.limit : value.value < alarm.limit);
-    // States, bits and switches come in words, which only their gateway can compare with a limit.
+    // Enums, flags and booleans arrive as labels, which only their gateway can compare with a limit.
     const worded = value?.alarm && ["string", "boolean"].includes(typeof value.value);
     const present = (beyond || worded) && !value.missing && plant.named.get(alarm.device).state === "ok";
     const limit = `${exact(alarm.limit)} ${unit(alarm.unit)}`.trim();
@@ -34,27 +34,27 @@ function alarms(plant) {
 }
 
 function silentLine(line, silent, behind) {
-  const shared = line.includes("/dev/") ? "the adapter at this port, its cable, the baud rate" : "the converter at this address, its power, its network cable";
+  const shared = line.includes("/dev/") ? "the serial adapter, its cable and the baud rate" : "the converter at this address, its power and its network cable";
   return {
     key: `line ${line}`,
-    chip: ["bad", "no answer"],
+    chip: ["bad", "no response"],
     to: address(silent[0].name),
     since: Math.max(...silent.map((each) => each.since)),
-    what: `None of the ${behind} devices behind ${host(line)} answers`,
-    hint: `${silent[0].failure}. Look at what they share: ${shared}.`,
+    what: `None of the ${behind} devices behind ${host(line)} is responding`,
+    hint: `${silent[0].failure}. Check what they share: ${shared}.`,
   };
 }
 
 function silentDevice(device, others, alone) {
   const place = others
-    ? `${plural(others, "other device")} on the same line ${others === 1 ? "answers" : "answer"}, so look at this one: its power, its unit id ${device.unit}, its cable.`
-    : `${alone ? "It is alone at its address" : "No other device on the same line is known to answer now"}: look at its power, its cable and the address.`;
+    ? `${plural(others, "other device")} on the same line ${others === 1 ? "is" : "are"} responding, so check this device's power, cable and unit ID (${device.unit}).`
+    : `${alone ? "It is the only device at this address" : "No other device on the same line is known to be responding"}. Check its power, cable and address.`;
   return {
     key: `device ${device.name}`,
-    chip: ["bad", "no answer"],
+    chip: ["bad", "no response"],
     to: address(device.name),
     since: device.since,
-    what: `${device.name} does not answer`,
+    what: `${device.name} is not responding`,
     hint: `${device.failure}. ${place}`,
   };
 }
@@ -72,39 +72,39 @@ function silences(plant) {
 }
 
 function refusals(plant) {
-  // The exception codes 1 to 3 say that the request does not fit the device.
-  const place = (device) => (device.refused <= 3 ? `compare ${device.schema} and its unit id ${device.unit} with its manual` : "look at the device itself: its display, its own errors");
+  // Exception codes 1 to 3 (illegal function, address or value) mean that the request doesn't match the device.
+  const place = (device) => (device.refused <= 3 ? `compare ${device.schema} and unit ID ${device.unit} with the device's manual` : "check the device's display and error log");
   return plant.devices
     .filter((each) => each.state === "failing" && each.refused)
     .map((each) => ({
       key: `device ${each.name}`,
-      chip: ["bad", "refuses"],
+      chip: ["bad", "exception"],
       to: address(each.name),
       since: each.since,
-      what: `${each.name} refuses to be read`,
+      what: `${each.name} rejects read requests`,
       hint: `${each.failure}. The connection works, so ${place(each)}.`,
     }));
 }
 
 function listed(names) {
   if (!names.length) return "";
-  return `: ${names.slice(0, FIRST).join(", ")}${names.length > FIRST ? ` and ${names.length - FIRST} more` : ""}`;
+  return `: ${names.slice(0, COLLAPSED_ENTRIES).join(", ")}${names.length > COLLAPSED_ENTRIES ? ` and ${names.length - COLLAPSED_ENTRIES} more` : ""}`;
 }
 
 function goneGateways(plant) {
   function hint({ took = [] }) {
     const left = took.filter((name) => plant.named.has(name) && !plant.named.get(name).by);
-    if (left.length) return `No gateway reads these of its devices now${listed(left)}.`;
-    return took.length ? `The others read its devices${listed(took)}.` : "It read no device.";
+    if (left.length) return `Devices that no other gateway has taken over${listed(left)}.`;
+    return took.length ? `Other gateways took over its devices${listed(took)}.` : "It was not polling any devices.";
   }
   return plant.gateways
     .filter((each) => each.state === "gone")
     .map((each) => ({
       key: `gateway ${each.name}`,
-      chip: ["bad", "gone"],
+      chip: ["bad", "down"],
       to: "#devices",
       since: each.since,
-      what: `Gateway ${plant.short(each.name)} is gone`,
+      what: `Gateway ${plant.short(each.name)} is down`,
       hint: hint(each),
     }));
 }
@@ -121,19 +121,19 @@ function problems(plant) {
 }
 
 function slowLines(plant) {
-  // The time-outs of a silent device make its line slow. That device has its own entry.
+  // An unresponsive device's timeouts slow down its line, but that device already has its own entry.
   const waiting = new Set(plant.devices.filter((each) => each.state === "failing" && !each.refused).map((each) => each.line));
   const late = plant.lines.filter((each) => each.problem && !waiting.has(each.address));
-  const idle = late.filter((each) => each.busy < BUSY);
+  const idle = late.filter((each) => each.busy < MIN_SLOW_UTILIZATION);
   const found = late
-    .filter((each) => each.busy >= BUSY)
+    .filter((each) => each.busy >= MIN_SLOW_UTILIZATION)
     .map((each) => ({
       key: `slow ${each.address}`,
       what: `${host(each.address)} is too slow for its ${each.devices === 1 ? "device" : plural(each.devices, "device")}`,
       hint: `${each.problem.replace(/(?<=\d)%/, " %")}.`,
     }));
-  const hint = "The gateway's own requests do not explain it now. If it stays so, look at the load of its machine, and at who reads through it.";
-  if (idle.length) found.push({ key: "late", what: `Readings were left out on ${plural(idle.length, "connection")}`, hint });
+  const hint = "The gateway's own requests do not explain this. If it persists, check the machine's load and the gateway's Modbus clients.";
+  if (idle.length) found.push({ key: "late", what: `Polls were skipped on ${plural(idle.length, "connection")}`, hint });
   return found.map((each) => ({ ...each, chip: ["warn", "slow"], to: "#lines" }));
 }
 
@@ -142,32 +142,32 @@ function waitingValues(plant) {
     .filter((each) => each.away)
     .map((each) => ({
       key: `away ${each.gateway} ${each.to} ${each.address}`,
-      chip: ["warn", "waiting"],
+      chip: ["warn", "backlog"],
       to: "#sending",
       since: each.away,
-      what: `The ${target(each)}${plant.whose(each)} is away`,
+      what: `The ${target(each)}${plant.whose(each)} is unavailable`,
       hint: [each.error && `${each.error}.`, each.waiting && waits(each), losses(each)].filter(Boolean).join(" "),
     }));
 }
 
-/** A target's kind within a sentence. */
+/** A destination's kind, for use in the middle of a sentence. */
 export const target = (each) => each.to.replace(/^[A-Z](?=[a-z])/, (letter) => letter.toLowerCase());
 
-/** So many of what a target gets: a broker gets readings, and a collector items. */
+/** Formats a count with the destination's noun: readings for a broker, items for a collector. */
 export const counted = ({ noun }, number, one, several) => `${count(number)} ${number === 1 ? `${noun} ${one}` : `${noun}s ${several}`}`;
 
-/** What has not reached a target yet. */
+/** Describes a destination's backlog. */
 export function waits(each) {
   const { waiting, kept, unkept, earlier, lost, room, away } = each;
   const least = earlier ? "At least " : "";
-  if (!away && !unkept) return `${least}${counted(each, waiting, "is on its", "are on their")} way.`;
-  const all = least + counted(each, waiting, "waits", "wait");
-  if (kept === false) return `${all} in memory, which keeps the latest. \`keep\` lets them wait on the disk.`;
-  if (unkept) return `${all}, and some may get lost: ${unkept}.`;
-  return `${all} on the disk${room ? `, which has room for ${room}` : ""}.${lost || earlier ? "" : " Nothing is lost."}`;
+  if (!away && !unkept) return `${least}${counted(each, waiting, "is", "are")} being sent.`;
+  const all = least + counted(each, waiting, "is queued", "are queued");
+  if (kept === false) return `${all} in memory, which only holds the most recent. Set \`keep\` to buffer them on disk.`;
+  if (unkept) return `${all}, and some may be lost: ${unkept}.`;
+  return `${all} on disk${room ? `, with capacity for ${room}` : ""}.${lost || earlier ? "" : " Nothing has been lost."}`;
 }
 
-/** What will never reach a target; nothing if all will. */
+/** Describes the data that was lost for a destination, or returns "". */
 export const losses = (each) => (each.lost ? `${each.lost_more ? "At least " : ""}${counted(each, each.lost, `for the ${target(each)} was`, `for the ${target(each)} were`)} lost.` : "");
 
 function missingValues(plant) {
@@ -180,8 +180,8 @@ function missingValues(plant) {
       chip: ["plain", "no value"],
       to: address(name),
       since: Math.min(...missing.map((each) => each.since)),
-      what: missing.length === 1 ? `${name} gives no ${first.name}` : `${name} lacks ${missing.length} values${listed(missing.map((each) => each.name))}`,
-      hint: `${missing.length === 1 ? "" : `${first.name}: `}${first.missing}${missing.length < values.length ? "; its other values arrive" : ""}`,
+      what: missing.length === 1 ? `${name} has no value for ${first.name}` : `${name} is missing ${missing.length} values${listed(missing.map((each) => each.name))}`,
+      hint: `${missing.length === 1 ? "" : `${first.name}: `}${first.missing}${missing.length < values.length ? "; its other values are available" : ""}`,
     };
   });
 }
@@ -191,9 +191,9 @@ function doubts(plant) {
     .filter((device) => device.doubt)
     .map(({ name, doubt, doubted }) => ({
       key: `doubt ${name}`,
-      chip: ["plain", "doubted"],
+      chip: ["plain", "implausible"],
       to: address(name),
-      what: `${name} gives ${doubted === 1 ? "a value" : `${doubted} values`} that cannot be right`,
+      what: `${name} reports ${doubted === 1 ? "an implausible value" : `${doubted} implausible values`}`,
       hint: doubt,
     }));
 }
@@ -203,16 +203,16 @@ function odd(plant) {
     const [value] = device.values;
     return {
       key: `odd ${device.name}`,
-      chip: ["plain", "differs"],
+      chip: ["plain", "outlier"],
       to: address(device.name),
       value,
-      what: `${device.name} gives ${measured(value)} ${value.name}`,
-      hint: `${others} devices of its kind beside it give about ${measured(value, usual)}`,
+      what: `${device.name} reports ${measured(value)} ${value.name}`,
+      hint: `${others} similar devices in its group report about ${measured(value, usual)}`,
     };
   });
 }
 
-/** All that needs attention. */
+/** Returns all entries that need attention. */
 export function needs(plant) {
   return [alarms, silences, refusals, goneGateways, problems, slowLines, waitingValues, missingValues, doubts, odd].flatMap((each) => each(plant));
 }
@@ -229,11 +229,11 @@ function row(each, now) {
   );
 }
 
-/** The list; `more` is a button that shows all of it. */
+/** Renders the list. `more` creates the button that expands it. */
 export function needsPanel(found, now, { all, more }) {
   if (!found.length) return null;
-  const whole = all || found.length <= FIRST + 1;
-  const rows = h("div", { class: "rows" }, found.slice(0, whole ? Infinity : FIRST).map((each) => row(each, now)));
+  const whole = all || found.length <= COLLAPSED_ENTRIES + 1;
+  const rows = h("div", { class: "rows" }, found.slice(0, whole ? Infinity : COLLAPSED_ENTRIES).map((each) => row(each, now)));
   walkable(rows, "a");
   return h(
     "section",

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Draws anew what has changed, and touches nothing else: the focus, a typed text and a selection stay.
+// Patches the DOM in place, so that focus, typed text and selections survive a render.
 
 import { arrange } from "./dom.js";
 
 const keyOf = (node) => node.dataset?.key || node.id || "";
 
-/** Returns for each child the one that is there already, made equal to it; else the child itself. */
+/** Maps each new child to a matching existing node, patched to equal it, or to itself if there is none. */
 function matched(element, children) {
   const named = new Map();
   const others = [];
@@ -26,9 +26,9 @@ function matched(element, children) {
 }
 
 /**
- * Makes an element equal to a fresh one.
+ * Patches an element to equal a newly rendered one.
  *
- * Children with a `data-key` or an id keep their element wherever they move. The others go by their order.
+ * Children with a `data-key` or an id are matched by that key, even if they move. The rest are matched by position.
  */
 export function renew(element, fresh) {
   if (element.nodeType === Node.TEXT_NODE) {
@@ -42,11 +42,11 @@ export function renew(element, fresh) {
   renewChildren(element, [...fresh.childNodes]);
 }
 
-/** Makes these the children of an element, in place of equal ones. */
+/** Sets an element's children, reusing the existing nodes that match. */
 export function renewChildren(element, children) {
   const all = matched(element, children);
   const staying = new Set(all);
-  // What goes is removed first, so that nothing that stays has to move: a moved element loses the focus.
+  // Remove nodes first so that the remaining ones don't have to move, because moving an element blurs it.
   for (const each of [...element.childNodes]) if (!staying.has(each)) each.remove();
   arrange(element, all);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Values, ages and times of day, as the gateway's page says them.
+// Formatting for values, durations and times of day.
 
 import { unit } from "./format.js";
 
@@ -8,7 +8,7 @@ const DAY = 24 * 60 * MINUTE;
 
 const two = (value) => String(value).padStart(2, "0");
 
-/** A number with three digits, or all before the point. */
+/** Formats a number with three significant digits, or as an integer from 100 up. */
 export function digits(value) {
   const size = Math.abs(value);
   const rounded = size >= 100 ? Math.round(value) : Number(value.toPrecision(3));
@@ -16,16 +16,16 @@ export function digits(value) {
   return text.replace("-", "−");
 }
 
-/** A number with all digits that a device can have measured: rounded to three, 49.96 is not below 50. */
+/** Formats a number with up to seven significant digits, so that 49.96 visibly stays below a limit of 50. */
 export const exact = (value) => (Number.isInteger(value) ? count(value) : String(Number(value.toPrecision(7)))).replace("-", "−");
 
-/** A number with commas between thousands. `toLocaleString` takes too long for a thousand values. */
+/** Adds thousands separators. `toLocaleString` is too slow for a thousand values. */
 export const count = (value) => (Math.abs(value) < 1000 ? String(value) : String(value).replace(/\B(?=(\d{3})+$)/g, ","));
 
-/** Whether a value switches, as on and off do, so that its curve has steps and no lowest point. */
+/** Whether a value is discrete (a boolean or a label), so that it has a step chart and no range. */
 export const switches = (value) => typeof value.value === "boolean" || typeof value.value === "string";
 
-/** A value without its unit; `found` is another one of the same kind, such as the last before a silence. */
+/** Formats a value without its unit. Pass `found` to format another reading of it, such as the last before an outage. */
 export function shown(value, found = value.value) {
   if (found === null || found === undefined) return "–";
   if (typeof found === "string") return found;
@@ -35,7 +35,7 @@ export function shown(value, found = value.value) {
 
 export const measured = (value, found) => `${shown(value, found)} ${unit(value.unit)}`.trim();
 
-/** The time of day, with the date if it is another day's. */
+/** Formats a time of day, with the date if it is on another day and at least 12 hours away. */
 export function clock(time, now = time) {
   const date = new Date(time);
   const text = `${two(date.getHours())}:${two(date.getMinutes())}`;
@@ -43,7 +43,7 @@ export function clock(time, now = time) {
   return `${date.toLocaleDateString("en", { day: "numeric", month: "short" })}, ${text}`;
 }
 
-/** How long something has lasted. */
+/** Formats a duration in its largest unit. */
 export function ago(milliseconds) {
   const seconds = Math.max(0, Math.round(milliseconds / 1000));
   if (seconds < 60) return `${seconds} s`;
@@ -57,7 +57,7 @@ export function percent(share) {
   return `${share < 0.1 ? Number((100 * share).toFixed(1)) : Math.round(100 * share)} %`;
 }
 
-/** The value below which half of these are. */
-export function middle(values) {
+/** Returns the lower median. */
+export function median(values) {
   return values.toSorted((a, b) => a - b)[Math.floor((values.length - 1) / 2)];
 }
