@@ -351,7 +351,7 @@ def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tm
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("keep", ["keep: kept", ""])
-def test_what_a_killed_export_had_only_in_memory_is_reported(
+def test_unexported_events_of_a_killed_exporter_are_reported(
     start, shop, collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, keep: str
 ) -> None:
     monkeypatch.setenv("OTEL_BLRP_SCHEDULE_DELAY", "3600000")  # nothing is stored or sent before

@@ -163,7 +163,7 @@ async def test_a_replica_waits_for_an_exporter_whose_handlers_are_gone(shop) -> 
         shop.do("heliograph_exporter ! stop")
 
 
-async def test_what_finds_no_room_is_dropped_and_reported(shop) -> None:
+async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
     async with shop.connect() as node, node.events([SHOP], credit=10) as observation:
         with capture(telemetry=node.telemetry) as events:
             # Nothing is read here while this waits for the answer.
@@ -185,7 +185,7 @@ async def test_what_finds_no_room_is_dropped_and_reported(shop) -> None:
     assert observation.counts.total() == 1001
 
 
-async def test_what_was_taken_before_the_end_arrives(shop) -> None:
+async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     async with shop.connect() as node:
         async with node.events([SHOP]) as observation:
             with capture(telemetry=node.telemetry) as events:
@@ -292,7 +292,7 @@ async def test_connecting_again_makes_no_new_atom(shop) -> None:
 
 
 @pytest.mark.medium
-async def test_what_a_killed_observer_had_not_handled_is_reported_to_the_next(
+async def test_unhandled_events_of_a_killed_observer_are_reported_to_the_next(
     shop, observer
 ) -> None:
     """It holds still, and has credit for 1,000 events; the node counts the others as dropped."""
@@ -313,7 +313,7 @@ async def test_what_a_killed_observer_had_not_handled_is_reported_to_the_next(
     assert 1000 <= events.one("beam.events.missed").measurements["events"] <= 1500
 
 
-async def test_what_was_not_exported_is_reported_to_the_next_process_only(shop) -> None:
+async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> None:
     """A process that has only lost its connection still exports what it has handled."""
     cut = """
         [#{config := {_, Credit, _, _}} | _] = telemetry:list_handlers([]),

@@ -98,10 +98,10 @@ def test_a_collector_that_cannot_be_one_is_refused_at_once() -> None:
 
     assert done.returncode == 2
     assert done.stdout == ""
-    assert "Invalid value for '--endpoint': endpoint is 'nonsense', which begins" in done.stderr
+    assert "Invalid value for '--endpoint': endpoint is 'nonsense', which starts" in done.stderr
 
 
-def test_it_does_not_wait_for_a_gateway_that_has_ended() -> None:
+def test_demo_does_not_wait_for_a_gateway_that_exited() -> None:
     # Whoever plays it without the command may name anything.
     demo = Demo(5.0, endpoint="nonsense")
 
@@ -131,7 +131,7 @@ def test_a_collector_may_have_the_telemetry(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_whatever_ends_it_leaves_nothing_behind(number: int, tmp_path: Path) -> None:
+def test_demo_cleans_up_however_it_is_stopped(number: int, tmp_path: Path) -> None:
     command = [sys.executable, "-m", "heliograph", "demo", "--headless", "--seconds", "600"]
     with subprocess.Popen(
         command,

@@ -20,11 +20,11 @@ def told(feed: Feed, number: int = 0, most: int = EVERYTHING) -> list[tuple[str,
     return [(each.topic, each.key, json.loads(each.data)) for each in items]
 
 
-def test_there_is_nothing_before_anything_was_put() -> None:
+def test_new_feed_is_empty() -> None:
     assert Feed({"a": 1}).since(0, EVERYTHING) == []
 
 
-def test_what_is_put_again_replaces_what_was_there_and_comes_last() -> None:
+def test_updated_item_replaces_the_old_one_and_comes_last() -> None:
     feed = Feed({"device": 5})
     feed.put("device", "boiler", 1)
     feed.put("device", "chiller", 2)
@@ -52,7 +52,7 @@ def test_a_topic_keeps_so_many_and_leaves_the_others_alone() -> None:
     assert told(feed) == [("head", "", "begin"), ("log", "3", 3), ("log", "4", 4)]
 
 
-def test_what_changes_stays_longer_than_what_does_not() -> None:
+def test_least_recently_changed_item_is_evicted_first() -> None:
     feed = Feed({"series": 2})
     feed.put("series", "alive", 1)
     feed.put("series", "dead", 1)

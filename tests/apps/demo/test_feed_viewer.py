@@ -175,7 +175,7 @@ def test_a_history_has_an_end() -> None:
 
 
 @pytest.mark.thorough
-def test_nothing_grows_beyond_its_capacity() -> None:
+def test_topics_stay_within_their_capacity() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(3000):
         one = span(f"s{each}", trace_id=f"t{each}", status="error" if each % 2 else "ok")
@@ -192,7 +192,7 @@ def test_nothing_grows_beyond_its_capacity() -> None:
         assert found[topic] == CAPACITIES[topic]
 
 
-def test_what_failed_is_kept_while_more_and_more_goes_well() -> None:
+def test_failed_traces_are_not_evicted_by_successful_ones() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(500):
         one = span("s", trace_id=f"t{each}", status="error" if each == 0 else "ok")
@@ -231,7 +231,7 @@ def test_members_and_devices_have_their_places() -> None:
     assert found["device"]["tank"]["by"] == []
 
 
-def test_who_is_killed_is_dead_and_has_no_connections_and_none_when_it_returns() -> None:
+def test_killed_member_has_no_links_even_after_restarting() -> None:
     viewer = PageViewer()
     made = demo()
     for node, peer in ((NAMES[0], NAMES[1]), (NAMES[1], NAMES[0]), (NAMES[0], NAMES[2])):
@@ -264,7 +264,7 @@ def test_only_members_that_meet_and_part_make_links() -> None:
     assert "link" not in shown(viewer)
 
 
-def test_what_devices_measure_that_nobody_has_named_is_left_out() -> None:
+def test_values_of_unknown_devices_are_omitted() -> None:
     viewer = PageViewer()
     made = demo()
     made.scene.series["stranger", "temperature"] = DeviceSeries("Cel", deque([1.0]))
@@ -354,7 +354,7 @@ def test_the_end_says_whether_all_checks_passed() -> None:
 # -- Catalogs --------------------------------------------------------------------------------------
 
 
-def test_all_that_a_catalog_declares_is_there() -> None:
+def test_catalog_entries_are_complete() -> None:
     catalog = load("modboss")
     made = declared(catalog)
     by_kind: dict[str, set[str]] = {}

@@ -37,11 +37,11 @@ def kept(made: Scene) -> dict[str, bool | None]:
     return {each.topic: each.kept for each in checks(made)}
 
 
-def test_nothing_is_kept_that_was_not_seen() -> None:
+def test_checks_do_not_pass_without_observations() -> None:
     assert set(kept(scene()).values()) == {False}
 
 
-def test_what_others_get_is_not_looked_for() -> None:
+def test_telemetry_checks_are_skipped_with_an_external_collector() -> None:
     found = kept(scene(looking=False))
 
     assert {topic for topic, seen in found.items() if seen is None} == {
@@ -146,7 +146,7 @@ def test_an_alarm_stands_until_it_is_cleared_or_its_teller_is_killed() -> None:
 
 
 @pytest.mark.parametrize("dropped", [0, 3])
-def test_what_was_dropped_is_added_up(dropped: int) -> None:
+def test_dropped_counts_are_summed(dropped: int) -> None:
     made = scene()
     for name in NAMES:
         export = {"traces": {"exported": 5, "dropped": {"queue_full": dropped}}}
@@ -220,7 +220,7 @@ def test_a_sparkline_goes_from_the_least_to_the_greatest() -> None:
 
 
 @pytest.mark.parametrize("width", [40, 80, 160])
-def test_there_is_a_picture_before_anything_was_seen(width: int) -> None:
+def test_live_view_renders_without_observations(width: int) -> None:
     demo = Demo()
     console = Console(width=width, height=40, record=True, file=io.StringIO())
 
@@ -240,7 +240,7 @@ def test_there_is_a_picture_before_anything_was_seen(width: int) -> None:
         (140, 40, {"Cluster", "Devices", "Traces", "Log events", "Metrics"}),
     ],
 )
-def test_what_is_seen_fits_into_the_terminal(width: int, height: int, panels: set[str]) -> None:
+def test_live_view_fits_the_terminal(width: int, height: int, panels: set[str]) -> None:
     console = Console(width=width, height=height, record=True, file=io.StringIO())
 
     console.print(picture(Demo()))

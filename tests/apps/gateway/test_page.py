@@ -128,7 +128,7 @@ def test_a_silence_keeps_its_length_when_the_clock_is_set(
     asyncio.run(main())
 
 
-def test_it_shows_the_values_of_a_device_with_the_limited_one_first(tmp_path: Path) -> None:
+def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (_, document):
             document["devices"]["pump"]["tags"] = {"plant.hall": "north"}
@@ -204,7 +204,7 @@ def test_at_another_address_it_has_a_token_that_outlives_a_restart(
 
 
 @pytest.mark.slow
-def test_it_has_the_devices_that_another_gateway_reads(
+def test_page_includes_devices_polled_by_another_gateway(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = ["g1@127.0.0.1", "g2@127.0.0.1"]
@@ -274,7 +274,7 @@ def test_it_has_the_devices_that_another_gateway_reads(
 
 
 @pytest.mark.slow
-def test_it_has_what_passes_through_another_gateway_until_that_is_killed(tmp_path: Path) -> None:
+def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) -> None:
     one, two = names = "g1@127.0.0.1", "g2@127.0.0.1"
     page, serve, collector = free_port(), free_port(), free_port()
 
@@ -342,7 +342,7 @@ def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
 
 
 @pytest.mark.medium
-def test_it_says_what_waits_for_a_collector_that_is_away(tmp_path: Path) -> None:
+def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Path) -> None:
     async def main() -> None:
         with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
             otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
@@ -359,7 +359,7 @@ def test_it_says_what_waits_for_a_collector_that_is_away(tmp_path: Path) -> None
     asyncio.run(main())
 
 
-def test_it_says_that_the_disk_takes_nothing(tmp_path: Path) -> None:
+def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
     (tmp_path / "gateway.kept").write_text("a file in the place of the folder")
 
     async def main() -> None:

@@ -56,7 +56,7 @@ def views(page: Page) -> list[str]:
 
 
 @pytest.mark.parametrize("devices", [3, 8, 30, 300])
-def test_nothing_sticks_out_and_all_texts_can_be_read(chromium: Browser, devices: int) -> None:
+def test_layout_does_not_overflow_and_text_is_legible(chromium: Browser, devices: int) -> None:
     with served(fleet(plant(devices, trouble=True))) as url, chromium.page(url) as page:
         for view in views(page):
             page.do(view)

@@ -18,7 +18,7 @@ from tests.apps.gateway.test_page import shown
 pytestmark = pytest.mark.slow
 
 
-def test_all_is_well(chromium: Browser) -> None:
+def test_healthy_plant_needs_no_attention(chromium: Browser) -> None:
     with served(plant(3)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text("#verdict").split("\n") == [
@@ -56,7 +56,7 @@ def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: 
     asyncio.run(main())
 
 
-def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
+def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
     with served(plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1").split("\n") == ["1 alarm", "1 of 30 devices is not responding"]
@@ -74,7 +74,7 @@ def test_what_needs_somebody_says_where_to_look(chromium: Browser) -> None:
         assert "was " in page.text(".tile.failing")
 
 
-def test_it_promises_nothing_of_a_full_disk_or_of_lost_readings(chromium: Browser) -> None:
+def test_page_reports_a_full_disk_and_lost_readings(chromium: Browser) -> None:
     state = plant(30, trouble=True)
     [collector] = state["sending"]
     collector["unkept"] = "the disk is full"
