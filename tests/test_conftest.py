@@ -34,6 +34,12 @@ SKIPPING_MODULE = """
 """
 
 
+@pytest.fixture(autouse=True)
+def importable_helpers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the copied conftest.py import the repository's test helpers."""
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
+
+
 def run(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, require_all: str | None
 ) -> pytest.RunResult:

@@ -29,6 +29,7 @@ from heliograph.poller import (
     Schedule,
 )
 from heliograph.stream import Snapshot, events
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SECOND = 1_000_000_000
 
@@ -115,7 +116,7 @@ def no_thread_is_left() -> Iterator[None]:
     before = {*pollers_threads()}  # one that a test has left fails that test alone
     yield
     for thread in {*pollers_threads()} - before:
-        thread.join(120)  # it may be about to end
+        thread.join(WAIT_TIMEOUT_S)  # it may be about to end
         assert not thread.is_alive(), thread.name
 
 
@@ -794,7 +795,7 @@ class TestRunningInAThread:
     def test_with_takes_measurements_plain_and_async_in_threads(
         self, poller: Poller, telemetry: Telemetry
     ) -> None:
-        both = threading.Barrier(3, timeout=120)
+        both = threading.Barrier(3, timeout=WAIT_TIMEOUT_S)
         threads = []
 
         def plain() -> None:
@@ -830,7 +831,7 @@ class TestRunningInAThread:
             ran = threading.Event()
             poller.add("a.b", ran.set, on_failure="remove")
             poller.start()
-            assert ran.wait(120)
+            assert ran.wait(WAIT_TIMEOUT_S)
             poller.stop()
             poller.remove("a.b")
 
@@ -843,7 +844,7 @@ class TestRunningInAThread:
 
         poller.add("a.b", measure)
         with poller:
-            assert stopped.wait(120)
+            assert stopped.wait(WAIT_TIMEOUT_S)
 
     def test_stopping_does_not_wait_for_ever_for_a_loop_that_is_blocked(
         self, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
@@ -857,7 +858,7 @@ class TestRunningInAThread:
 
         poller.add("a.b", measure)
         poller.start()
-        assert blocking.wait(120)
+        assert blocking.wait(WAIT_TIMEOUT_S)
         (thread,) = pollers_threads()
         poller.stop()
         assert "abandoning the poller's thread" in caplog.text
@@ -887,7 +888,7 @@ class TestRunningInAThread:
                     ran = threading.Event()
                     poller.add("c.d", ran.set)
                     with poller:
-                        assert ran.wait(120)
+                        assert ran.wait(WAIT_TIMEOUT_S)
                 except BaseException:  # noqa: BLE001 - the child must not go on with the parent's tests
                     os._exit(1)
                 os._exit(0)
@@ -898,7 +899,7 @@ class TestPollingOnce:
     def test_takes_everything_side_by_side_without_running(
         self, poller: Poller, seen: Seen
     ) -> None:
-        meet = threading.Barrier(2, timeout=120)
+        meet = threading.Barrier(2, timeout=WAIT_TIMEOUT_S)
 
         def measure() -> dict[str, int]:
             meet.wait()

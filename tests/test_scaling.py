@@ -23,6 +23,7 @@ from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from tests.otel.receiver import Agent, FarSide
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SCALING = Path(__file__).parents[1] / "examples" / "scaling"
 FILES = ("agent", "gateway", "gateway-clickhouse", "gateway-kafka")
@@ -76,7 +77,7 @@ def exporting(endpoint: str, **options: object) -> Iterator[Telemetry]:
     given: dict[str, object] = {"service_name": "mill", "telemetry": telemetry, **options}
     with heliograph.otel.configure(endpoint, catalogs=catalog, **given) as bridge:  # type: ignore[arg-type]  # any of its options
         yield telemetry
-        assert bridge.flush(timeout=120)
+        assert bridge.flush(timeout=WAIT_TIMEOUT_S)
 
 
 def grind_a_sack(telemetry: Telemetry) -> None:
@@ -153,7 +154,9 @@ def test_what_goes_to_clickhouse_are_inserts_into_its_tables(tmp_path: Path) -> 
             grind_a_sack(telemetry)
         wanted = {"otel_traces", "otel_logs", "otel_metrics_sum"}
         with asked.changed:
-            assert asked.changed.wait_for(lambda: wanted <= asked.tables(), 120), asked.queries
+            assert asked.changed.wait_for(lambda: wanted <= asked.tables(), WAIT_TIMEOUT_S), (
+                asked.queries
+            )
 
 
 class Asked:

@@ -18,6 +18,7 @@ from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.loading.loader import load_document
 from heliograph.testing import capture
+from tests.timeouts import WAIT_TIMEOUT_S
 
 FOLDER = Path(__file__).parents[2] / "catalogs" / "beam"
 FILES = sorted(FOLDER.glob("*.yaml"))
@@ -52,7 +53,7 @@ async def test_a_web_service_gets_its_traces(shop) -> None:
                 catalog.enforce("report", telemetry=node.telemetry),
             ):
                 shop.do('web:request(<<"7">>), web:job(), web:call()')
-                await events.until("finch.request.stop", timeout=120)
+                await events.until("finch.request.stop", timeout=WAIT_TIMEOUT_S)
         bridge.shutdown()
 
     assert not [event for event in events if event.event == "heliograph.catalog.violation"]
@@ -97,7 +98,9 @@ async def test_a_transaction_without_a_table_and_a_wrapped_exception(shop) -> No
         ):
             async with node.events(catalog):
                 shop.do("web:failure()")
-                failed = await events.until("phoenix.router_dispatch.exception", timeout=120)
+                failed = await events.until(
+                    "phoenix.router_dispatch.exception", timeout=WAIT_TIMEOUT_S
+                )
 
     assert not [event for event in events if event.event == "heliograph.catalog.violation"]
     [query] = [event for event in events if event.event == "ecto.query.start"]
@@ -125,7 +128,7 @@ async def test_sensitive_values_are_exported_on_request(shop) -> None:
         async with node.events(catalog, sensitive=True):
             with capture(telemetry=node.telemetry) as events:
                 shop.do("web:job()")
-                failed = await events.until("oban.job.exception", timeout=120)
+                failed = await events.until("oban.job.exception", timeout=WAIT_TIMEOUT_S)
 
     assert failed.metadata["job__args"] == {"to": "ada@shop.example"}
     assert str(failed.metadata["reason"]) == "no such address: ada@shop.example"
@@ -136,10 +139,10 @@ async def test_a_node_gives_its_own_numbers_without_a_poller(shop) -> None:
     async with shop.connect() as node:
         with capture("vm.*", telemetry=node.telemetry) as events:
             async with node.events("vm"):
-                memory = await events.until("vm.memory", timeout=120)
-                queues = await events.until("vm.total_run_queue_lengths", timeout=120)
-                counts = await events.until("vm.system_counts", timeout=120)
-                terms = await events.until("vm.persistent_term", timeout=120)
+                memory = await events.until("vm.memory", timeout=WAIT_TIMEOUT_S)
+                queues = await events.until("vm.total_run_queue_lengths", timeout=WAIT_TIMEOUT_S)
+                counts = await events.until("vm.system_counts", timeout=WAIT_TIMEOUT_S)
+                terms = await events.until("vm.persistent_term", timeout=WAIT_TIMEOUT_S)
 
     assert memory.measurements["total"] > memory.measurements["processes"] > 0
     assert queues.measurements.keys() == {"total", "cpu", "io"}

@@ -12,6 +12,7 @@ from heliograph.erlang import Atom, Pid, encode
 from heliograph.partisan import Node
 from heliograph.testing import capture
 from tests.beam.test_events import SHOP
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 
@@ -75,7 +76,7 @@ async def test_a_node_is_observed_through_the_cluster() -> None:
                     values = [3, Atom(""), 7, b"tea", 200]
                     event = (played.numbers["shop.order.placed"], b"<0.1.0>", values)
                     await played.send([encode(event)])
-                    await events.until("shop.order.placed", {"total": 3}, timeout=120)
+                    await events.until("shop.order.placed", {"total": 3}, timeout=WAIT_TIMEOUT_S)
 
     assert played.credit == 1
     assert observation.counts == {"executed": 1, "dropped": 5}

@@ -24,6 +24,7 @@ from heliograph.cli.root import root
 from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import COOKIE, EXAMPLE
 from tests.beam.test_harm import NONE_LEFT
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SOAK = Path(__file__).parent / "soak.yaml"
 
@@ -48,7 +49,7 @@ class Running:
 
     def end(self) -> int:
         self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(120)
+        return self.process.wait(WAIT_TIMEOUT_S)
 
 
 @pytest.fixture
@@ -273,7 +274,7 @@ def test_a_file_is_read_again_and_health_is_answered(start, shop, nodes, tmp_pat
     exporting.until("late@127.0.0.1 is observed: finch")
     exporting.until("has no node 'gone'")
 
-    with urllib.request.urlopen(f"{address}/health", timeout=120) as answer:
+    with urllib.request.urlopen(f"{address}/health", timeout=WAIT_TIMEOUT_S) as answer:
         state = json.load(answer)
     assert state["ready"]
     assert {name: each["connected"] for name, each in state["nodes"].items()} == {
@@ -386,7 +387,7 @@ def test_unexported_events_of_a_killed_exporter_are_reported(
 
 
 def _executed(address: str, node: str) -> int:
-    with urllib.request.urlopen(f"{address}/health", timeout=120) as answer:
+    with urllib.request.urlopen(f"{address}/health", timeout=WAIT_TIMEOUT_S) as answer:
         return json.load(answer)["nodes"][node].get("events", {}).get("executed", 0)
 
 
@@ -405,7 +406,7 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
     arguments += ["--catalog", str(catalog)]
 
     for _ in range(50):  # on a busy machine the node may have no turn for two seconds
-        out, _ = start("beam", "events", *arguments).process.communicate(timeout=120)
+        out, _ = start("beam", "events", *arguments).process.communicate(timeout=WAIT_TIMEOUT_S)
         document = json.loads(out)
         if len(document["events"]) == 3:
             break
@@ -440,7 +441,7 @@ def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: P
         "beam", "draft", shop.name, "--cookie-file", str(shop.cookie_file), "--seconds", "2",
         "--output", str(folder),
     )  # fmt: skip
-    assert drafting.process.wait(120) == 0
+    assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
     shop.do("exit(whereis(customer), kill)")
 
     [path] = folder.iterdir()
@@ -482,7 +483,7 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
             telemetry:execute([till, 'gate-2'], #{cash => 2}, #{}),
             timer:sleep(20), Run() end))
     """)
-    assert drafting.process.wait(120) == 0
+    assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
     shop.do("exit(whereis(customer), kill)")
 
     text = (tmp_path / "new" / "till.yaml").read_text()
@@ -581,6 +582,6 @@ def test_the_example_prints_what_is_slow(shop) -> None:
                 line = process.stdout.readline()
             assert line.startswith("tea took ")
             process.send_signal(signal.SIGINT)
-            assert process.wait(120) == 0
+            assert process.wait(WAIT_TIMEOUT_S) == 0
         finally:
             process.kill()

@@ -20,6 +20,7 @@ from heliograph.beam import (
 )
 from heliograph.beam.distribution import distribution_connection
 from heliograph.testing import capture
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 
@@ -142,8 +143,8 @@ async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
                 register(customer, spawn(fun Run() ->
                     telemetry:execute([shop, order, placed], #{total => 1}, #{}), timer:sleep(5), Run() end))
             """)
-            await events.until("shop.order.placed", timeout=120)
-            seen = await events.until("beam.node.unseen", timeout=120)
+            await events.until("shop.order.placed", timeout=WAIT_TIMEOUT_S)
+            seen = await events.until("beam.node.unseen", timeout=WAIT_TIMEOUT_S)
             shop.do("exit(whereis(customer), kill)")
 
     since, until = observation.unseen
@@ -170,7 +171,7 @@ async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
             shop.do("""
                 [telemetry:execute([shop, order, placed], #{total => N}, #{}) || N <- lists:seq(1, 1000)]
             """)
-            await events.until("beam.events.dropped", timeout=120)
+            await events.until("beam.events.dropped", timeout=WAIT_TIMEOUT_S)
             # The drops may be reported before the events that had credit, so it may not be back yet.
             await anyio.to_thread.run_sync(
                 shop.do,
@@ -180,7 +181,7 @@ async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
                 telemetry:execute([shop, order, placed], #{total => 0}, #{})
                 """,
             )
-            await events.until("shop.order.placed", {"total": 0}, timeout=120)
+            await events.until("shop.order.placed", {"total": 0}, timeout=WAIT_TIMEOUT_S)
 
     assert observation.counts.total() == 1001
 
@@ -197,7 +198,7 @@ async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
                             [] -> receive {count, From} -> From ! {counted, N} end;
                             _ -> Run(N + 1) end end)(0) end))
                 """)
-                await events.until("shop.order.placed", count=3, timeout=120)
+                await events.until("shop.order.placed", count=3, timeout=WAIT_TIMEOUT_S)
         taken = int(shop.do("customer ! {count, self()}, receive {counted, N} -> N end"))
 
     assert taken <= observation.counts.total() <= taken + 1
@@ -240,7 +241,7 @@ async def test_a_quiet_connection_stays(nodes, monkeypatch: pytest.MonkeyPatch) 
 
     monkeypatch.setattr(distribution_connection.Link, "_handle_frame", noted)
     async with quiet.connect() as node, node.events([SHOP]):
-        with anyio.fail_after(120):
+        with anyio.fail_after(WAIT_TIMEOUT_S):
             while len(ticks) < 6:  # noqa: ASYNC110 - a tick is no event
                 await anyio.sleep(0.01)
         assert quiet.do("length(nodes(hidden))") == "1"

@@ -13,6 +13,7 @@ from heliograph import Telemetry, metrics
 from heliograph.beam import Progress, node_metrics
 from heliograph.catalog import load
 from heliograph.testing import capture
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 
@@ -126,7 +127,7 @@ async def test_the_last_counts_come_when_telemetry_ends(nodes, monkeypatch) -> N
                 telemetry:execute([sales, item], #{pieces => 1}, #{item => tea}),
                 exit(whereis(telemetry_handler_table), kill)
             """)
-            with anyio.fail_after(120):
+            with anyio.fail_after(WAIT_TIMEOUT_S):
                 while collected(aggregate).get("sales.items") != {"tea": 1}:  # noqa: ASYNC110
                     await anyio.sleep(0.01)
 
@@ -160,7 +161,7 @@ async def test_nodes_that_share_a_dispatcher_are_counted_together(shop, nodes) -
         with capture(telemetry=telemetry) as events:
             for each in (shop, other):
                 each.do("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
-            await events.until("sales.item", count=2, timeout=120)
+            await events.until("sales.item", count=2, timeout=WAIT_TIMEOUT_S)
 
     assert collected(aggregate)["sales.items"] == {"tea": 2}
 
@@ -175,7 +176,7 @@ async def test_differences_are_exported_once(shop) -> None:
             aggregate = counting(node.telemetry)
             async with node.events([SALES], progress=progress):
                 shop.do(item)
-                with anyio.fail_after(120):
+                with anyio.fail_after(WAIT_TIMEOUT_S):
                     while not (exported := collected(aggregate, temporality="delta")):  # noqa: ASYNC110
                         await anyio.sleep(0.05)
                 found.append(exported["sales.items"])
@@ -197,7 +198,7 @@ async def test_the_counts_come_on_after_a_node_stood_still(nodes, monkeypatch) -
             beam.process.send_signal(signal.SIGCONT)
             for number in (1, 2):
                 beam.do("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
-                with anyio.fail_after(120):
+                with anyio.fail_after(WAIT_TIMEOUT_S):
                     while collected(aggregate).get("sales.items") != {"tea": number}:  # noqa: ASYNC110
                         await anyio.sleep(0.01)
 

@@ -22,6 +22,7 @@ from heliograph.store import Keep
 from tests.cli.conftest import Call
 from tests.otel.delivery.test_keep import PLANT, SIGNALS, read, taken
 from tests.otel.endpoints import REQUESTS, Receiver, Reply, http_receiver, refusing_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 def begin(folder: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
@@ -57,7 +58,7 @@ def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
     bridge, telemetry = begin(folder, port)
     with bridge:
         read(telemetry, 1)
-        bridge.flush(120)
+        bridge.flush(WAIT_TIMEOUT_S)
         result = call("buffer", "show", "kept", "--journal", "memory", "--json")
         (store,) = json.loads(result.stdout)["stores"]
         assert store["living"]
@@ -65,7 +66,7 @@ def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
         assert store["waiting"]["metrics"]["items"] == 1
 
         with http_receiver(port):
-            assert bridge.flush(120)
+            assert bridge.flush(WAIT_TIMEOUT_S)
             assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
 
 
@@ -91,7 +92,7 @@ def test_show_estimates_the_drain_time(
     with bridge:
         for number in range(60):
             read(telemetry, number)
-            bridge.flush(120)
+            bridge.flush(WAIT_TIMEOUT_S)
         with http_receiver(port) as receiver:
             receiver.wait_for(lambda: len(taken(receiver, "metrics")) > 1)
             result = call("buffer", "kept", "--journal", "memory")

@@ -27,6 +27,7 @@ from heliograph.cli import ExitCode
 from heliograph.cli.collect import _enqueuer
 from tests.apps.collect.samples import TRACE, logs_request, metrics_request, traces_request
 from tests.cli.conftest import Call
+from tests.timeouts import WAIT_TIMEOUT_S
 
 ANYWHERE = ("--http", "127.0.0.1:0", "--grpc", "127.0.0.1:0")
 PATHS = {"/v1/traces": traces_request, "/v1/metrics": metrics_request, "/v1/logs": logs_request}
@@ -51,7 +52,7 @@ class Collector:
     def end(self, number: int = signal.SIGINT) -> tuple[str, str]:
         """Interrupt it; the rest of what it printed."""
         self.process.send_signal(number)
-        return self.process.communicate(timeout=120)
+        return self.process.communicate(timeout=WAIT_TIMEOUT_S)
 
 
 @contextmanager
@@ -83,7 +84,7 @@ def send(address: str, path: str = "/v1/traces", body: bytes | None = None) -> i
         headers={"Content-Type": "application/x-protobuf"},
     )
     try:
-        with urllib.request.urlopen(request, timeout=120) as response:
+        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return int(response.status)
     except urllib.error.HTTPError as error:
         with error:
@@ -100,7 +101,7 @@ def test_received_data_is_printed_and_summarized() -> None:
             export: Any = channel.unary_unary(
                 "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
             )
-            export(traces_request().SerializeToString(), timeout=120)
+            export(traces_request().SerializeToString(), timeout=WAIT_TIMEOUT_S)
         assert collector.read() == f"trace {TRACE}  shop  1 span  4.00 µs\n"
         assert "checkout  4.00 µs  ━━━━━━━━━━━━  server  error: no money" in collector.read()
         send(http, "/v1/metrics")
@@ -124,7 +125,7 @@ def test_received_data_also_appears_on_the_page() -> None:
         page = collector.said().split()[-1]
         http, _ = addresses(collector.said())
         assert send(http) == 200
-        with urllib.request.urlopen(f"{page}latest", timeout=120) as answer:
+        with urllib.request.urlopen(f"{page}latest", timeout=WAIT_TIMEOUT_S) as answer:
             items = json.loads(answer.read())["items"]
         assert [each["id"] for topic, _, each in items if topic == "trace"] == [TRACE]
         assert TRACE[:8] in collector.end()[0]
@@ -236,7 +237,7 @@ def test_for_programs_each_thing_is_one_object_on_a_line() -> None:
 def test_collect_exits_when_idle() -> None:
     with collecting(*ANYWHERE, "--until-idle", "0.01") as collector:
         send(addresses(collector.said())[0])
-        shown, talk = collector.process.communicate(timeout=120)
+        shown, talk = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
 
     # What was not quite due yet is shown all the same.
     assert f"trace {TRACE}" in shown

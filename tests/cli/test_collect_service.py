@@ -14,6 +14,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from tests.timeouts import WAIT_TIMEOUT_S
+
 # Serves one application, asks it for an order, and ends.
 SERVED = """
 import threading
@@ -158,7 +160,7 @@ def collected(
         cwd=folder,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr

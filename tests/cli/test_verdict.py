@@ -18,6 +18,7 @@ import pytest
 
 from heliograph.cli import ExitCode
 from tests.apps.verdict.telemetry import SHOP
+from tests.timeouts import WAIT_TIMEOUT_S
 
 PROGRAM = """
 import heliograph
@@ -62,7 +63,7 @@ def collect(folder: Path, *arguments: str, **variables: str) -> subprocess.Compl
         text=True,
         cwd=folder,
         env=os.environ | clean | variables,
-        timeout=120,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
 
@@ -293,7 +294,7 @@ def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: boo
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         (os.killpg if everyone else os.kill)(process.pid, signal.SIGINT)
-        report, _ = process.communicate(timeout=120)
+        report, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
 
     assert "sleeper.py` was interrupted" in report
     assert "1 span" in report
@@ -402,10 +403,10 @@ def test_without_a_command_it_judges_what_others_send(shop: Path) -> None:
             check=True,
             cwd=shop,
             env=os.environ | {"OTEL_EXPORTER_OTLP_ENDPOINT": endpoint},
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
         )
         process.send_signal(signal.SIGINT)
-        printed, _ = process.communicate(timeout=120)
+        printed, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
 
     assert json.loads(printed)["result"] == "passed"
     assert process.returncode == ExitCode.OK

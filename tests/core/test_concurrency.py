@@ -15,6 +15,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from heliograph import HandlerExistsError, HandlerNotFoundError, Telemetry
+from tests.timeouts import WAIT_TIMEOUT_S
 
 THREADS = 8
 
@@ -45,7 +46,7 @@ def hasty() -> Iterator[None]:
 
 def together(*works: Callable[[], object]) -> None:
     """Run each in a thread of its own, all at once; raise what one of them raised."""
-    barrier = threading.Barrier(len(works), timeout=120)
+    barrier = threading.Barrier(len(works), timeout=WAIT_TIMEOUT_S)
     raised: list[BaseException] = []
 
     def run(work: Callable[[], object]) -> None:
@@ -234,7 +235,7 @@ def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
 def test_a_handler_that_fails_in_several_threads_is_reported_once(
     telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    barrier = threading.Barrier(THREADS, timeout=120)
+    barrier = threading.Barrier(THREADS, timeout=WAIT_TIMEOUT_S)
 
     def fail(*_: object) -> None:
         barrier.wait()
@@ -250,7 +251,7 @@ def test_a_handler_that_fails_in_several_threads_is_reported_once(
 def test_a_kept_handler_that_fails_in_several_threads_is_logged_once(
     telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
-    barrier = threading.Barrier(THREADS, timeout=120)
+    barrier = threading.Barrier(THREADS, timeout=WAIT_TIMEOUT_S)
 
     def fail(*_: object) -> None:
         barrier.wait()

@@ -14,6 +14,7 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork"),
@@ -64,7 +65,7 @@ def use(telemetry: Telemetry) -> None:
 def writers(telemetry: Telemetry) -> Iterator[None]:
     """Four threads that attach and detach without a pause."""
     stop = threading.Event()
-    ready = threading.Barrier(5, timeout=120)
+    ready = threading.Barrier(5, timeout=WAIT_TIMEOUT_S)
 
     def write(number: int) -> None:
         # Whoever measures coverage takes a lock of its own, which no child would ever get again.

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph import HandlerNotFoundError, Telemetry
+from tests.timeouts import WAIT_TIMEOUT_S
 
 Advance = Callable[[float], None]
 
@@ -268,14 +269,14 @@ class TestQuarantine:
             if measurements["who"] == "first":
                 raise RuntimeError
             entered.set()
-            assert leave.wait(120)
+            assert leave.wait(WAIT_TIMEOUT_S)
 
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
         telemetry.execute("e.f", {"who": "first"})
         advance(1)
         trial = threading.Thread(target=telemetry.execute, args=("e.f", {"who": "trial"}))
         trial.start()
-        assert entered.wait(120)
+        assert entered.wait(WAIT_TIMEOUT_S)
         advance(1_000)
         telemetry.execute("e.f", {"who": "meanwhile"})
         leave.set()
@@ -287,7 +288,7 @@ class TestQuarantine:
     def test_calls_that_began_before_it_fail_in_it_without_making_it_longer(
         self, telemetry: Telemetry, advance: Advance
     ) -> None:
-        barrier = threading.Barrier(8, timeout=120)
+        barrier = threading.Barrier(8, timeout=WAIT_TIMEOUT_S)
         called: list[str] = []
 
         def handler(event: str, measurements: Any, metadata: Any, config: Any) -> None:

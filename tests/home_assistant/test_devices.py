@@ -26,8 +26,9 @@ from tests.apps.gateway.inside import running
 from tests.home_assistant.conftest import PYTHON
 from tests.modboss.sunspec.chains import COMMON, block, device
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 class Home:

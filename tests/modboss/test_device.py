@@ -41,6 +41,7 @@ from heliograph.modboss import (
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.modboss.serving import OwnClient
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -447,7 +448,7 @@ def test_a_forked_process_has_devices_of_its_own(server: VirtualServer) -> None:
         check=True,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=WAIT_TIMEOUT_S,
     )
 
     before, complaint, inside, after = done.stdout.splitlines()

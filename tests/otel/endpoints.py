@@ -30,6 +30,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 )
 
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 REQUESTS: dict[str, Any] = {
     "traces": ExportTraceServiceRequest,
@@ -53,7 +54,7 @@ DECODERS: dict[str, Callable[[bytes], bytes]] = {
 }
 PROTOBUF = "application/x-protobuf"
 # Nothing that goes well takes nearly as long; a test that waits in vain fails, and does not hang.
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 @dataclass

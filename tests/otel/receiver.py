@@ -15,9 +15,10 @@ from typing import Self
 
 from heliograph.apps.collect import Address, Batch, Log, Metric, Receiver, Span
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 # Far longer than anything takes; only a failing test waits this long.
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 class FarSide:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from heliograph import Ok, Telemetry
 from heliograph.otel import configure
 from tests.otel.endpoints import http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 def test_exemplars_are_of_the_operation_itself() -> None:
@@ -33,7 +34,7 @@ def test_exemplars_are_of_the_operation_itself() -> None:
                 callback.measurements["largest_gap"] = 0
             read.metadata["result"] = Ok()
             read.measurements["batches"] = 1
-        assert bridge.flush(120).status == "ok"
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
         metrics = {metric.name: metric for metric in receiver.taken("metrics")}
         bridge.shutdown(3)
     spans = {span.name: span.span_id for span in receiver.taken("traces")}

@@ -17,6 +17,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
 from heliograph.testing.event_matching import matcher
 from heliograph.testing.strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, RunObserver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 HERE = Path(__file__)
 SHOP = """\
@@ -188,7 +189,7 @@ class TestPlaces:
         done = threading.Event()
         telemetry.observe(lambda *_: done.set())
         _thread.start_new_thread(telemetry.execute, ("a.b", {}))
-        done.wait(120)
+        done.wait(WAIT_TIMEOUT_S)
 
         assert found(watch)[1] == "a.b, emitted at an unknown location"
 

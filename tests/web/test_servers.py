@@ -20,13 +20,14 @@ import pytest
 
 from tests.otel.endpoints import Receiver, http_receiver
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 BIN = Path(sys.executable).parent
 REQUESTS = int(os.environ.get("HELIOGRAPH_REQUESTS", "120"))
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 SERVERS = {
     "gunicorn": "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 20",

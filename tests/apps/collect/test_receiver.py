@@ -23,6 +23,7 @@ from heliograph.apps.collect import Address, Batch, BusyError, Receiver
 from heliograph.apps.collect.http_server import OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
 from tests.apps.collect.samples import logs_request, metrics_request, traces_request
+from tests.timeouts import WAIT_TIMEOUT_S
 
 LOOPBACK = Address("127.0.0.1", 0)
 BODY = traces_request().SerializeToString()
@@ -57,7 +58,9 @@ def receiver(taker: Taker) -> Iterator[Receiver]:
 @pytest.fixture
 def connection(receiver: Receiver) -> Iterator[http.client.HTTPConnection]:
     assert receiver.http is not None
-    connection = http.client.HTTPConnection(receiver.http.host, receiver.http.port, timeout=120)
+    connection = http.client.HTTPConnection(
+        receiver.http.host, receiver.http.port, timeout=WAIT_TIMEOUT_S
+    )
     yield connection
     connection.close()
 
@@ -218,11 +221,11 @@ def test_a_sender_that_goes_away_in_the_middle_harms_nobody(
 
 def test_a_sender_whose_request_is_cut_off_has_lost_nothing(receiver: Receiver) -> None:
     assert receiver.http is not None
-    with socket.create_connection((receiver.http.host, receiver.http.port), 120) as sock:
+    with socket.create_connection((receiver.http.host, receiver.http.port), WAIT_TIMEOUT_S) as sock:
         sock.sendall(b"POST /v1/traces HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nabc")
         assert not receiver.drain(0.01)  # it is still connected
 
-    assert receiver.drain(120)
+    assert receiver.drain(WAIT_TIMEOUT_S)
     [refusal] = receiver.intake.refusals
     assert refusal.cut_off
     assert not refusal.lost
@@ -234,22 +237,22 @@ def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def take(_batch: Batch) -> None:
         taking.set()
-        assert taken.wait(120)
+        assert taken.wait(WAIT_TIMEOUT_S)
 
     with Receiver(take) as receiver:
         assert receiver.http is not None
         at = (receiver.http.host, receiver.http.port)
-        first = http.client.HTTPConnection(*at, timeout=120)
+        first = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
         first.request("POST", "/v1/traces", BODY, PROTOBUF)
-        assert taking.wait(120)
-        with socket.create_connection(at, 120) as second:
+        assert taking.wait(WAIT_TIMEOUT_S)
+        with socket.create_connection(at, WAIT_TIMEOUT_S) as second:
             answer = second.recv(4096)
             assert answer.startswith(b"HTTP/1.1 503 ")
             assert second.recv(4096) == b""
         taken.set()
         assert first.getresponse().status == 200
         # It is idle now, so the next connection takes its place.
-        third = http.client.HTTPConnection(*at, timeout=120)
+        third = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
         assert post(third).status == 200
         third.close()
         first.close()
@@ -261,12 +264,12 @@ def test_a_slow_application_does_not_stop_other_connections() -> None:
     both = threading.Barrier(2)  # lets nothing pass until two wait
 
     def wait(_batch: Batch) -> None:
-        both.wait(120)
+        both.wait(WAIT_TIMEOUT_S)
 
     with Receiver(wait) as receiver:
         assert receiver.http is not None
         at = (receiver.http.host, receiver.http.port)
-        connections = [http.client.HTTPConnection(*at, timeout=120) for _ in range(2)]
+        connections = [http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S) for _ in range(2)]
         for each in connections:
             each.request("POST", "/v1/traces", BODY, PROTOBUF)
         assert [each.getresponse().status for each in connections] == [200, 200]
@@ -284,7 +287,7 @@ def test_only_small_requests_for_an_application_that_never_waits_need_no_thread(
     ) as receiver:
         assert receiver.http is not None
         at = (receiver.http.host, receiver.http.port)
-        connection = http.client.HTTPConnection(*at, timeout=120)
+        connection = http.client.HTTPConnection(*at, timeout=WAIT_TIMEOUT_S)
         post(connection).read()
         post(connection, body=large.SerializeToString()).read()
         post(connection, body=gzip.compress(BODY), content_encoding="gzip").read()
@@ -296,7 +299,9 @@ def test_only_small_requests_for_an_application_that_never_waits_need_no_thread(
 def test_closing_ends_connections_that_are_open(taker: Taker) -> None:
     receiver = Receiver(taker)
     assert receiver.http is not None
-    connection = http.client.HTTPConnection(receiver.http.host, receiver.http.port, timeout=120)
+    connection = http.client.HTTPConnection(
+        receiver.http.host, receiver.http.port, timeout=WAIT_TIMEOUT_S
+    )
     post(connection).read()
     receiver.close()
     receiver.close()
@@ -322,7 +327,7 @@ def test_grpc_takes_all_signals(
     stubs: tuple[Any, ...] = (TraceServiceStub, MetricsServiceStub, LogsServiceStub)
     requests = (traces_request(), metrics_request(), logs_request())
     for stub, request in zip(stubs, requests, strict=True):
-        stub(channel).Export(request, compression=compression, timeout=120)
+        stub(channel).Export(request, compression=compression, timeout=WAIT_TIMEOUT_S)
 
     assert [tuple(map(len, (b.spans, b.metrics, b.logs))) for b in taker.batches] == [
         (1, 0, 0),
@@ -334,7 +339,7 @@ def test_grpc_takes_all_signals(
 def call(channel: grpc.Channel, body: bytes) -> grpc.StatusCode:
     path = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
     export: Any = channel.unary_unary(path)
-    code: grpc.StatusCode = export.future(body, timeout=120).code()
+    code: grpc.StatusCode = export.future(body, timeout=WAIT_TIMEOUT_S).code()
     return code
 
 
@@ -361,14 +366,14 @@ def test_grpc_takes_what_many_senders_send_at_once() -> None:
     release, taken = threading.Event(), []
 
     def take(batch: Batch) -> None:
-        release.wait(120)
+        release.wait(WAIT_TIMEOUT_S)
         taken.append(batch)
 
     path = "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
     with Receiver(take, http=None, grpc=LOOPBACK) as receiver:
         with grpc.insecure_channel(str(receiver.grpc)) as channel:
             export: Any = channel.unary_unary(path)
-            calls = [export.future(BODY, timeout=120) for _ in range(200)]
+            calls = [export.future(BODY, timeout=WAIT_TIMEOUT_S) for _ in range(200)]
             release.set()
             assert {call.code() for call in calls} == {grpc.StatusCode.OK}
         assert receiver.intake.refused == {}
@@ -443,8 +448,8 @@ def test_ipv6_is_named_in_brackets() -> None:
 
 def test_the_port_of_http_takes_grpc_too(receiver: Receiver, taker: Taker) -> None:
     with grpc.insecure_channel(str(receiver.http)) as channel:
-        TraceServiceStub(channel).Export(traces_request(), timeout=120)
-        TraceServiceStub(channel).Export(traces_request(), timeout=120)
+        TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
+        TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
 
     assert receiver.drain(60)
     assert len(taker.batches) == 2
@@ -453,7 +458,7 @@ def test_the_port_of_http_takes_grpc_too(receiver: Receiver, taker: Taker) -> No
 def test_grpc_without_grpcio_is_refused_with_the_fix(taker: Taker) -> None:
     with Receiver(taker) as receiver, grpc.insecure_channel(str(receiver.http)) as channel:
         with pytest.raises(grpc.RpcError):
-            TraceServiceStub(channel).Export(traces_request(), timeout=120)
+            TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
 
         assert "heliograph[otel-grpc]" in receiver.intake.refusals[0].reason
 

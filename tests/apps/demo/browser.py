@@ -20,9 +20,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
+from tests.timeouts import WAIT_TIMEOUT_S
+
 __all__ = ["Browser", "Page"]
 
-_PATIENCE: Final = 120.0
+_PATIENCE: Final = WAIT_TIMEOUT_S
 _FLAGS: Final = (
     "--headless=new",
     "--disable-dev-shm-usage",  # a container's is small

@@ -18,6 +18,7 @@ import pytest
 from heliograph.apps.collect import Receiver
 from heliograph.apps.demo import Demo
 from heliograph.cli import ExitCode
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
@@ -144,7 +145,7 @@ def test_demo_cleans_up_however_it_is_stopped(number: int, tmp_path: Path) -> No
         before = children(tmp_path)
         demo.send_signal(number)
         said = demo.stdout.read()
-        code = demo.wait(120)
+        code = demo.wait(WAIT_TIMEOUT_S)
 
     assert len(before) >= 3
     assert code == ExitCode.INTERRUPTED

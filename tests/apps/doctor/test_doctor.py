@@ -33,6 +33,7 @@ from heliograph.store import Keep, Store
 from tests.apps.gateway.fleet import Fleet
 from tests.cli.conftest import Call, call, call_json, folder
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 __all__ = ["call", "call_json", "folder"]
 
@@ -61,7 +62,7 @@ def running(name: str) -> Iterator[int]:
     thread = Thread(target=anyio.run, args=(run,))
     thread.start()
     try:
-        yield found.get(timeout=120)
+        yield found.get(timeout=WAIT_TIMEOUT_S)
     finally:
         done.set()
         thread.join()
@@ -176,7 +177,7 @@ class TestDevices:
             }
             gateway = fleet.begin("g1@127.0.0.1", document)
             fleet.wait(lambda: bool(gateway.events("gateway.device.failing")), "failing")
-            fleet.plant["boiler"].wait_for_requests(1, timeout=120)
+            fleet.plant["boiler"].wait_for_requests(1, timeout=WAIT_TIMEOUT_S)
 
             findings = [each for each in examine(tmp_path / "g1.yaml") if each.topic == "device"]
 

@@ -15,8 +15,9 @@ from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 class Broker:

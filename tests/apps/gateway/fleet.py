@@ -17,6 +17,7 @@ from typing import Any, Self
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 BOILER = """\
 schema: Boiler
@@ -27,7 +28,7 @@ input_registers:
 # Each of the three gateways has two of them.
 DEVICES = ("boiler", "chiller", "pump-north", "pump-south", "meter", "tank")
 PERIOD = 0.25
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 class Process:

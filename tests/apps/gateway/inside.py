@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from heliograph.apps.gateway import Gateway, load
+from tests.timeouts import WAIT_TIMEOUT_S
 
-PATIENCE = 120.0
+PATIENCE = WAIT_TIMEOUT_S
 
 
 class Running:

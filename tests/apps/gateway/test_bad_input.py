@@ -23,6 +23,7 @@ from tests.apps.gateway.fleet import PATIENCE, Fleet, Process
 from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_fleet import NAMES, get
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 ME = NAMES[0]
 
@@ -140,7 +141,7 @@ def test_a_membership_that_is_none(fleet: Fleet) -> None:
 
     process = fleet.begin(ME, document)
 
-    assert process.popen.wait(120) == 3
+    assert process.popen.wait(WAIT_TIMEOUT_S) == 3
     process.end()
     [line] = process.stderr.splitlines()
     assert line.startswith(f"heliograph: {fleet.folder / 'membership'} is not a membership file: ")
@@ -319,7 +320,7 @@ def test_a_clock_that_jumps(fleet: Fleet, monkeypatch: pytest.MonkeyPatch) -> No
 
         with Receiver(take) as receiver:
             # Nothing takes hours, whatever the clock says.
-            async with asyncio.timeout(120):
+            async with asyncio.timeout(WAIT_TIMEOUT_S):
                 await main(receiver)
 
     try:
@@ -335,7 +336,7 @@ def test_wrong_yaml_is_one_line(fleet: Fleet) -> None:
     process = Process(path, fleet.told)
     fleet.processes.append(process)
 
-    assert process.popen.wait(120) == 3
+    assert process.popen.wait(WAIT_TIMEOUT_S) == 3
     process.end()
     [line] = process.stderr.splitlines()
     assert line.startswith(f"heliograph: {path}:")

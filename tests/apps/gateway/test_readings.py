@@ -19,6 +19,7 @@ from heliograph.modboss import Schema, holding_register
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.apps.gateway.inside import running
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 class Fan(enum.IntEnum):
@@ -66,7 +67,7 @@ class Taker:
 
     async def until(self, mapping: str, value: Any) -> DeviceReading:
         """Wait for the reading that says so."""
-        async with asyncio.timeout(120):
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
             while True:
                 for each in self.readings:
                     if each.values.get(mapping, "") == value:

@@ -11,7 +11,9 @@ from pathlib import Path
 
 import pytest
 
-PATIENCE = 120.0
+from tests.timeouts import WAIT_TIMEOUT_S
+
+PATIENCE = WAIT_TIMEOUT_S
 FILE = """\
 devices:
   boiler: {address: "tcp://127.0.0.1:9", schema: "heliograph.modboss.sample:Boiler"}

@@ -25,6 +25,7 @@ from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_values import served
 from tests.modboss.sunspec.chains import block, device
 from tests.otel.receiver import FarSide, Rotel
+from tests.timeouts import WAIT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[3]
 STATUS = "gateway_device_status"
@@ -59,7 +60,7 @@ def make_database(monkeypatch: pytest.MonkeyPatch, foreign_tool: Callable[..., P
 
 async def seen(events: Any, name: str, **metadata: Any) -> Any:
     """Wait for an event with this metadata."""
-    return await events.until(f"gateway.device.{name}", None, metadata, timeout=120)
+    return await events.until(f"gateway.device.{name}", None, metadata, timeout=WAIT_TIMEOUT_S)
 
 
 def changes(events: Any) -> list[tuple[str, str | None, str]]:
@@ -183,7 +184,9 @@ holding_registers:
             document,
         ):
             async with running(tmp_path, document) as gateway:
-                await events.until("gateway.device.status", {"state_now": 1}, count=3, timeout=120)
+                await events.until(
+                    "gateway.device.status", {"state_now": 1}, count=3, timeout=WAIT_TIMEOUT_S
+                )
                 pump["state"] = None
                 await gateway.shows(STATUS, {}.__eq__)
                 assert "state" in (await gateway.state())["devices"]["pump"]["missing"]
@@ -327,7 +330,7 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
     def firing() -> list[str]:
         query = urllib.parse.urlencode({"query": expression, "nocache": 1})
         url = f"http://127.0.0.1:{database.port}/api/v1/query?{query}"
-        with urllib.request.urlopen(url, timeout=120) as answer:
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
             found = json.load(answer)["data"]["result"]
         return [each["metric"]["gateway_device_state"] for each in found]
 
@@ -336,7 +339,7 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
             roof = {"address": server.url, "schema": "sunspec"}
             otlp = {"endpoint": database.endpoint, "metric_interval": 0.1}
             async with running(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
-                async with asyncio.timeout(120):
+                async with asyncio.timeout(WAIT_TIMEOUT_S):
                     while len(found := await asyncio.to_thread(firing)) < 2:  # noqa: ASYNC110 - asked by HTTP
                         await asyncio.sleep(0.1)
         assert sorted(found) == ["CABINET_OPEN", "OVER_TEMP"]

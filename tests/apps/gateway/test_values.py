@@ -26,6 +26,7 @@ from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, Vi
 from heliograph.testing import capture
 from tests.apps.gateway.inside import running
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 VALUE = "gateway_device_value"
 SPEED = "holding_registers: {speed: {address: 0, codec: uint16}}"
@@ -403,7 +404,7 @@ def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
         with served(tmp_path, SPEED, {}) as (_, document), capture() as seen:
             document["devices"]["pump"]["address"] = f"tcp://127.0.0.1:{free_port()}"
             async with running(tmp_path, {**document, "otlp": {"endpoint": endpoint}}):
-                await seen.until("modboss.link.unreachable", count=5, timeout=120)
+                await seen.until("modboss.link.unreachable", count=5, timeout=WAIT_TIMEOUT_S)
 
     with Receiver(lambda batch: logs.extend(each.event_name for each in batch.logs)) as receiver:
         asyncio.run(main(f"http://{receiver.http}"))

@@ -16,6 +16,7 @@ from heliograph.apps.collect import Batch
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.collect.samples import SOURCE, histogram, log, metric, number, span
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 class Elsewhere(Address):
@@ -26,7 +27,7 @@ class Elsewhere(Address):
 
 def get(address: str, **headers: str) -> Any:
     request = urllib.request.Request(address, headers=headers)
-    with urllib.request.urlopen(request, timeout=120) as answer:
+    with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
         return answer.read()
 
 

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from tests.cli.conftest import Call
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 class Running:
@@ -109,11 +110,11 @@ def test_two_nodes_join_talk_and_leave() -> None:
                 "messages": 1,
                 "sent": 1,
             }
-            assert two.process.wait(120) == 0
+            assert two.process.wait(WAIT_TIMEOUT_S) == 0
         one.until("change", change="leave", node="py2@127.0.0.1")
         one.process.send_signal(signal.SIGTERM)
         one.until("summary", messages=1, sent=1)
-        assert one.process.wait(120) == 0
+        assert one.process.wait(WAIT_TIMEOUT_S) == 0
 
 
 @pytest.mark.thorough
@@ -211,7 +212,7 @@ def test_human_readable_output() -> None:
             "send py1@127.0.0.1 odd 1\nnothing\nleave\n"
         )
         process.stdin.flush()
-        out, said = process.communicate(timeout=120)
+        out, said = process.communicate(timeout=WAIT_TIMEOUT_S)
         assert process.returncode == 0
     assert out.splitlines()[0].startswith("py1@127.0.0.1\tself\t127.0.0.1:")
     assert "message\tsink\t<<1,2>>" in out.splitlines()

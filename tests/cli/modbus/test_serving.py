@@ -21,6 +21,7 @@ from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.cli.modbus.serving import _is_public
 from heliograph.modboss import Device, DeviceBusyError, Tls, transport_from_url
 from tests.cli.conftest import Call
+from tests.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("boiler_py")
 
@@ -38,7 +39,7 @@ class Served:
     def end(self, number: int = signal.SIGINT) -> tuple[str, str]:
         """Interrupt it; what it printed, and the rest of what it said."""
         self.process.send_signal(number)
-        return self.process.communicate(timeout=120)
+        return self.process.communicate(timeout=WAIT_TIMEOUT_S)
 
 
 @contextmanager

@@ -17,6 +17,7 @@ from heliograph.modboss.sunspec.models import Group, Point, model, numbers
 from heliograph.modboss.sunspec.models_json import compact
 from heliograph.modboss.virtual import VirtualServer
 from tests.modboss.sunspec.chains import block, device
+from tests.timeouts import WAIT_TIMEOUT_S
 
 MODELS = Path(sunspec2.__file__).parent / "models" / "json"
 
@@ -82,7 +83,9 @@ def test_every_model_has_the_values_that_another_client_reads(part):
     virtual = device(block(1, Mn="Maker"), *blocks)
     with VirtualServer(virtual) as server:
         host, port = server.transport.address
-        other = SunSpecModbusClientDeviceTCP(slave_id=1, ipaddr=host, ipport=port, timeout=120)
+        other = SunSpecModbusClientDeviceTCP(
+            slave_id=1, ipaddr=host, ipport=port, timeout=WAIT_TIMEOUT_S
+        )
         other.scan()
         other.close()
         with Device(SunSpec, server.transport) as ours:

@@ -25,6 +25,7 @@ from heliograph.modboss.sunspec.models import Point, model, numbers
 from heliograph.modboss.virtual import VirtualServer
 from tests.modboss.sunspec.chains import block, chain, device
 from tests.modboss.sunspec.test_foreign import counted, filled, flat
+from tests.timeouts import WAIT_TIMEOUT_S
 
 CONTROLS = block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
 
@@ -39,7 +40,9 @@ def server() -> Iterator[VirtualServer]:
 def elsewhere(server: VirtualServer) -> SunSpecModbusClientDeviceTCP:
     """What another client reads."""
     host, port = server.transport.address
-    other = SunSpecModbusClientDeviceTCP(slave_id=1, ipaddr=host, ipport=port, timeout=120)
+    other = SunSpecModbusClientDeviceTCP(
+        slave_id=1, ipaddr=host, ipport=port, timeout=WAIT_TIMEOUT_S
+    )
     other.scan()
     other.close()
     return other

@@ -12,6 +12,7 @@ import pytest
 from heliograph.modboss import Schema, coil, discrete_input, holding_register, input_register
 from heliograph.modboss.transports import Serial
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
+from tests.timeouts import WAIT_TIMEOUT_S
 
 Mbpoll = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -52,7 +53,7 @@ def mbpoll(server: VirtualServer, foreign_tool: Callable[[str, str], Path]) -> M
             [program, *how, "-0", "-1", "-q", "-o", "10", *what, where, *map(str, values)],
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             check=False,
         )
 

@@ -18,6 +18,7 @@ from heliograph.otel.settings.configuration import Protocol, Signal
 from tests.otel.bakery import BAKERY
 from tests.otel.libraries.everything import Registry, execute_everything
 from tests.otel.receiver import FarSide, Rotel
+from tests.timeouts import WAIT_TIMEOUT_S
 
 CATALOG = (
     BAKERY
@@ -78,7 +79,7 @@ def test_signals_pass_through_a_real_collector(
                     pass
                 baking.measurements["loaves"] = 40
                 baking.metadata["result"] = Error("burnt")
-            assert bridge.flush(timeout=120)
+            assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         bake, knead = far.span("bake bread"), far.span("bakery.knead")
         opened, loaves = far.log("bakery.door.opened"), far.metric("bakery.loaves")
         duration = far.metric("bakery.bake.duration")
@@ -129,7 +130,7 @@ def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Pat
             for count in (1, 2):
                 for _ in range(count):
                     telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "large"})
-                assert bridge.flush(timeout=120)
+                assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         far.wait(lambda: len([each for each in far.metrics if each.name == "bakery.customers"]) > 1)
         customers = [each for each in far.metrics if each.name == "bakery.customers"]
 
@@ -181,12 +182,12 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             return [p.value or 0 for p in points if isinstance(p, NumberPoint)]
 
         before = open_doors(10)
-        assert bridge.flush(timeout=120)
+        assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         far.wait(lambda: len(far.spans) == len(far.logs) == 10)
 
         collector.kill()
         during = open_doors(5 * queue_size)
-        failed = bridge.flush(timeout=120)  # at once, since connections are refused
+        failed = bridge.flush(timeout=WAIT_TIMEOUT_S)  # at once, since connections are refused
         health = bridge.health()
         assert failed.status == "failed"
         for signal in QUEUED:
@@ -197,9 +198,9 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             assert queue_size <= state.queued <= queue_size + 20  # a batch may be on its way
 
         collector.start()
-        assert bridge.flush(timeout=120)
+        assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         after = open_doors(50)
-        assert bridge.flush(timeout=120)
+        assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         health = bridge.health()
         dropped = {signal: health.signals[signal].dropped["queue_full"] for signal in QUEUED}
         far.wait(lambda: len(far.spans) == sent - dropped["traces"])
@@ -240,7 +241,7 @@ def test_the_registry_describes_exactly_what_is_received(
             collector.endpoint("http/protobuf"), catalogs=catalog, telemetry=telemetry
         )
         execute_everything(document, telemetry, handles)
-        assert bridge.shutdown(timeout=120)
+        assert bridge.shutdown(timeout=WAIT_TIMEOUT_S)
         collector.stop()
         differences = registry.check(far.spans, far.metrics, far.logs)
 

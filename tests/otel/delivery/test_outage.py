@@ -36,6 +36,7 @@ from tests.otel.endpoints import (
     raw_server,
     refusing_port,
 )
+from tests.timeouts import WAIT_TIMEOUT_S
 
 Start = Callable[..., Bridge]
 # A return that kept no deadline would wait for its request, which may take a minute.
@@ -118,7 +119,7 @@ class TestDeadline:
         bake(telemetry)
 
         began = time.monotonic()
-        result = bridge.flush(120)
+        result = bridge.flush(WAIT_TIMEOUT_S)
 
         assert time.monotonic() - began < 60
         assert (result.status, result.queued["traces"]) == ("failed", 1)
@@ -133,13 +134,13 @@ class TestDeadline:
             bridge = start(port, protocol=protocol)
             bake(telemetry)
             assert bridge.flush(0.1).status == "timed out"
-            assert connected.wait(120)
+            assert connected.wait(WAIT_TIMEOUT_S)
             assert bridge._parts.pipeline is not None
             (sender,) = bridge._parts.pipeline._senders.values()
 
             assert bridge.shutdown(0).status == "timed out"
 
-            sender.join(120)
+            sender.join(WAIT_TIMEOUT_S)
             assert not sender._thread.is_alive()
 
 
@@ -154,7 +155,7 @@ def test_a_slow_collector_is_waited_for_within_the_deadline(
         assert bridge.flush(0.05).status == "timed out"
         release.set()
 
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
         assert len(receiver.taken("traces")) == 1
 
 
@@ -170,11 +171,11 @@ class TestAnswers:
             receiver.then(Reply(status))
             bake(telemetry, 2)
 
-            result = bridge.flush(120)
+            result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert (result.status, result.queued["traces"]) == ("failed", 2)
             assert f"HTTP status {status}" in result.errors["traces"]
-            assert bridge.flush(120)
+            assert bridge.flush(WAIT_TIMEOUT_S)
             assert len(receiver.taken("traces")) == 2
 
     @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
@@ -186,7 +187,7 @@ class TestAnswers:
             receiver.then(Reply(status, headers={"location": "/elsewhere"}))
             bake(telemetry, 2)
 
-            result = bridge.flush(120)
+            result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert (result.status, result.dropped["traces"]) == ("failed", 2)
             assert bridge.health().signals["traces"].dropped == {"refused": 2}
@@ -204,7 +205,7 @@ class TestAnswers:
             bake(telemetry, 8)
             release.set()
 
-            bridge.flush(120)
+            bridge.flush(WAIT_TIMEOUT_S)
 
             health = bridge.health().signals["traces"]
             assert health.dropped["refused"] + health.queued == 10
@@ -216,7 +217,7 @@ class TestAnswers:
             receiver.then(Reply(413), Reply(413))
             bake(telemetry, 8)
 
-            result = bridge.flush(120)
+            result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert result.status == "ok"
             assert len(receiver.taken("traces")) == 8
@@ -247,7 +248,7 @@ class TestAnswers:
             began = time.monotonic()
             bake(telemetry)
 
-            assert bridge.flush(120)
+            assert bridge.flush(WAIT_TIMEOUT_S)
             assert time.monotonic() - began > 3 * 0.08
 
     def test_a_flush_asks_no_earlier_than_the_collector_wants(
@@ -274,7 +275,7 @@ class TestAnswers:
             bake(telemetry)
 
             began = time.monotonic()
-            assert bridge.flush(120).status == "failed"
+            assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
             assert time.monotonic() - began < 60
 
     @pytest.mark.parametrize(
@@ -294,7 +295,7 @@ class TestAnswers:
             receiver.then(Reply(body=body, kind=kind))
             bake(telemetry)
 
-            assert bridge.flush(120).status == status
+            assert bridge.flush(WAIT_TIMEOUT_S).status == status
             dropped = bridge.health().signals["traces"].dropped
             assert dropped == ({} if status == "ok" else {"refused": 1})
 
@@ -311,7 +312,7 @@ class TestAnswers:
             bridge = start(port)
             bake(telemetry)
 
-            assert bridge.flush(120).status == "failed"
+            assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
             assert "4 MiB" in (bridge.health().signals["traces"].error or "")
 
     @pytest.mark.parametrize(
@@ -331,7 +332,7 @@ class TestAnswers:
             receiver.then(reply)
             bake(telemetry)
 
-            assert bridge.flush(120).exported == {"traces": 1}
+            assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 1}
             assert len(receiver.arrived) == sent
 
     def test_batch_with_an_oversized_grpc_response_is_not_resent(
@@ -342,7 +343,7 @@ class TestAnswers:
             receiver.then(Reply(body=bytes(5 * 2**20)))
             bake(telemetry, 3)
 
-            assert bridge.flush(120).exported == {"traces": 3}
+            assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 3}
             assert len(receiver.taken("traces")) == 3
         assert "accepted 3 spans with a warning: the response exceeds 4 MiB" in caplog.text
 
@@ -364,7 +365,7 @@ class TestAnswers:
             bridge = start(receiver.port, protocol="grpc")
             bake(telemetry)
 
-            result = bridge.flush(120)
+            result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert (result.status, result.queued["traces"]) == ("failed", int(kept))
             assert sum(bridge.health().signals["traces"].dropped.values()) == int(not kept)
@@ -376,7 +377,7 @@ class TestAnswers:
         with grpc_receiver(codes=[quota] * 1000) as receiver:
             bridge = start(receiver.port, protocol="grpc", batch_size=10)
             bake(telemetry, 100)
-            bridge.flush(120)
+            bridge.flush(WAIT_TIMEOUT_S)
 
             # Two batches by the flush, and up to two by the worker, once a batch was complete.
             health = bridge.health().signals["traces"]
@@ -392,7 +393,7 @@ class TestAnswers:
             http.then(*[Reply(413)] * 1000)
             bridge = start((other if protocol == "grpc" else http).port, protocol=protocol)
             bake(telemetry, 64)
-            bridge.flush(120)
+            bridge.flush(WAIT_TIMEOUT_S)
 
             assert bridge.health().signals["traces"].dropped == {"unencodable": 2}
             assert bridge.health().signals["traces"].queued == 62
@@ -404,7 +405,7 @@ class TestAnswers:
         with (grpc_receiver if protocol == "http/protobuf" else http_receiver)() as receiver:
             bridge = start(receiver.port, protocol=protocol)
             bake(telemetry)
-            error = bridge.flush(120).errors["traces"]
+            error = bridge.flush(WAIT_TIMEOUT_S).errors["traces"]
 
         assert "speak" in error
         assert "gRPC" in error
@@ -430,7 +431,7 @@ class TestAnswers:
             bridge = start(receiver.port, protocol="grpc", backoff=pause)
             bake(telemetry)
 
-            assert bridge.flush(120).status == ("failed" if form == "broken" else "ok")
+            assert bridge.flush(WAIT_TIMEOUT_S).status == ("failed" if form == "broken" else "ok")
 
 
 class TestTls:
@@ -459,7 +460,7 @@ class TestTls:
             bridge = start(receiver.port, "https", certificate_file=trusted)
             bake(telemetry)
 
-            assert bridge.flush(120)
+            assert bridge.flush(WAIT_TIMEOUT_S)
             assert len(receiver.taken("traces")) == 1
 
     def test_a_trusted_collector_gets_everything_over_grpc(
@@ -473,7 +474,7 @@ class TestTls:
             bridge = start(receiver.port, "https", protocol="grpc", certificate_file=trusted)
             bake(telemetry)
 
-            assert bridge.flush(120), bridge.health()
+            assert bridge.flush(WAIT_TIMEOUT_S), bridge.health()
             assert len(receiver.taken("traces")) == 1
 
     @pytest.mark.thorough
@@ -494,7 +495,7 @@ class TestTls:
             bridge = start(receiver.port, scheme, protocol=protocol)
             bake(telemetry)
             for _ in range(3):
-                result = bridge.flush(120)
+                result = bridge.flush(WAIT_TIMEOUT_S)
                 assert (result.status, result.queued["traces"]) == ("failed", 1)
 
         (warning,) = lines(caplog, logging.WARNING)
@@ -521,10 +522,10 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
         bridge = start(receiver.port, **options)
         bake(telemetry, 20)
         receiver.wait_for(lambda: len(receiver.taken("traces")) == 20)
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
 
     bake(telemetry, 150)
-    assert bridge.flush(120).status == "failed"
+    assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
     away = bridge.health().signals["traces"]
     assert (away.queued, away.dropped, away.away) == (100, {"queue_full": 50}, True)
 
@@ -532,7 +533,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
         receiver.wait_for(lambda: len(receiver.taken("traces")) == 120)
         bake(telemetry, 30)
         receiver.wait_for(lambda: len(receiver.taken("traces")) == 150)
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
 
     back = bridge.health().signals["traces"]
     assert (back.queued, back.exported, back.dropped) == (0, 150, {"queue_full": 50})
@@ -552,7 +553,7 @@ def test_several_signals_share_one_warning(
     bake(telemetry)
     telemetry.execute("bakery.door.opened", {"count": 1})
 
-    bridge.flush(120)
+    bridge.flush(WAIT_TIMEOUT_S)
 
     assert len(lines(caplog, logging.WARNING)) == 1
 
@@ -565,7 +566,9 @@ def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: 
     with raw_server(lambda _: connected.set()) as port:
         bridge = start(port, queue_size=500, batch_size=100)
         bake(telemetry, 2000)
-        assert connected.wait(120)  # the library that sends is loaded with the first request
+        assert connected.wait(
+            WAIT_TIMEOUT_S
+        )  # the library that sends is loaded with the first request
         gc.collect()
         tracemalloc.start()
         before, _ = tracemalloc.get_traced_memory()
@@ -593,7 +596,7 @@ def test_drops_become_few_events_however_many_they_are(
     bridge = start(refusing_port(), queue_size=10, batch_size=10)
     for _ in range(20):
         bake(telemetry, 50)
-        bridge.flush(120)
+        bridge.flush(WAIT_TIMEOUT_S)
 
     assert len(told) == 1
     assert 0 < told[0] <= 50  # the worker may have told it while there came more
@@ -612,10 +615,10 @@ def test_an_observer_that_raises_does_not_end_the_worker(
         bridge = start(receiver.port)
         with telemetry.observe(refuse, on_failure="raise"):
             bake(telemetry)
-            bridge.flush(120)
+            bridge.flush(WAIT_TIMEOUT_S)
         bake(telemetry)
 
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
         assert len(receiver.taken("traces")) == 2
     assert "failed unexpectedly" in caplog.text
 
@@ -653,7 +656,7 @@ def test_the_process_exits_within_seconds(
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
         )
         ended = time.monotonic()
 
@@ -670,7 +673,7 @@ def test_pending_data_is_exported_at_exit(protocol: str) -> None:
         subprocess.run(
             [sys.executable, "-c", script, f"http://127.0.0.1:{receiver.port}", protocol],
             check=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             stdout=subprocess.DEVNULL,
         )
 
@@ -691,7 +694,7 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
             check=True,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
         )
         ended = time.monotonic()
 
@@ -721,8 +724,8 @@ def test_a_busy_collector_is_reported_once(
         for _ in range(3):
             receiver.then(Reply(503))
             bake(telemetry)
-            assert bridge.flush(120).status == "failed"
-            assert bridge.flush(120).status == "ok"
+            assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
+            assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     (warning,) = lines(caplog, logging.WARNING)
     assert "503" in warning

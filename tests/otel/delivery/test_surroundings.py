@@ -13,6 +13,7 @@ from heliograph import Telemetry
 from heliograph.otel import Backoff, FlushResult, configure
 from tests.otel.bakery import bakery
 from tests.otel.endpoints import Receiver, Reply, grpc_receiver, http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
@@ -35,7 +36,7 @@ def export() -> Callable[..., FlushResult]:
         bridge = configure(endpoint, telemetry=telemetry, **settings, **options)
         with telemetry.span("bakery.knead"):
             pass
-        result = bridge.flush(120)
+        result = bridge.flush(WAIT_TIMEOUT_S)
         bridge.shutdown(0)
         return result
 

@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.timeouts import WAIT_TIMEOUT_S
+
 pytestmark = pytest.mark.slow
 
 PYPROJECT = Path(__file__).parents[3] / "pyproject.toml"
@@ -71,7 +73,7 @@ def run(code, directory, **variables):
         env=env | variables,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=WAIT_TIMEOUT_S,
         check=False,
     )
     assert result.returncode == 0, result.stderr

@@ -14,6 +14,7 @@ from textwrap import indent
 import pytest
 
 from tests.otel.endpoints import Receiver, Reply, http_receiver, refusing_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 BEGIN = """
 import atexit, os, sys, threading
@@ -295,7 +296,7 @@ def test_a_process_ends_in_time_whatever_its_bridge_waits_for(held: str, how: st
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             env={**os.environ, "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "*"},
         )
         arrived = [span.name for span in receiver.taken("traces")]
@@ -333,7 +334,9 @@ def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
     program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}{after}"
     with http_receiver() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
-        done = subprocess.run([sys.executable, "-c", program, url], check=False, timeout=120)
+        done = subprocess.run(
+            [sys.executable, "-c", program, url], check=False, timeout=WAIT_TIMEOUT_S
+        )
         arrived = [span.name for span in receiver.taken("traces")]
 
     assert (done.returncode, arrived) == (-signal.SIGTERM, ["modboss.read"])
@@ -383,7 +386,9 @@ logging.warning("interrupted")
 threading.Event().wait()
 """
     command = [sys.executable, "-c", BEGIN + program, f"http://127.0.0.1:{refusing_port()}"]
-    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
+    done = subprocess.run(
+        command, check=False, capture_output=True, text=True, timeout=WAIT_TIMEOUT_S
+    )
 
     assert done.returncode == -signal.SIGTERM
     assert "shut down; dropped 1 span" in done.stderr
@@ -509,7 +514,7 @@ threading.Event().wait()
 """
     with http_receiver() as receiver:
         command = [sys.executable, "-c", BEGIN + starts, f"http://127.0.0.1:{receiver.port}"]
-        done = subprocess.run(command, check=False, stdout=subprocess.PIPE, timeout=120)
+        done = subprocess.run(command, check=False, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
 
     assert (done.returncode, done.stdout) == (-signal.SIGTERM, b"")
 
@@ -544,6 +549,6 @@ threading.Thread(target=fork, daemon=True).start()
 """
     with http_receiver() as receiver:
         command = [sys.executable, "-c", BEGIN + forks, f"http://127.0.0.1:{receiver.port}"]
-        done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=120)
+        done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
 
     assert int(done.stdout) == -signal.SIGTERM

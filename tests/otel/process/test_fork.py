@@ -15,6 +15,7 @@ from opentelemetry.sdk.resources import Resource
 
 from heliograph.otel.process.resource import ProcessResource
 from tests.otel.endpoints import grpc_receiver, hanging, http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 # Threads of the parent are in the middle of everything when it forks: spans, exports, collections.
 UNDER_LOAD = """
@@ -78,7 +79,7 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(options: 
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
         )  # fmt: skip
 
         assert child.returncode == 0, child.stderr
@@ -119,7 +120,7 @@ def test_a_child_exports_over_grpc_too() -> None:
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
         )  # fmt: skip
 
@@ -183,7 +184,7 @@ def test_forking_does_not_wait_for_a_collector_that_hangs() -> None:
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
         )
 
@@ -266,7 +267,7 @@ def test_a_child_exports_only_when_grpc_is_ready_there() -> None:
             check=False,
             capture_output=True,
             text=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
             env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
         )
 
@@ -292,7 +293,11 @@ with Aggregate([counter("shop.orders", event="shop.order")]) as aggregate:
 
 def test_child_does_not_see_its_parents_totals() -> None:
     program = subprocess.run(
-        [sys.executable, "-c", FIRST], check=False, capture_output=True, text=True, timeout=120
+        [sys.executable, "-c", FIRST],
+        check=False,
+        capture_output=True,
+        text=True,
+        timeout=WAIT_TIMEOUT_S,
     )
 
     assert program.stdout == "child ()\nparent 1\n", program.stderr

@@ -22,6 +22,7 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
 from heliograph.otel.process.worker_reports import WorkerUpkeep
 from tests.otel.endpoints import Receiver, http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SHOP = Path(__file__).with_name("shop.yaml")
 Start = Callable[..., Bridge]
@@ -72,7 +73,7 @@ def test_the_service_is_one_resource_and_its_processes_are_many(
 ) -> None:
     bridge = start(service_name="shop", workers=tmp_path)
     sell(bridge)
-    assert bridge.flush(120)
+    assert bridge.flush(WAIT_TIMEOUT_S)
 
     of_metrics, of_spans = resource(receiver, "metrics"), resource(receiver, "traces")
     written = json.loads((tmp_path / "service.json").read_text())
@@ -87,7 +88,7 @@ def test_the_instance_that_a_user_has_named_stays(
 ) -> None:
     bridge = start(workers=tmp_path, resource_attributes={"service.instance.id": "till-1"})
     sell(bridge)
-    assert bridge.flush(120)
+    assert bridge.flush(WAIT_TIMEOUT_S)
 
     assert resource(receiver, "metrics")["service.instance.id"] == "till-1"
 
@@ -137,7 +138,7 @@ def test_only_one_worker_exports_per_interval(
     with another_worker(lambda: Workers(tmp_path, "shop").exports()) as kill:
         sell(start(workers=tmp_path, service_name="shop", telemetry=telemetry, metric_interval=0.1))
         for _ in range(3):
-            assert rounds.acquire(timeout=120)
+            assert rounds.acquire(timeout=WAIT_TIMEOUT_S)
         meanwhile = orders(receiver)
         kill()
         receiver.wait_for(lambda: len(orders(receiver)) > 3)
@@ -157,7 +158,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
         ticker: Any = bridge._parts.ticker
         while not ticker._task._exporter:  # it exports when it has become the exporter
             time.sleep(0.01)
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
         worker = os.fork()
         if not worker:
             signal.pause()
@@ -186,11 +187,11 @@ def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
     bridge = start(service_name="shop", workers=folder)
     ticker: Any = bridge._parts.ticker
     ticker._task()
-    assert bridge.flush(120)
+    assert bridge.flush(WAIT_TIMEOUT_S)
     assert not folder.exists()
 
     with another_worker(lambda: True):
-        end = time.monotonic() + 120
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while not (folder / "0.cells").exists():
             assert time.monotonic() < end
             time.sleep(0.01)
@@ -202,7 +203,7 @@ def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -
         sell(bridge)
         ticker: Any = bridge._parts.ticker
         ticker._task()
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
         with another_worker(lambda: Workers(tmp_path, "shop").exports()):
             pass
 
@@ -214,7 +215,7 @@ def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_wh
     with another_worker(lambda: Workers(tmp_path, "shop").exports()):
         bridge = start(service_name="shop", workers=tmp_path)
         sell(bridge)
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
         flushed = orders(receiver)
         sell(bridge)
         assert bridge.shutdown(120)
@@ -231,7 +232,7 @@ def test_a_worker_waits_while_another_one_exports(
         assert bridge.flush(0.2).status == "timed out"
         assert orders(receiver) == []
         kill()
-        assert bridge.flush(120)
+        assert bridge.flush(WAIT_TIMEOUT_S)
 
     assert set(orders(receiver)) == {2}
 
@@ -245,7 +246,7 @@ def test_no_total_goes_back_whichever_workers_export(
     def work() -> None:  # pragma: no cover - runs in a child
         for _ in range(10):
             sell(bridge)
-            assert bridge.flush(120)
+            assert bridge.flush(WAIT_TIMEOUT_S)
         assert bridge.shutdown(120)
 
     children = [run_in_child(work) for _ in range(3)]
@@ -280,7 +281,7 @@ def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting
     (tmp_path / "file").touch()
     bridge = start(workers=tmp_path / "file")
     sell(bridge)
-    assert bridge.flush(120)
+    assert bridge.flush(WAIT_TIMEOUT_S)
 
     assert set(orders(receiver)) == {2}
     assert resource(receiver, "metrics") == resource(receiver, "traces")

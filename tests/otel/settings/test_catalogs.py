@@ -17,6 +17,7 @@ import pytest
 from heliograph import Telemetry
 from heliograph.otel import configure
 from tests.otel.endpoints import http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SHOP = Path(__file__).parents[1] / "process" / "shop.yaml"
 SECRET = """
@@ -83,7 +84,7 @@ def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_fa
                 "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{receiver.port}",
             },
             check=True,
-            timeout=120,
+            timeout=WAIT_TIMEOUT_S,
         )
         (event,) = receiver.taken("logs")
 

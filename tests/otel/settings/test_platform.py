@@ -10,6 +10,7 @@ import sys
 import pytest
 
 from tests.otel.endpoints import http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 SERVICE = """
 import heliograph
@@ -39,7 +40,7 @@ def run(code: str = SERVICE, **variables: str) -> subprocess.CompletedProcess[st
         check=False,
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=WAIT_TIMEOUT_S,
         env={**others, **variables},
     )
 

@@ -18,6 +18,7 @@ from heliograph.otel import Bridge, ConfigurationError, configure, instrument
 from heliograph.otel.process import bridge_registry
 from tests.otel.bakery import bakery
 from tests.otel.endpoints import http_receiver
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
@@ -43,7 +44,7 @@ def test_the_same_settings_give_the_same_bridge(telemetry):
         url = f"http://127.0.0.1:{receiver.port}"
         bridges = [configure(url, catalogs=bakery(), telemetry=telemetry) for _ in range(3)]
         bake(telemetry)
-        assert bridges[0].flush(120)
+        assert bridges[0].flush(WAIT_TIMEOUT_S)
 
         assert bridges[0] is bridges[1] is bridges[2]
         assert counted(receiver) == (1, 1)
@@ -57,7 +58,7 @@ def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more):
         bake(telemetry)
         second = configure(url, catalogs=bakery(), telemetry=telemetry, **more)
         bake(telemetry)
-        assert second.flush(120)
+        assert second.flush(WAIT_TIMEOUT_S)
 
         assert first is not second
         assert repr(first).endswith("off>")
@@ -82,7 +83,7 @@ def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry):
             configure(url, catalogs=bakery(), telemetry=telemetry, signals=["traces"])
 
         bake(telemetry)
-        assert first.flush(120)
+        assert first.flush(WAIT_TIMEOUT_S)
         assert counted(receiver) == (1, 1)
 
 
@@ -93,9 +94,9 @@ def test_bridges_for_different_data_stand_side_by_side(telemetry):
         two = configure(url, catalogs=bakery(), telemetry=telemetry, signals=["logs"])
         other = configure(url, catalogs="modboss", telemetry=telemetry, signals=["traces"])
         bake(telemetry)
-        assert one.flush(120)
-        assert two.flush(120)
-        assert other.flush(120)
+        assert one.flush(WAIT_TIMEOUT_S)
+        assert two.flush(WAIT_TIMEOUT_S)
+        assert other.flush(WAIT_TIMEOUT_S)
 
         assert counted(receiver) == (1, 1)
 

@@ -16,6 +16,7 @@ from heliograph.testing import Captured
 from tests.partisan.node.clusters import SLOW_PINGS, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 MEGABYTE = 1_000_000
 
@@ -23,7 +24,7 @@ MEGABYTE = 1_000_000
 async def take(inbox: Inbox, count: int, pause: float = 0.0) -> list[Any]:
     """Return so many messages, and that no more come with them."""
     taken = []
-    with anyio.fail_after(120):
+    with anyio.fail_after(WAIT_TIMEOUT_S):
         while len(taken) < count:
             taken.append(await inbox.receive())
             if pause:
@@ -75,7 +76,7 @@ def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
             left: list[int] = []
 
             async def leave() -> None:
-                left.append(await worker.leave(timeout=120))
+                left.append(await worker.leave(timeout=WAIT_TIMEOUT_S))
 
             tasks.start_soon(leave)
             client = make("client", listen=address, protocol=SLOW_PINGS)

@@ -21,6 +21,7 @@ from tests.partisan.node.clusters import QUICK, SLOW_PINGS, Proxy, all_up, clust
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying, polling
 from tests.ports import free_port
+from tests.timeouts import WAIT_TIMEOUT_S
 
 # -- Why a peer is down ----------------------------------------------------------------------------
 
@@ -133,9 +134,9 @@ def test_a_peer_that_has_left_is_owed_nothing(run: Run, telemetry_events: Captur
             where = {"node": a.name, "peer": b.name, "channel": "undefined"}
             await a.send(b.name, "nobody", 1, ack=True)
             waiting = "partisan.queue.unacknowledged.count"
-            await telemetry_events.until(waiting, {"count": 1}, where, timeout=120)
+            await telemetry_events.until(waiting, {"count": 1}, where, timeout=WAIT_TIMEOUT_S)
             await b.leave(timeout=0)
-            await telemetry_events.until(waiting, {"count": 0}, where, timeout=120)
+            await telemetry_events.until(waiting, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
 
     run(main)
 

@@ -15,6 +15,7 @@ import pytest
 
 from tests.partisan.node.harm import Guard
 from tests.partisan.node.processes import Process, judge, settled
+from tests.timeouts import WAIT_TIMEOUT_S
 
 NAMES = ["n1@127.0.0.1", "n2@127.0.0.1", "n3@127.0.0.1"]
 NETWORK = "198.18.73"  # of the block for tests of networks
@@ -131,7 +132,7 @@ def test_a_partition_heals_and_nothing_is_lost(tmp_path: Path) -> None:
 
 
 async def sees(process: Process, peer: Process, state: str) -> None:
-    async with asyncio.timeout(120):
+    async with asyncio.timeout(WAIT_TIMEOUT_S):
         # Another process's state is asked for, not waited for.
         while (await process.ask())["members"].get(peer.name) != state:  # noqa: ASYNC110
             await asyncio.sleep(0.05)

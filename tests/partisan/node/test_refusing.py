@@ -12,6 +12,7 @@ from heliograph.partisan import Inbox, InboxClosedError
 from tests.partisan.node.clusters import SLOW_PINGS, cluster, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_arriving import take
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 async def send_all(a: Any, to: str, name: str, numbers: range, **options: Any) -> None:
@@ -52,7 +53,7 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
             with b.register("jobs") as again:
                 done += numbers_of(await take(again, 3010 - len(done)))
                 assert done == [*range(3010)]
-                assert await a.flush(timeout=120) == 0
+                assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
                 # Now they go with the others again.
                 await send_all(a, b.name, "jobs", range(5))
                 assert numbers_of(await take(again, 5)) == [*range(5)]

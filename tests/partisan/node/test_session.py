@@ -45,6 +45,7 @@ from tests.partisan.node.telling import Carrying, polling
 from tests.partisan.node.test_causal_ordering import IMPATIENT, unfounded
 from tests.partisan.node.test_overlays import PAIRS, SMALL, SPREADING, group, neighbors
 from tests.partisan.node.test_xbot import OPTIMIZING, six
+from tests.timeouts import WAIT_TIMEOUT_S
 
 RENAMED = {
     # Nobody executes the names that the original misspells.
@@ -267,7 +268,7 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 b._driver.do(Fired(TimerKey("lazy")))
                 await until(lambda: not b._core.trees.plumtree.outstanding)
                 telemetry_events.clear()
-                await seen(outstanding, {"count": 0}, where, timeout=120)
+                await seen(outstanding, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
             # Who has lost a neighbor for want of room knows where to find another.
             node = await made.add("d", manager=HyParView(PAIRS))
             await node.join(a.name, a.listen_addrs[0])

@@ -9,6 +9,7 @@ from tests.partisan.node.clusters import SLOW_PINGS, Proxy, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_arriving import take
 from tests.partisan.node.test_refusing import numbers_of, send_all
+from tests.timeouts import WAIT_TIMEOUT_S
 
 
 def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
@@ -19,7 +20,7 @@ def test_unread_messages_are_redelivered_after_a_restart(run: Run) -> None:
                 await b.sync_join(a.name, a.listen_addrs[0])
                 await send_all(a, b.name, "others", range(10))
                 await send_all(a, b.name, "jobs", range(100))
-                assert await a.flush(timeout=120) == 0
+                assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
                 assert numbers_of(await take(others, 10)) == [*range(10)]
                 assert numbers_of([await jobs.receive() for _ in range(40)]) == [*range(40)]
             # It has ended with 60 messages in its inbox. They were acknowledged.
@@ -60,7 +61,7 @@ def test_acknowledgements_wait_for_a_connection(run_asyncio: Run, *, as_original
             assert a._driver.unacknowledged_count() == 10
             proxy.harm = "none"
             proxy.cut()
-            assert await a.flush(timeout=120) == 0
+            assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
             assert sorted(numbers_of(await take(jobs, 10))) == [*range(10)]
             assert not len(jobs)
 

@@ -23,6 +23,7 @@ from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
 from tests.core.test_concurrency import together
+from tests.timeouts import WAIT_TIMEOUT_S
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
@@ -66,7 +67,7 @@ def buy() -> Iterator[Callable[[int], None]]:
 
 
 def until(condition: Callable[[], Any]) -> Any:
-    end = time.monotonic() + 120
+    end = time.monotonic() + WAIT_TIMEOUT_S
     while not (found := condition()):
         assert time.monotonic() < end
         time.sleep(0.02)

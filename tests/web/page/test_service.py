@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.apps.demo.browser import Browser
+from tests.timeouts import WAIT_TIMEOUT_S
 from tests.web.page.services import Service
 from tests.web.page_looks import in_sight, wait_across_reload
 
@@ -124,7 +125,7 @@ def test_a_request_can_be_sent_to_a_colleague(service: Service, chromium: Browse
 def test_the_page_leaves_its_own_requests_out(service: Service) -> None:
     service.get("/ops/telemetry/latest")
     service.get("/orders/1")
-    until = time.monotonic() + 120
+    until = time.monotonic() + WAIT_TIMEOUT_S
     while "/orders/1 200" not in (names := [each["about"] for each in service.latest("trace")]):
         assert time.monotonic() < until, names
     assert not [name for name in names if "telemetry/" in name]
@@ -146,7 +147,7 @@ def test_open_pages_hold_no_worker(kiosk: Service, chromium: Browser) -> None:
 
 def test_a_killed_worker_leaves_what_it_did(kiosk: Service) -> None:
     killed = int(kiosk.get("/before"))
-    until = time.monotonic() + 120
+    until = time.monotonic() + WAIT_TIMEOUT_S
     while not any(each["from"] == f"kiosk:{killed}" for each in kiosk.latest("trace")):
         assert time.monotonic() < until
     os.kill(killed, signal.SIGKILL)
