@@ -130,4 +130,4 @@ def test_faults_end_at_their_limit() -> None:
     with pytest.raises(StopReadingError):
         faults.add("one too many", WHERE)
 
-    assert faults[-1].message == "there are more problems"
+    assert faults[-1].message == "too many errors"

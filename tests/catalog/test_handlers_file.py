@@ -268,7 +268,7 @@ def handler(
         ),
         (
             "handlers: {id: a}",
-            "1:1: expected a list, found a mapping in handlers; begin each item with '- '",
+            "1:1: expected a list, got a mapping in handlers; start each item with '- '",
         ),
         (
             handler("watch_pkg.watch:none_at_all"),
@@ -281,7 +281,7 @@ def handler(
             handler("watch_pkg.watch"),
             (
                 "3:38: 'watch_pkg.watch' is not a path to a function in handlers[0].handler; "
-                'write it like "package.module:function"'
+                'use a value like "package.module:function"'
             ),
         ),
         (
@@ -301,13 +301,13 @@ def handler(
         (
             handler(events="'shop order'"),
             (
-                "3:13: 'shop order' is not a pattern of event names in handlers[0].events; write "
-                "it like shop.order.*"
+                "3:13: 'shop order' is not a pattern of event names in handlers[0].events; use "
+                "a value like shop.order.*"
             ),
         ),
         (
             handler(events="[]"),
-            "3:13: the list is empty in handlers[0].events; name at least 1",
+            "3:13: the list is empty in handlers[0].events; add at least 1",
         ),
         (
             handler(rest=", on_failure: kep"),
@@ -338,13 +338,13 @@ def handler(
         (
             "catalogs: [shop.yaml]\nhandlers: [3]\n",
             (
-                "2:12: expected a mapping, found the number 3 in handlers[0]; its keys are id, "
+                "2:12: expected a mapping, got the number 3 in handlers[0]; its keys are id, "
                 "events, handler ..."
             ),
         ),
         (
             "catalogs: []\nhandlers: []\n",
-            "1:1: the list is empty in catalogs; name at least 1",
+            "1:1: the list is empty in catalogs; add at least 1",
         ),
         ("- a\n", "1:1: the file contains a list, not a mapping; write 'key: value' lines"),
         ("", "1:1: the file is empty; write 'key: value' lines"),

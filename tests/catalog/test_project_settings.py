@@ -101,7 +101,7 @@ def test_the_working_directory_is_the_default(
         ("[tool.heliograph", ["invalid TOML: "]),
         (
             "[tool]\nheliograph = 1",
-            ["expected a mapping, found the number 1 in tool.heliograph; its keys are catalogs, "],
+            ["expected a mapping, got the number 1 in tool.heliograph; its keys are catalogs, "],
         ),
         (
             "[tool.heliograph]\nignroe = []",
@@ -113,21 +113,21 @@ def test_the_working_directory_is_the_default(
         ),
         (
             "[tool.heliograph]\nignore = 'x'",
-            ["expected a list, found the text 'x' in tool.heliograph.ignore; put it in brackets"],
+            ["expected a list, got the string 'x' in tool.heliograph.ignore; put it in brackets"],
         ),
         (
             "[tool.heliograph]\nignore = [1]",
-            ["expected text, found the number 1 in tool.heliograph.ignore[0]; quote it"],
+            ["expected a string, got the number 1 in tool.heliograph.ignore[0]; quote it"],
         ),
         (
             "[tool.heliograph]\nschema = ''",
-            ["expected text, found the text '' in tool.heliograph.schema; enter a string"],
+            ["expected a string, got the string '' in tool.heliograph.schema; enter a string"],
         ),
         (
             "[tool.heliograph.catalogs]\ncatalog = 'x'",
             [
                 (
-                    "expected a list, found a mapping in tool.heliograph.catalogs; write "
+                    "expected a list, got a mapping in tool.heliograph.catalogs; write "
                     "[[tool.heliograph.catalogs]]"
                 )
             ],
@@ -136,7 +136,10 @@ def test_the_working_directory_is_the_default(
             "[[tool.heliograph.catalogs]]\npyhton = 'x'\nmarkdown = 1",
             [
                 "unknown key 'pyhton' in tool.heliograph.catalogs[0]; did you mean 'python'?",
-                "expected text, found the number 1 in tool.heliograph.catalogs[0].markdown; quote",
+                (
+                    "expected a string, got the number 1 in tool.heliograph.catalogs[0].markdown; "
+                    "quote"
+                ),
                 "missing 'catalog' in tool.heliograph.catalogs[0]; add catalog: path, or the",
             ],
         ),

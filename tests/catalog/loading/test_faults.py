@@ -34,44 +34,44 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0\nbrief: A shop\n",
-            "shop.yaml:2:1: expected a semantic version, found the number 1.0 in version; "
-            "write it like 1.2.3",
+            "shop.yaml:2:1: expected a semantic version, got the number 1.0 in version; "
+            "use a value like 1.2.3",
             id="a version that YAML reads as a number",
         ),
         pytest.param(
             "catalog: shop\nversion: one\nbrief: A shop\n",
-            "shop.yaml:2:1: 'one' is not a semantic version in version; write it like 1.2.3",
+            "shop.yaml:2:1: 'one' is not a semantic version in version; use a value like 1.2.3",
             id="a version of another form",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief:\n",
-            "shop.yaml:3:1: expected text, found nothing in brief; enter a string, in "
+            "shop.yaml:3:1: expected a string, got nothing in brief; enter a string, in "
             "quotes if it begins with #",
             id="an empty brief",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: ' '\n",
-            "shop.yaml:3:1: expected text, found the text ' ' in brief; enter a string",
+            "shop.yaml:3:1: expected a string, got the string ' ' in brief; enter a string",
             id="a blank brief",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: 12\n",
-            'shop.yaml:3:1: expected text, found the number 12 in brief; quote it: "12"',
+            'shop.yaml:3:1: expected a string, got the number 12 in brief; quote it: "12"',
             id="a brief that is a number",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: |\n  a\n  b\n",
-            "shop.yaml:3:1: text spans several lines in brief; make it one line",
+            "shop.yaml:3:1: a string spans several lines in brief; make it one line",
             id="a brief of two lines",
         ),
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief: [a]\n",
-            "shop.yaml:3:1: expected text, found a list in brief; enter a string",
+            "shop.yaml:3:1: expected a string, got a list in brief; enter a string",
             id="a brief that is a list",
         ),
         pytest.param(
             "catalog: My Shop\nversion: 1.0.0\nbrief: A shop\n",
-            "shop.yaml:1:1: 'My Shop' is not a name in catalog; write it like shop",
+            "shop.yaml:1:1: 'My Shop' is not a name in catalog; use a value like shop",
             id="a catalog's name with a blank",
         ),
         pytest.param(
@@ -93,8 +93,8 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "schema_url: shop\n",
-            "shop.yaml:4:1: 'shop' is not an http or https URL in schema_url; write it "
-            "like https://example.org/shop/1.0.0",
+            "shop.yaml:4:1: 'shop' is not an http or https URL in schema_url; use a "
+            "value like https://example.org/shop/1.0.0",
             id="a schema_url that is none",
         ),
         pytest.param(
@@ -104,31 +104,32 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "stability: []\n",
-            "shop.yaml:4:1: expected one word, found a list in stability; write one of "
+            "shop.yaml:4:1: expected a string, got a list in stability; use one of "
             "development, alpha, beta, release_candidate, stable",
             id="a stability that is a list",
         ),
         pytest.param(
             "fields: [a]\n",
-            "shop.yaml:4:1: expected a mapping, found a list in fields; write order_id: ... "
+            "shop.yaml:4:1: expected a mapping, got a list in fields; write order_id: ... "
             "below it, indented, or remove it",
             id="a section that is a list",
         ),
         pytest.param(
             "fields:\n",
-            "shop.yaml:4:1: expected a mapping, found nothing in fields; write order_id: ... "
+            "shop.yaml:4:1: expected a mapping, got nothing in fields; write order_id: ... "
             "below it, indented, or remove it",
             id="a section left empty",
         ),
         pytest.param(
             "fields:\n  a: int\n",
-            "shop.yaml:5:3: expected a mapping, found the text 'int' in fields.a; its keys "
+            "shop.yaml:5:3: expected a mapping, got the string 'int' in fields.a; its keys "
             "are type, brief, key ...",
             id="a field that is no mapping",
         ),
         pytest.param(
             "fields:\n  Amount: {type: int, brief: A}\n",
-            "shop.yaml:5:3: 'Amount' is not a field name in fields.Amount; write it like order_id",
+            "shop.yaml:5:3: 'Amount' is not a field name in fields.Amount; "
+            "use a value like order_id",
             id="a field name in capitals",
         ),
         pytest.param(
@@ -163,13 +164,13 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, unit: m s}\n",
-            "shop.yaml:5:28: 'm s' is not a UCUM unit in fields.a.unit; write it like s, By "
+            "shop.yaml:5:28: 'm s' is not a UCUM unit in fields.a.unit; use a value like s, By "
             'or "{item}"',
             id="a unit with a blank",
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, values: [1, two]}\n",
-            "shop.yaml:5:40: the text 'two' is not of type int in fields.a.values; change "
+            "shop.yaml:5:40: the string 'two' is not of type int in fields.a.values; change "
             "the value or the field's type",
             id="a value of another type",
         ),
@@ -186,7 +187,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  a: {type: bool, brief: A, values: []}\n",
-            "shop.yaml:5:29: the list is empty in fields.a.values; name at least 1",
+            "shop.yaml:5:29: the list is empty in fields.a.values; add at least 1",
             id="no value",
         ),
         pytest.param(
@@ -203,7 +204,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             'fields:\n  a: {type: "int[]", brief: A, examples: [[1, b]]}\n',
-            "shop.yaml:5:47: the text 'b' is not of type int in fields.a.examples[0]; "
+            "shop.yaml:5:47: the string 'b' is not of type int in fields.a.examples[0]; "
             "change the value or the field's type",
             id="an example's element of another type",
         ),
@@ -215,13 +216,13 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, deprecated: {note: []}}\n",
-            "shop.yaml:5:41: expected text, found a list in fields.a.deprecated.note; enter "
+            "shop.yaml:5:41: expected a string, got a list in fields.a.deprecated.note; enter "
             "a string",
             id="a deprecation that is broken",
         ),
         pytest.param(
             "fields:\n  a: {type: int, brief: A, deprecated: true}\n",
-            "shop.yaml:5:28: expected a mapping, found true in fields.a.deprecated; its keys "
+            "shop.yaml:5:28: expected a mapping, got true in fields.a.deprecated; its keys "
             "are renamed_to, note ...",
             id="a deprecation that is no mapping",
         ),
@@ -268,7 +269,7 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
             "metadata: [schema]",
             'metadata: ["schema!"]',
             "shop.yaml:23:41: 'schema!' is not a field name, optionally followed by ? in "
-            "spans.shop.sale.metadata[0]; write it like order_id",
+            "spans.shop.sale.metadata[0]; use a value like order_id",
             id="a field name of another form",
         ),
         pytest.param(
@@ -316,8 +317,8 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "shop.old:",
             "shop.Old:",
-            "shop.yaml:20:3: 'shop.Old' is not a dotted name in events.shop.Old; write it "
-            "like shop.order.placed",
+            "shop.yaml:20:3: 'shop.Old' is not a dotted name in events.shop.Old; use a "
+            "value like shop.order.placed",
             id="an event's name in capitals",
         ),
         pytest.param(
@@ -330,8 +331,8 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
         pytest.param(
             "    brief: An order was placed",
             "    log: yes\n    brief: An order was placed",
-            "shop.yaml:17:5: expected true or false, found the text 'yes' in "
-            "events.shop.order.log; write true or false",
+            "shop.yaml:17:5: expected true or false, got the string 'yes' in "
+            "events.shop.order.log; use true or false",
             id="yes for true",
         ),
         pytest.param(
@@ -469,7 +470,11 @@ metrics:
         ("[count]", "[count", "13:19: not YAML: unclosed bracket; close it"),
         ("[count]", "[count,\n a\n b: 1]", "15:3: not YAML: a comma is missing before this; write"),
         ("brief: Orders}", "brief: Orders,, }", "5:53: not YAML: while parsing a flow node, "),
-        ("brief: A shop", "brief: #1 shop", "3:1: expected text, found nothing in brief; enter a"),
+        (
+            "brief: A shop",
+            "brief: #1 shop",
+            "3:1: expected a string, got nothing in brief; enter a",
+        ),
         (
             "    brief: An order is",
             "    breif: An order",
@@ -484,17 +489,17 @@ metrics:
         (
             "  shop.order.placed:\n",
             "shop.order.placed:\n",
-            "10:1: expected a mapping, found nothing",
+            "10:1: expected a mapping, got nothing",
         ),
         (
             "    metadata",
             "  metadata",
-            "14:3: the key 'metadata' among names in events; indent it, if",
+            "14:3: unexpected key 'metadata' in events; indent it, if",
         ),
         (
             "metadata: [order_id, method]",
             "metadata: method",
-            "14:5: expected a list, found the text",
+            "14:5: expected a list, got the string",
         ),
         ("  order_id:", "  order-id:", "6:3: 'order-id' is not a field name in fields.order-id"),
         ("  method: {", "  colour: {", "14:26: unknown field 'method' in events.shop.order.placed"),

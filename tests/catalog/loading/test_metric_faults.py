@@ -53,7 +53,7 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: []",
-            "shop.yaml:25:50: the list is empty in metrics.shop.m.event; name at least 1",
+            "shop.yaml:25:50: the list is empty in metrics.shop.m.event; add at least 1",
             id="no event",
         ),
         pytest.param(
@@ -82,8 +82,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: sum, event: shop.sale.stop, measurement: 3",
-            "shop.yaml:25:69: expected a field name, found the number 3 in "
-            "metrics.shop.m.measurement; write it like order_id",
+            "shop.yaml:25:69: expected a field name, got the number 3 in "
+            "metrics.shop.m.measurement; use a value like order_id",
             id="a measurement of a faulty form",
         ),
         pytest.param(
@@ -107,13 +107,13 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: schema",
-            "shop.yaml:25:69: expected a list, found the text 'schema' in metrics.shop.m.tags; put "
+            "shop.yaml:25:69: expected a list, got the string 'schema' in metrics.shop.m.tags; put "
             "it in brackets: [schema]",
             id="a tag without brackets",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, tags: {schema: 1}",
-            "shop.yaml:25:69: expected a list, found a mapping in metrics.shop.m.tags; put it in "
+            "shop.yaml:25:69: expected a list, got a mapping in metrics.shop.m.tags; put it in "
             "brackets: [...]",
             id="tags in braces",
         ),
@@ -189,8 +189,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, buckets: [1, .inf]",
-            "shop.yaml:25:103: expected a finite number, found the number inf in "
-            "metrics.shop.m.buckets[1]; write a finite number",
+            "shop.yaml:25:103: expected a finite number, got the number inf in "
+            "metrics.shop.m.buckets[1]; use a finite number",
             id="an infinite bucket",
         ),
         pytest.param(
@@ -225,7 +225,7 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, keep: {state: opne}",
-            "shop.yaml:25:76: the text 'opne' is not an allowed value of 'state' in "
+            "shop.yaml:25:76: the string 'opne' is not an allowed value of 'state' in "
             "metrics.shop.m.keep.state; did you mean 'open'?",
             id="a condition's value that is not declared",
         ),
@@ -243,8 +243,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, drop: {state: }",
-            "shop.yaml:25:76: expected a single value, found nothing in "
-            "metrics.shop.m.drop.state; write text, a number, true or false",
+            "shop.yaml:25:76: expected a single value, got nothing in "
+            "metrics.shop.m.drop.state; use a string, number or boolean",
             id="a condition on nothing",
         ),
         pytest.param(
@@ -290,8 +290,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, cardinality_limit: 0",
-            "shop.yaml:25:69: expected a whole number from 1 to 1000000, found the number 0 "
-            "in metrics.shop.m.cardinality_limit; write a whole number from 1 to 1000000",
+            "shop.yaml:25:69: expected an integer from 1 to 1000000, got the number 0 "
+            "in metrics.shop.m.cardinality_limit; use an integer from 1 to 1000000",
             id="a cardinality limit of 0",
         ),
         pytest.param(
@@ -314,7 +314,7 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: 3",
-            "shop.yaml:25:69: expected a mapping, found the number 3 in "
+            "shop.yaml:25:69: expected a mapping, got the number 3 in "
             "metrics.shop.m.alert; its keys are above, below, quantile ...",
             id="an alert that is no mapping",
         ),
@@ -334,8 +334,8 @@ def faults(text: str) -> str:
         pytest.param(
             "instrument: histogram, event: shop.order, measurement: took, alert: {above: 1, "
             "quantile: 99}",
-            "shop.yaml:25:108: expected a number between 0 and 1, found the number 99 in "
-            "metrics.shop.m.alert.quantile; write a number between 0 and 1",
+            "shop.yaml:25:108: expected a number between 0 and 1, got the number 99 in "
+            "metrics.shop.m.alert.quantile; use a number between 0 and 1",
             id="a quantile in percent",
         ),
         pytest.param(
@@ -349,13 +349,13 @@ def faults(text: str) -> str:
         pytest.param(
             "instrument: counter, event: shop.order, alert: {above: 1, over: 5 minutes}",
             "shop.yaml:25:87: '5 minutes' is not a duration in metrics.shop.m.alert.over; "
-            "write it like 30s, 5m or 1h30m",
+            "use a value like 30s, 5m or 1h30m",
             id="a period in words",
         ),
         pytest.param(
             "instrument: counter, event: shop.order, alert: {above: high}",
-            "shop.yaml:25:77: expected a finite number, found the text 'high' in "
-            "metrics.shop.m.alert.above; write a finite number",
+            "shop.yaml:25:77: expected a finite number, got the string 'high' in "
+            "metrics.shop.m.alert.above; use a finite number",
             id="a threshold in words",
         ),
     ],

@@ -86,10 +86,10 @@ def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> Non
         (
             ("half.toml", "--set", "nodes=1"),
             3,
-            "half.toml: nodes: expected a whole number from 2 to 99999",
+            "half.toml: nodes: expected an integer from 2 to 99999",
         ),
         (("half.toml", "--set", "nodes"), 3, "half.toml: nodes: is not KEY=VALUE"),
-        (("half.toml", "--set", "seed=-1"), 3, "half.toml: seed: expected a whole number from 0"),
+        (("half.toml", "--set", "seed=-1"), 3, "half.toml: seed: expected an integer from 0"),
         ((), 2, "Missing argument 'SCENARIO'"),
     ],
     ids=["missing", "nodes", "change", "seed", "nothing"],

@@ -147,7 +147,7 @@ coils: 4
 """
 
     assert faults(tmp_path, "bad.yaml", text) == [
-        'bad.yaml:1: expected the schema\'s name, found the number 5 in schema; quote it: "5"',
+        'bad.yaml:1: expected the schema\'s name, got the number 5 in schema; quote it: "5"',
         "bad.yaml:2: unknown key 'wrod_order'; did you mean 'word_order'?",
         "bad.yaml:3: byte_order is 'up'; it must be 'big' or 'little'",
         (
@@ -181,7 +181,7 @@ coils: 4
         "bad.yaml:16: mapping 'g': enum has 0: {}; write a number and a name",
         "bad.yaml:17: mapping 'all': the name 'all' is reserved; choose another",
         (
-            "bad.yaml:18: expected a mapping, found the number 4 in coils; write name: ... below "
+            "bad.yaml:18: expected a mapping, got the number 4 in coils; write name: ... below "
             "it, indented, or remove it"
         ),
         "addresses mapped more than once: holding_register 1 (a, c)",
@@ -238,7 +238,7 @@ def test_a_file_of_another_kind_is_refused_after_a_hundred_unknown_keys(tmp_path
     found = faults(tmp_path, "x.yaml", "".join([f"key{each}: 1\n" for each in range(1000)]))
 
     assert len(found) == 101
-    assert found[-1].startswith("x.yaml:100: there are more problems; fix these first")
+    assert found[-1].startswith("x.yaml:100: too many errors; fix these first")
 
 
 # -- CSV ------------------------------------------------------------------------------------------

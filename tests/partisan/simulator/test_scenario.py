@@ -37,30 +37,33 @@ def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
         ("nodes = 5", "missing 'kind'; add kind: one of broadcast, degree"),
         (
             'kind = "walk"',
-            "kind: unknown kind 'walk'; write one of broadcast, degree, failures, healing, graph",
+            (
+                "kind: unknown kind 'walk'; "
+                "expected one of broadcast, degree, failures, healing, graph"
+            ),
         ),
         ('kind = "graph"\nnode = 5', "unknown key 'node'; did you mean 'nodes'?"),
         (
             'kind = "graph"\nnodes = 1',
-            "nodes: expected a whole number from 2 to 99999, found",
+            "nodes: expected an integer from 2 to 99999, got",
         ),
         (
             'kind = "graph"\nnodes = true',
-            "nodes: expected a whole number from 2 to 99999",
+            "nodes: expected an integer from 2 to 99999",
         ),
         (
             'kind = "graph"\nseed = -1',
-            "seed: expected a whole number from 0",
+            "seed: expected an integer from 0",
         ),
         (
             f'kind = "graph"\nseed = {2**63}',
-            "seed: expected a whole number from 0 to 9223372036854775807",
+            "seed: expected an integer from 0 to 9223372036854775807",
         ),
-        ('kind = "graph"\n[overlay]\ncontacts = 1001', "overlay.contacts: expected a whole number"),
-        ('kind = "graph"\nname = 3', "name: expected text, found the number 3"),
-        ('kind = "graph"\nlevels = 3', "levels: expected a list, found the number 3"),
-        ('kind = "graph"\nlevels = [10, 100]', "levels[1]: expected a whole number from 0 to 99"),
-        ('kind = "graph"\nlatency = [1]', "latency: the list has 1 items; write 2"),
+        ('kind = "graph"\n[overlay]\ncontacts = 1001', "overlay.contacts: expected an integer"),
+        ('kind = "graph"\nname = 3', "name: expected a string, got the number 3"),
+        ('kind = "graph"\nlevels = 3', "levels: expected a list, got the number 3"),
+        ('kind = "graph"\nlevels = [10, 100]', "levels[1]: expected an integer from 0 to 99"),
+        ('kind = "graph"\nlatency = [1]', "latency: the list has 1 items; expected 2"),
         (
             'kind = "graph"\nnodes = 20\nsources = 21',
             "sources: is 21; it must be at most nodes, 20",
@@ -70,7 +73,7 @@ def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
             "overlay.contacts: is 20; it must be less than nodes, 20",
         ),
         ('kind = "graph"\nlatency = [9, 1]', "latency: is [9, 1]; give the minimum first"),
-        ('kind = "graph"\ntree = 3', "tree: expected a mapping, found the number 3"),
+        ('kind = "graph"\ntree = 3', "tree: expected a mapping, got the number 3"),
         (
             'kind = "graph"\n[tree]\nshared = 1',
             "tree.shared: expected true or false",
@@ -80,7 +83,7 @@ def test_a_file_may_be_changed_on_reading(tmp_path: Path) -> None:
             'kind = "graph"\n[overlay]\nkind = "scamp_v1"',
             "overlay.kind: must be hyparview to simulate graph",
         ),
-        ('kind = "graph"\n[overlay]\nactive = 0', "overlay.active: expected a whole number from 1"),
+        ('kind = "graph"\n[overlay]\nactive = 0', "overlay.active: expected an integer from 1"),
     ],
 )
 def test_errors_name_the_invalid_key(tmp_path: Path, text: str, message: str) -> None:

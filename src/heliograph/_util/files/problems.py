@@ -113,7 +113,7 @@ class FileProblems(list[FileProblem]):
             return
         self.append(problem)
         if len(self) >= self.LIMIT:
-            self.append(FileProblem("there are more problems", where, "fix these first"))
+            self.append(FileProblem("too many errors", where, "fix these first"))
             raise StopReadingError
 
     def concern(self, where: Where) -> bool:

@@ -89,7 +89,7 @@ def kind_of(value: object) -> str:
         return "true" if value else "false"
     if isinstance(value, int | float):
         return f"the number {shorten(str(value))}"
-    return f"the text {shorten(str(value))!r}"
+    return f"the string {shorten(str(value))!r}"
 
 
 def _describe_node(node: Node) -> str:
@@ -118,7 +118,7 @@ class Shape(ABC):
 
 def wrong(node: Node, where: Where, problems: FileProblems, expected: str, fix: str) -> Cell:
     """Report that a node has the wrong type, and return `BROKEN`."""
-    problems.add(f"expected {expected}, found {_describe_node(node)}", where, fix)
+    problems.add(f"expected {expected}, got {_describe_node(node)}", where, fix)
     return BROKEN
 
 
@@ -126,7 +126,7 @@ def wrong(node: Node, where: Where, problems: FileProblems, expected: str, fix: 
 class Text(Shape):
     """A non-empty string, optionally restricted by a pattern."""
 
-    name: str = "text"
+    name: str = "a string"
     """How error messages refer to the value."""
     pattern: str | None = None
     """A regular expression for the whole string, valid in both Python and JSON Schema."""
@@ -168,7 +168,7 @@ class Text(Shape):
         return self.name
 
     def _fix(self) -> str:
-        return f"write it like {self.example}" if self.example else "enter a string"
+        return f"use a value like {self.example}" if self.example else "enter a string"
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,10 +181,10 @@ class Choice(Shape):
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if isinstance(node, Scalar) and node.value in self.options:
             return Cell(node.value, where, node.text)
-        otherwise = f"write one of {', '.join(self.options)}"
+        options = ", ".join(self.options)
         if not isinstance(node, Scalar) or not node.text:
-            return wrong(node, where, problems, "one word", otherwise)
-        fix = did_you_mean(node.text, self.options, otherwise)
+            return wrong(node, where, problems, "a string", f"use one of {options}")
+        fix = did_you_mean(node.text, self.options, f"expected one of {options}")
         problems.add(f"unknown {self.name} {shorten(node.text)!r}", where, fix)
         return BROKEN
 
@@ -202,7 +202,7 @@ class Flag(Shape):
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if isinstance(node, Scalar) and isinstance(node.value, bool):
             return Cell(node.value, where, node.text)
-        return wrong(node, where, problems, "true or false", "write true or false")
+        return wrong(node, where, problems, "true or false", "use true or false")
 
     def schema(self) -> dict[str, Any]:
         return {"type": "boolean"}
@@ -229,7 +229,7 @@ class Number(Shape):
             or (self.above is not None and value <= self.above)
             or (self.below is not None and value >= self.below)
         ):
-            return wrong(node, where, problems, self.words(), f"write {self.words()}")
+            return wrong(node, where, problems, self.words(), f"use {self.words()}")
         return Cell(value, where)
 
     def schema(self) -> dict[str, Any]:
@@ -257,13 +257,13 @@ class Integer(Shape):
         value = node.value if isinstance(node, Scalar) else None
         if type(value) is int and self.least <= value <= self.most:
             return Cell(value, where)
-        return wrong(node, where, problems, self.words(), f"write {self.words()}")
+        return wrong(node, where, problems, self.words(), f"use {self.words()}")
 
     def schema(self) -> dict[str, Any]:
         return {"type": "integer", "minimum": self.least, "maximum": self.most}
 
     def words(self) -> str:
-        return f"a whole number from {self.least} to {self.most}"
+        return f"an integer from {self.least} to {self.most}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,7 +273,7 @@ class ScalarValue(Shape):
     def check(self, node: Node, where: Where, problems: FileProblems) -> Cell:
         if isinstance(node, Scalar) and node.value is not None:
             return Cell(node.value, where, node.text)
-        return wrong(node, where, problems, "a single value", "write text, a number, true or false")
+        return wrong(node, where, problems, "a single value", "use a string, number or boolean")
 
     def schema(self) -> dict[str, Any]:
         return {"type": ["string", "number", "boolean"]}

@@ -49,13 +49,13 @@ class ListOf(Shape):
             fix = f"put it in brackets: [{text or '...'}]"
             if isinstance(node, Table) and isinstance(self.item, Record):
                 is_toml = not node.line
-                fix = f"write [[{where.path}]]" if is_toml else "begin each item with '- '"
+                fix = f"write [[{where.path}]]" if is_toml else "start each item with '- '"
             return wrong(node, where, problems, "a list", fix)
         if len(node.nodes) < self.least:
-            problems.add("the list is empty", where, f"name at least {self.least}")
+            problems.add("the list is empty", where, f"add at least {self.least}")
             return BROKEN
         if self.size not in {None, len(node.nodes)}:
-            problems.add(f"the list has {len(node.nodes)} items", where, f"write {self.size}")
+            problems.add(f"the list has {len(node.nodes)} items", where, f"expected {self.size}")
             return BROKEN
         cells = []
         for index, item in enumerate(node.nodes):
@@ -127,7 +127,7 @@ class MapOf(Shape):
             if cells and self._belongs_to_previous_entry(key, member.node):
                 above = next(reversed(cells))
                 fix = f"indent it, if it belongs to {shorten(above)!r}"
-                problems.add(f"the key {key!r} among names", _key_location(where, member), fix)
+                problems.add(f"unexpected key {key!r}", _key_location(where, member), fix)
                 cells[above] = Cell(None, cells[above].where)
                 continue
             if self.name.check(key_node, location, problems) is BROKEN:
