@@ -125,7 +125,7 @@ def test_many_faults_are_cut_in_the_text_alone() -> None:
     error = SchemaError("Pump", [Fault("x", None, f"fault {at}") for at in range(150)])
 
     assert len(error.faults) == 150
-    assert str(error).startswith("schema Pump has 150 faults:\n  fault 0\n")
+    assert str(error).startswith("schema Pump has 150 errors:\n  fault 0\n")
     assert str(error).endswith("\n  fault 99\n  and 50 more, in .faults")
 
 

@@ -131,7 +131,7 @@ class SchemaError(ModbossError, ValueError):
         lines = "".join([f"\n  {fault}" for fault in self.faults[:_MAX_FAULTS_SHOWN]])
         more = len(self.faults) - _MAX_FAULTS_SHOWN
         rest = f"\n  and {more} more, in .faults" if more > 0 else ""
-        return f"schema {self.schema} has {len(self.faults)} faults:{lines}{rest}"
+        return f"schema {self.schema} has {len(self.faults)} errors:{lines}{rest}"
 
 
 # -- Calls ----------------------------------------------------------------------------------------

@@ -56,9 +56,9 @@ class TestCheck:
         assert result.exit_code == 3
         lines = result.stdout.splitlines()
         assert len(lines) == 5
-        assert all(line.startswith("bad.yaml:") and ": fault: " in line for line in lines)
-        assert lines[1].startswith("bad.yaml:6:11: fault: unknown type 'strng'")
-        assert result.stderr == "1 catalog: 5 faults\n"
+        assert all(line.startswith("bad.yaml:") and ": error: " in line for line in lines)
+        assert lines[1].startswith("bad.yaml:6:11: error: unknown type 'strng'")
+        assert result.stderr == "1 catalog: 5 errors\n"
 
     def test_two_versions_side_by_side_are_a_fault(self, call: Call, edit: Edit) -> None:
         edit("shop-1.1.yaml", ("version: 1.0.0", "version: 1.1.0"))
@@ -116,7 +116,7 @@ class TestCheck:
         result = call("catalog", "check", "odd.yaml", "bad.yaml", "shop.yaml")
 
         assert result.exit_code == 3
-        assert result.stderr == "3 catalogs: 1 fault, 1 warning\n"
+        assert result.stderr == "3 catalogs: 1 error, 1 warning\n"
 
     def test_installed_catalogs_go_by_name(self, call: Call) -> None:
         assert call("catalog", "check", "heliograph", "partisan", "--strict").exit_code == 0
@@ -207,7 +207,7 @@ class TestCheck:
     def test_a_fault_that_lies_in_no_file(self, call: Call) -> None:
         result = call("catalog", "check", "uninstalled")
 
-        assert result.stdout.startswith("fault: no catalog 'uninstalled' is installed; ")
+        assert result.stdout.startswith("error: no catalog 'uninstalled' is installed; ")
 
     def test_for_people_levels_are_coloured(
         self, call: Call, edit: Edit, monkeypatch: pytest.MonkeyPatch

@@ -440,7 +440,7 @@ def test_schema_errors_are_raised_together() -> None:
         ("codec_missing", "a"),
         ("codec_missing", "a"),
     ]
-    assert str(caught.value).startswith("schema Bad has 10 faults:\n  a schema has no option")
+    assert str(caught.value).startswith("schema Bad has 10 errors:\n  a schema has no option")
     assert "\n  mapping 'all': the name 'all' is reserved" in str(caught.value)
     assert isinstance(caught.value, ValueError)
     assert isinstance(caught.value, ModbossError)

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from heliograph.cli.output import Output
 
 _STYLES: Final = {
-    "fault": "bold red",
     "error": "bold red",
     "breaking": "bold red",
     "warning": "yellow",
