@@ -30,7 +30,7 @@ def test_devices_get_files_and_entries_of_a_gateway(tmp_path, capsys):
     plant = tmp_path / "plant"
     assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(plant)]) == 0
     said = capsys.readouterr().err
-    assert "meters-1: left out: line 8: Energy: min_value" in said
+    assert "meters-1: omitted: line 8: Energy: min_value" in said
     found = load(plant / "gateway.yaml").devices
     assert [(each.name, each.unit) for each in found.values()] == [("meters-1", 1), ("meters-2", 2)]
     groups = [(each.every, each.names) for each in found["meters-1"].groups]

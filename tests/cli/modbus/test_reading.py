@@ -419,7 +419,7 @@ def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
 
     assert "Perhaps" not in right.stderr
     assert "doubts" not in plain
-    assert "Perhaps the device file is wrong: " in wrong.stderr
+    assert "Plausibility warning: " in wrong.stderr
     assert "; with swapped words it would be 1200 W" in wrong.stderr
     found = {each["name"]: (each["change"], each["fitting"]) for each in document["doubts"]}
     assert found["frequency"] == ("swapped words", 50.0)
@@ -438,4 +438,4 @@ def test_import_says_which_values_of_a_table_cannot_be_right(call: Call, tmp_pat
 
     [text] = json.loads(done.stdout)["wrong_values"]
     assert text.endswith("with a scale 10 times smaller it would be 50 Hz")
-    assert f"Perhaps the device file is wrong: {text}" in done.stderr
+    assert f"Plausibility warning: {text}" in done.stderr

@@ -196,8 +196,8 @@ def test_a_device_that_tells_nothing_leaves_the_doubt(
 
     captured = capsys.readouterr()
     assert status == 0
-    assert "# In doubt: first_address, which may be 0 or 1" in captured.out
-    assert "In doubt: first_address may be 0 or 1; compare a value with the device's display" in (
+    assert "# Uncertain: first_address, which may be 0 or 1" in captured.out
+    assert "Uncertain: first_address may be 0 or 1; compare a value with the device's display" in (
         " ".join(captured.err.split())
     )
 
@@ -377,8 +377,8 @@ def test_unrecognized_content_is_reported(
     captured = capsys.readouterr()
     assert status == 0
     assert "flow: {address: 7, codec: uint16, unit: V, scale: 0.1}" in captured.out
-    assert "# In doubt: the offset 'see below'\n" in captured.out
-    assert "In doubt: level: the type 'odd'\n" in captured.err
+    assert "# Uncertain: the offset 'see below'\n" in captured.out
+    assert "Uncertain: level: the type 'odd'\n" in captured.err
     assert "Not used: the columns 'Colour'\n" in captured.err
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from heliograph.modboss import AsyncDevice, Schema
     from heliograph.modboss.plausibility import Doubt
 
-IMPLAUSIBLE_PREFIX: Final = "Perhaps the device file is wrong"
+IMPLAUSIBLE_PREFIX: Final = "Plausibility warning"
 UNCHECKED_PREFIX: Final = "The values were not checked"
 NO_RULES_REASON: Final = (
     "no unit or name identifies a quantity; add a key such as `meaning: voltage`"

@@ -91,7 +91,7 @@ def import_devices(
         output.line("---\n".join(each.dumps() for each in described).rstrip("\n"))
     for each in devices:
         print_truncated(output, f"{each.name}: to check", each.remarks)
-        print_truncated(output, f"{each.name}: left out", each.left_out)
+        print_truncated(output, f"{each.name}: omitted", each.left_out)
         where = f" in {files[each.name]}" if each.name in files else ""
         output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
     if folder is not None and described:

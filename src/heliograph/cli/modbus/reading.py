@@ -102,7 +102,7 @@ def read(
     for note in notes.values():
         output.note(note)
     for _, text in summaries(doubts):
-        output.note(f"Perhaps the device file is wrong: {text}")
+        output.note(f"Plausibility warning: {text}")
     if target.schema.schema_settings.about:
         _warn_if_implausible(
             output, {n: v for n, v in reading.items() if n not in {d.name for d in doubts}}, url

@@ -54,7 +54,7 @@ class ConfiguredDevice:
     def dumps(self) -> str:
         """Return the device file as YAML."""
         remarks = [f"To check: {each}" for each in self.remarks]
-        remarks += [f"Left out: {each}" for each in self.left_out]
+        remarks += [f"Omitted: {each}" for each in self.left_out]
         options = {**self.options}
         if self.unit is not None:  # otherwise, `modbus read --schema` would query unit 1
             options["connection"] = {**options.get("connection", {}), "unit": self.unit}
