@@ -106,9 +106,9 @@ def test_a_term_is_followed_by_another() -> None:
 
     assert (first, decode_next(data, after)) == ([1], (Atom("x"), len(data)))
     for broken, start, reason in (
-        (data, len(data), "the bytes end inside"),
+        (data, len(data), "unexpected end of data inside"),
         (data, 1, "starts with byte 131"),
-        (b"\x83m\0\0\0\x09", 0, "the bytes end inside"),
+        (b"\x83m\0\0\0\x09", 0, "unexpected end of data inside"),
         (b"\x83" + b"l\0\0\0\1" * 200, 0, "nested deeper"),
     ):
         with pytest.raises(DecodeError, match=reason):

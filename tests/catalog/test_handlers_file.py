@@ -376,7 +376,7 @@ def test_faults_of_the_catalogs_are_told_and_not_what_follows_from_them(
 
 def test_an_unreadable_file_is_told(tmp_path: Path, telemetry: Telemetry) -> None:
     assert faults(tmp_path / "missing.yaml", telemetry) == [
-        "1:1: cannot be read: No such file or directory; name a readable YAML file"
+        "1:1: cannot be read: No such file or directory; specify a readable YAML file"
     ]
 
 

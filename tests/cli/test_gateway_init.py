@@ -57,7 +57,7 @@ def test_a_profile_whose_values_do_not_fit_each_other_has_a_comment(
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), values)) as server:
         assert call("gateway", "init", server.url).exit_code == ExitCode.OK
 
-    assert "    # perhaps the wrong profile: active_power_l1 is 230000 W: " in Path(
+    assert "    # the profile may be wrong: active_power_l1 is 230000 W: " in Path(
         "gateway.yaml"
     ).read_text("utf-8")
 

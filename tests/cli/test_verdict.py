@@ -330,7 +330,7 @@ def test_known_findings_do_not_fail(shop: Path) -> None:
     assert "0 findings and 1 known" in second.stdout
     assert "shop.voucher" in worse.stdout
     assert "shop.coupon" not in worse.stdout
-    assert f"not needed any more in known.txt: {known}" in better.stderr
+    assert f"no longer needed in known.txt: {known}" in better.stderr
 
 
 @pytest.mark.thorough

@@ -130,7 +130,7 @@ def test_of_a_key_that_stands_twice_the_first_is_kept() -> None:
     assert tree is not None
     assert plain(tree) == {"a": {"b": 1}}
     assert [str(fault) for fault in faults] == [
-        "a.yaml:1:11: duplicate key 'b' (first in line 1) in a; remove or rename one of them"
+        "a.yaml:1:11: duplicate key 'b' (first on line 1) in a; remove or rename one of them"
     ]
 
 
@@ -152,18 +152,18 @@ def deep(levels: int) -> str:
             "\nabc\n",
             "a.yaml:2:1: the file contains a single value, not a mapping; write 'key: value' lines",
         ),
-        ("a: 1\n---\nb: 2\n", "a.yaml:2:1: a second document; keep one document in a file"),
+        ("a: 1\n---\nb: 2\n", "a.yaml:2:1: a second document; use one document per file"),
         (
             "a: 1\nb:\n  - x: 1\n    c: {d: 1, d: 2}\n",
             (
-                "a.yaml:4:15: duplicate key 'd' (first in line 4) in b[0].c; "
+                "a.yaml:4:15: duplicate key 'd' (first on line 4) in b[0].c; "
                 "remove or rename one of them"
             ),
         ),
         (
             "a: &x {b: 1}\nc: {<<: *x}\n",
             (
-                "a.yaml:2:5: merge key '<<' in c; write the keys out; merging hides where a "
+                "a.yaml:2:5: merge key '<<' in c; list the keys explicitly; merging hides where a "
                 "key came from"
             ),
         ),
@@ -171,7 +171,7 @@ def deep(levels: int) -> str:
         (
             "? {a: {b: 1, b: 2}}\n: 1\n",
             (
-                "a.yaml:1:14: duplicate key 'b' (first in line 1) in ?.a; remove or rename one "
+                "a.yaml:1:14: duplicate key 'b' (first on line 1) in ?.a; remove or rename one "
                 "of them\na.yaml:1:3: a mapping as a key; write a name before the colon"
             ),
         ),
@@ -215,7 +215,7 @@ def deep(levels: int) -> str:
         (b"a: 1\nb: \xff\n", "a.yaml:2:4: byte 0xff is not UTF-8; save it as UTF-8"),
         (b"\xef\xbb\xbfab: \xff\n", "a.yaml:1:5: byte 0xff is not UTF-8; save it as UTF-8"),
         (b"\xff\xfea\0:\0 ", "a.yaml:1:3: byte 0x20 is not UTF-16-LE; save it as UTF-8"),
-        ("a:\n\tb: 1\n", "a.yaml:2:1: not YAML: tab used as whitespace; indent with spaces"),
+        ("a:\n\tb: 1\n", "a.yaml:2:1: invalid YAML: tab used as whitespace; indent with spaces"),
     ],
 )
 def test_unsupported_yaml_gives_a_one_line_error(
@@ -237,7 +237,7 @@ def test_a_slip_in_the_syntax_is_located(text: str, place: str, parser: str) -> 
 
     # The two parsers differ in the column by one now and then.
     assert fault.startswith(f"{place}:")
-    assert ": not YAML: " in fault
+    assert ": invalid YAML: " in fault
     assert fault.endswith("; check quotes, colons and indentation here")
 
 
@@ -247,15 +247,15 @@ NO_KEY = "a line without a key; write 'key: value', with a space after the colon
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("a: [1, 2\nb: 3\n", "1:4: not YAML: unclosed bracket; close it"),
-        ("a: 'b\nc: 1\n", "1:4: not YAML: unclosed quote; close it"),
-        ("a: b: c\n", "1:5: not YAML: colon in an unquoted string; quote the whole string"),
+        ("a: [1, 2\nb: 3\n", "1:4: invalid YAML: unclosed bracket; close it"),
+        ("a: 'b\nc: 1\n", "1:4: invalid YAML: unclosed quote; close it"),
+        ("a: b: c\n", "1:5: invalid YAML: colon in an unquoted string; quote the whole string"),
         (
             "a: 1\n b: 2\n",
-            "2:2: not YAML: indented deeper than the line above; indent both lines equally",
+            "2:2: invalid YAML: indented deeper than the line above; indent both lines equally",
         ),
-        ("a: 1\n\x85b", f"3:1: not YAML: {NO_KEY}"),
-        ("a:\n  b\n\n  c: 1\n", f"2:3: not YAML: {NO_KEY}"),
+        ("a: 1\n\x85b", f"3:1: invalid YAML: {NO_KEY}"),
+        ("a:\n  b\n\n  c: 1\n", f"2:3: invalid YAML: {NO_KEY}"),
     ],
 )
 def test_syntax_errors_are_explained(text: str, expected: str, parser: str) -> None:
@@ -344,7 +344,7 @@ def test_an_unreadable_file_says_why(path: str, reason: str, tmp_path: Path) -> 
 
     assert read(where, faults) is None
     assert [str(fault) for fault in faults] == [
-        f"{where}:1:1: cannot be read: {reason}; name a readable YAML file"
+        f"{where}:1:1: cannot be read: {reason}; specify a readable YAML file"
     ]
 
 

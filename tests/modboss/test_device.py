@@ -453,7 +453,7 @@ def test_a_forked_process_has_devices_of_its_own(server: VirtualServer) -> None:
 
     before, complaint, inside, after = done.stdout.splitlines()
     assert (before, inside, after) == ("21", "21", "21")
-    assert "make a link for each loop, and each process" in complaint
+    assert "create a link for each loop and each process" in complaint
 
 
 @pytest.mark.parametrize(("seconds", "right"), [(0, True), (3, True), (-1, False), (61, False)])

@@ -233,7 +233,7 @@ def text_of(**changes: Any) -> str:
         (text_of(object={}), "x.json has an unknown key 'object'; did you mean 'objects'?"),
         ("[]", 'x.json is not a snapshot: it has no "format"'),
         (text_of(format="?"), "is not a snapshot"),
-        (text_of(version=2), "has version 2; this program reads version 1"),
+        (text_of(version=2), "has version 2; this release reads version 1"),
         (text_of(device_id=True), "device_id is True"),
         (text_of(source=7), "source is 7; it must be a string or null"),
         (text_of(objects=[]), "objects is []; it must be an object"),

@@ -95,7 +95,7 @@ def test_data_is_held_back_while_the_clock_says_1970(keep: Keep, clock_offset: C
     read(store, 1)
     store.commit()
     assert store.next("metrics", live=True) is None
-    assert str(store.problem).startswith("the clock says 19")
+    assert str(store.problem).startswith("the system clock reads 19")
     assert nudged == [None]
 
     clock_offset.behind = 0

@@ -123,7 +123,9 @@ class TestCapturing:
             capture(pattern).__enter__()
 
     def test_a_pattern_that_is_no_string_is_refused(self) -> None:
-        with pytest.raises(TypeError, match=r"pattern \['a'\] is not a string; write 'shop"):
+        with pytest.raises(
+            TypeError, match=r"pattern \['a'\] is not a string; use a value like 'shop"
+        ):
             capture(["a"]).__enter__()  # type: ignore[arg-type]  # wrong on purpose
 
     def test_an_event_without_mappings_fails_where_it_is_executed(

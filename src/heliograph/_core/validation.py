@@ -59,7 +59,7 @@ def check_name(name: object, label: str = "event name") -> str:
             hint = hint if "*" in name else ""
             raise EventNameError(
                 f"{label} {name!r} is malformed at {segment!r}: it must be segments of a-z, 0-9 "
-                "and _, each beginning with a letter, joined by dots, such as 'shop.order.placed'"
+                "and _, each starting with a letter, joined by dots, such as 'shop.order.placed'"
                 f"{hint}"
             )
     return name

@@ -44,7 +44,7 @@ class Extra:
         # Installing an instrumentation can downgrade the OpenTelemetry API but not the SDK.
         if type(error) is ImportError and f"{error.name}.".startswith("opentelemetry."):
             raise ImportError(
-                f"{error}: the versions of OpenTelemetry's packages do not fit together; install "
+                f"{error}: the versions of OpenTelemetry's packages are incompatible; install "
                 'them in one command, such as pip install "heliograph[otel]" '
                 "opentelemetry-instrumentation-fastapi",
                 name=error.name,

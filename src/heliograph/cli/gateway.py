@@ -149,7 +149,9 @@ Examples:
     help="Add the devices to an existing file, preserving its contents and comments.",
 )
 @click.option(
-    "--units", metavar="IDS", help="Unit IDs to try, as in 1-32,100.  [default: all on a line]"
+    "--units",
+    metavar="IDS",
+    help="Unit IDs to try, as in 1-32,100.  [default: all on a serial line]",
 )
 @click.option("--mqtt", "broker", metavar="URL", help="MQTT broker for Home Assistant discovery.")
 @search_timeout

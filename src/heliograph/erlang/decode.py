@@ -114,7 +114,7 @@ def decode(data: bytes, *, limits: Limits = DEFAULT_LIMITS) -> Term:
             return _decode_compressed(data, limits)
         term, pos = _read(data, 1, end, limits)
     except (IndexError, StructError):
-        raise DecodeError("the bytes end inside a term", end) from None
+        raise DecodeError("unexpected end of data inside a term", end) from None
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
     if pos != end:
@@ -141,7 +141,7 @@ def decode_next(data: bytes, start: int = 0) -> Decoded:
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", start) from None
     if pos > end:
-        raise DecodeError("the bytes end inside a term", end)
+        raise DecodeError("unexpected end of data inside a term", end)
     return term, pos
 
 
@@ -183,7 +183,7 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
         else:
             message, pos = _read(data, after, end - start, level=1)
     except (IndexError, StructError):
-        raise DecodeError("the bytes end inside a term", end - start) from None
+        raise DecodeError("unexpected end of data inside a term", end - start) from None
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
     except DecodeError as error:
@@ -195,7 +195,7 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
 
 def _length_error(pos: int, end: int) -> DecodeError:
     if pos > end:
-        return DecodeError("the bytes end inside a term", end)
+        return DecodeError("unexpected end of data inside a term", end)
     return DecodeError(f"{end - pos} bytes follow the term", pos)
 
 
@@ -243,7 +243,7 @@ def _atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
     atom = _ATOM_CACHE.get(raw)
     if atom is None:
         if end > len(data):
-            raise DecodeError("the bytes end inside a term", len(data))
+            raise DecodeError("unexpected end of data inside a term", len(data))
         try:
             text = data[start:end].decode("latin-1" if tag in _LATIN_ATOMS else "utf-8")
         except UnicodeDecodeError as error:
@@ -465,7 +465,7 @@ def _old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) ->
     written = _FLOAT_TEXT.fullmatch(data, pos + 1, pos + 32)
     number = float(written[1]) if written else inf
     if not isfinite(number):
-        raise DecodeError("the text of a float is not a number", pos)
+        raise DecodeError("a float's string is not a number", pos)
     return number, pos + 32
 
 
@@ -487,7 +487,7 @@ def _bit_string(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -
     if bits in {0, 8}:
         return _decode_text(body), after
     if after > len(data):
-        raise DecodeError("the bytes end inside a term", len(data))
+        raise DecodeError("unexpected end of data inside a term", len(data))
     return BitString(body, bits), after
 
 

@@ -27,7 +27,7 @@ _short.maxdict = _short.maxlist = _short.maxtuple = _short.maxset = 12
 def matcher(pattern: str) -> Callable[[str], bool]:
     """Return a predicate for event names. `*` matches one segment, and `**` any number."""
     if not isinstance(pattern, str):
-        raise TypeError(f"pattern {pattern!r} is not a string; write 'shop.order.*'")
+        raise TypeError(f"pattern {pattern!r} is not a string; use a value like 'shop.order.*'")
     return _matcher(pattern)
 
 

@@ -70,7 +70,7 @@ def test_the_limit_is_exact(limit: int) -> None:
     body = gzip.compress(bytes(limit))
 
     assert inflated(body, "gzip", limit) == bytes(limit)
-    with pytest.raises(BodyError, match=f"more than the {limit} bytes"):
+    with pytest.raises(BodyError, match=f"limit of {limit} bytes"):
         inflated(gzip.compress(bytes(limit + 1)), "gzip", limit)
 
 

@@ -174,14 +174,14 @@ def test_dropped_counts_are_summed(dropped: int) -> None:
             Refusal(400, "POST /v1/traces", "the body ended early", cut_off=True),
             True,
             (
-                "Nothing was dropped; cut short or delayed: "
+                "Nothing was dropped; interrupted or delayed: "
                 "POST /v1/traces (400: the body ended early)"
             ),
         ),
         (
             Refusal(503, "POST /v1/traces", "busy; try again"),
             True,
-            "Nothing was dropped; cut short or delayed: POST /v1/traces (503: busy; try again)",
+            "Nothing was dropped; interrupted or delayed: POST /v1/traces (503: busy; try again)",
         ),
     ],
 )

@@ -246,7 +246,7 @@ def test_a_file_that_is_wrong_when_it_is_read_again(fleet: Fleet) -> None:
     process.popen.send_signal(signal.SIGHUP)
     fleet.wait(lambda: bool(process.events("gateway.reload.refused")), "refused")
     go_on(fleet)
-    assert f"{fleet.file(ME, document)}:2:1: not YAML: " in troubles(fleet)["file"]
+    assert f"{fleet.file(ME, document)}:2:1: invalid YAML: " in troubles(fleet)["file"]
 
     process.popen.send_signal(signal.SIGHUP)
     fleet.wait(lambda: bool(process.events("gateway.reloaded")), "reloaded")

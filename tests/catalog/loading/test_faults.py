@@ -46,7 +46,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
         pytest.param(
             "catalog: shop\nversion: 1.0.0\nbrief:\n",
             "shop.yaml:3:1: expected a string, got nothing in brief; enter a string, in "
-            "quotes if it begins with #",
+            "quotes if it starts with #",
             id="an empty brief",
         ),
         pytest.param(
@@ -446,30 +446,50 @@ metrics:
 @pytest.mark.parametrize(
     ("right", "wrong", "expected"),
     [
-        ("    type: string", "\ttype: string", "7:1: not YAML: tab used as whitespace; indent"),
-        ("    type: string", "   type: string", "8:5: not YAML: indented deeper than the line abo"),
-        ("    brief: Id", "   brief: Id", "8:4: not YAML: no line above is indented like this one"),
-        ("    type: string", "    type:string", "7:5: not YAML: a line without a key; write 'key:"),
+        ("    type: string", "\ttype: string", "7:1: invalid YAML: tab used as whitespace; indent"),
+        (
+            "    type: string",
+            "   type: string",
+            "8:5: invalid YAML: indented deeper than the line abo",
+        ),
+        (
+            "    brief: Id",
+            "   brief: Id",
+            "8:4: invalid YAML: no line above is indented like this one",
+        ),
+        (
+            "    type: string",
+            "    type:string",
+            "7:5: invalid YAML: a line without a key; write 'key:",
+        ),
         (
             "brief: A shop",
             "brief A shop",
-            "3:1: not YAML: a line without a key; write 'key: value'",
+            "3:1: invalid YAML: a line without a key; write 'key: value'",
         ),
         (
             "order was placed",
             "order: placed",
-            "12:20: not YAML: colon in an unquoted string; quote",
+            "12:20: invalid YAML: colon in an unquoted string; quote",
         ),
-        ("brief: An order was", "brief: 'An' order", "12:17: not YAML: text after the end of a"),
+        (
+            "brief: An order was",
+            "brief: 'An' order",
+            "12:17: invalid YAML: text after the end of a",
+        ),
         (
             "brief: An order was",
             "brief: @order",
-            "12:12: not YAML: '@' cannot start a value; quote",
+            "12:12: invalid YAML: '@' cannot start a value; quote",
         ),
-        ("brief: Orders}", 'brief: "Orders}', "5:46: not YAML: unclosed quote"),
-        ("[count]", "[count", "13:19: not YAML: unclosed bracket; close it"),
-        ("[count]", "[count,\n a\n b: 1]", "15:3: not YAML: a comma is missing before this; write"),
-        ("brief: Orders}", "brief: Orders,, }", "5:53: not YAML: while parsing a flow node, "),
+        ("brief: Orders}", 'brief: "Orders}', "5:46: invalid YAML: unclosed quote"),
+        ("[count]", "[count", "13:19: invalid YAML: unclosed bracket; close it"),
+        (
+            "[count]",
+            "[count,\n a\n b: 1]",
+            "15:3: invalid YAML: a comma is missing before this; write",
+        ),
+        ("brief: Orders}", "brief: Orders,, }", "5:53: invalid YAML: while parsing a flow node, "),
         (
             "brief: A shop",
             "brief: #1 shop",

@@ -167,7 +167,7 @@ spans:
         ("sum, event: jobs.run.start, measurement: depth", "'depth' of 'jobs.run.start'.*`stop`"),
         ("sum, event: jobs.run.stop, measurement: monotonic_time", "'monotonic_time'.*`duration`"),
         ("counter, event: jobs.run.exception, drop: {kind: cancelled}", "'kind' of .*error.type"),
-        ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*give it in the call"),
+        ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*pass it in the call"),
     ],
 )
 def test_it_refuses_a_metric_for_which_it_has_no_values(metric: str, said: str) -> None:

@@ -26,7 +26,7 @@ def test_profiles_are_listed_and_shown(call: Call, call_json: Callable[..., Any]
     shown = call("modbus", "profiles", "eastron/sdm630").stdout
     document = call_json("modbus", "profiles", "eastron/sdm72-v2")
 
-    assert "eastron/sdm120\tEastron SDM120 and SDM230\tnot tried on a device" in listed
+    assert "eastron/sdm120\tEastron SDM120 and SDM230\tnot tested on a device" in listed
     assert "source\thttps://github.com/" in shown
     assert "voltage_l1\tV\tinput_register:0-1" in shown
     assert document["profiles"][0]["tried_on"] == "an SDM72 with one phase connected"

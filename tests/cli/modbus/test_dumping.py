@@ -149,7 +149,7 @@ def test_units_on_a_terminal_are_a_table(call: Call, monkeypatch: pytest.MonkeyP
 def test_units_are_numbers(call: Call, units: str) -> None:
     result = call("modbus", "scan", "tcp://127.0.0.1", f"--units={units}")
 
-    assert "is not a unit or range of them" in result.stderr
+    assert "is not a valid unit ID or range" in result.stderr
     assert result.exit_code == ExitCode.USAGE
 
 

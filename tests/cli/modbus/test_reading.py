@@ -86,7 +86,7 @@ def test_addresses_may_be_hexadecimal(call: Call, url: str, device: VirtualDevic
     for wrong in ("holding:0xZZ", "holding:C8h", "holding:0x"):
         refused = call("modbus", "read", url, wrong)
         assert refused.exit_code == ExitCode.USAGE
-        assert f"{wrong!r} is not an address" in refused.stderr
+        assert f"{wrong!r} is not a valid address" in refused.stderr
 
 
 def test_a_device_file_is_a_schema(call: Call, url: str, folder: Path) -> None:
@@ -256,10 +256,10 @@ def test_write_shows_the_rounded_value(call: Call, url: str) -> None:
         (["read", "URL", "-s", "boiler:Boiler", "humidity"], "no mappings with these names"),
         (["read", "URL", "-s", "boiler:Boiler", "command"], "cannot read these mappings"),
         (["read", "URL", "register:1"], "'register' is not an object type"),
-        (["read", "URL", "holding"], "'holding' is not an address"),
-        (["read", "URL", "holding:x"], "'holding:x' is not an address"),
+        (["read", "URL", "holding"], "'holding' is not a valid address"),
+        (["read", "URL", "holding:x"], "'holding:x' is not a valid address"),
         (["read", "URL", "holding:1-2:3"], "both a last address and a count"),
-        (["read", "URL", "holding:1:uint16:scale"], "is not an address"),
+        (["read", "URL", "holding:1:uint16:scale"], "is not a valid address"),
         (["read", "URL", "-s", "boiler:Kettle"], "has no attribute 'Kettle'"),
         (["read", "URL", "-s", "boiler:Schema.x"], "has no attribute 'x'"),
         (["read", "URL", "-s", "json:loads"], "loads is not a schema"),

@@ -200,7 +200,7 @@ def test_ranges_are_gathered_by_type() -> None:
         "holding_register": [range(10), range(20, 23)],
         "coil": [range(5, 6)],
     }
-    with pytest.raises(click.UsageError, match="is not an address"):
+    with pytest.raises(click.UsageError, match="is not a valid address"):
         parse_ranges(["holding:0-9:uint16:scale=2"])
     for none in ("holding:0-65536", "holding:9-8", "holding:65535:2", "coil:5:0"):
         with pytest.raises(click.UsageError, match="is not a range of addresses"):

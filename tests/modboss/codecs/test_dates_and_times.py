@@ -177,12 +177,12 @@ def test_a_device_may_have_a_time_zone(zone: str, hour: int) -> None:
 @pytest.mark.parametrize(
     ("options", "text"),
     [
-        ({"parts": "year/month"}, "write what each register holds, such as"),
-        ({"parts": "year month day hours"}, "write what each register holds"),
-        ({"parts": "year month day day"}, "write what each register holds"),
-        ({"parts": "year/month/day"}, "write what each register holds"),
-        ({"parts": 7}, "write what each register holds"),
-        ({"encoding": "utf-8"}, "write 'bcd', or omit it"),
+        ({"parts": "year/month"}, "specify what each register holds, such as"),
+        ({"parts": "year month day hours"}, "specify what each register holds"),
+        ({"parts": "year month day day"}, "specify what each register holds"),
+        ({"parts": "year/month/day"}, "specify what each register holds"),
+        ({"parts": 7}, "specify what each register holds"),
+        ({"encoding": "utf-8"}, "use 'bcd', or omit it"),
         ({"zone": "Europe/Atlantis"}, "such as 'Europe/Berlin', or '\\+01:00'"),
         ({"zone": 1}, "such as 'Europe/Berlin'"),
     ],

@@ -212,9 +212,9 @@ def test_many_names_are_cut_in_messages() -> None:
     [
         ({}, "has names by number"),
         ("off", "has names by number"),
-        ({"x": "off"}, "has 'x': 'off'; write a number and a name"),
-        ({0: 5}, "has 0: 5; write a number and a name"),
-        ({0: ""}, "has 0: ''; write a number and a name"),
+        ({"x": "off"}, "has 'x': 'off'; expected an integer and a name"),
+        ({0: 5}, "has 0: 5; expected an integer and a name"),
+        ({0: ""}, "has 0: ''; expected an integer and a name"),
     ],
     ids=repr,
 )
@@ -279,13 +279,13 @@ def test_a_bit_field_is_encoded_from_a_dict() -> None:
     [
         ({}, "a bit field has parts"),
         ([1], "a bit field has parts"),
-        ({"a": "x"}, r"bits of 'a' are 'x'; write a bit or \(first, last\), in a file 1-3"),
+        ({"a": "x"}, r"bits of 'a' are 'x'; expected a bit number or \(first, last\)"),
         ({"a": -1}, "bits of 'a' are -1"),
         ({"a": 64}, "bits of 'a' are 64"),
         ({"a": (3, 1)}, r"bits of 'a' are \(3, 1\)"),
         ({"a": (1, 2, 3)}, r"bits of 'a' are \(1, 2, 3\)"),
         ({"a": (1, True)}, r"bits of 'a' are \(1, True\)"),
-        ({"a": (0, 3), "b": 2}, "bits of 'b' belong to another part, too"),
+        ({"a": (0, 3), "b": 2}, "bits of 'b' overlap another part"),
     ],
     ids=repr,
 )

@@ -121,7 +121,7 @@ def test_a_state_without_a_name_is_its_number_where_the_field_allows_it() -> Non
         assert each.encode(7) == [7]
     with pytest.raises(DecodeError, match="7 is not a member of enum"):
         mapping(enum={0: "off"}).decode([7])
-    with pytest.raises(SchemaError, match="unlisted is 'yes'; write 'number', or omit it"):
+    with pytest.raises(SchemaError, match="unlisted is 'yes'; use 'number', or omit it"):
         mapping(enum={0: "off"}, unlisted="yes")
     with pytest.raises(SchemaError, match="uint16 takes no unlisted"):
         mapping(codec="uint16", unlisted="number")

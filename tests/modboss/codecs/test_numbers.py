@@ -466,5 +466,5 @@ def test_a_number_takes_as_many_registers_as_it_has(count: int) -> None:
     "value", [70000, -1, 1.5, "x", None, [1, -1], [1, 70000], [1.0, 2]], ids=repr
 )
 def test_invalid_register_is_not_decoded(value: Any) -> None:
-    with pytest.raises(NotAValueError, match="is not made of 16 bit registers"):
+    with pytest.raises(NotAValueError, match="does not consist of 16-bit registers"):
         codec("int32").decode(value, about(2))

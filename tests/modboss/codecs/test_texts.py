@@ -299,7 +299,7 @@ def test_a_text_for_people_is_written_in_its_character_set() -> None:
 
 @pytest.mark.parametrize("encoding", ["klingon", 5, "hex"])
 def test_a_character_set_that_there_is_not_is_refused(encoding: Any) -> None:
-    with pytest.raises(CodecOptionError, match="write a character set such as 'latin-1'"):
+    with pytest.raises(CodecOptionError, match="expected a character set such as 'latin-1'"):
         codec("text", encoding=encoding)
 
 

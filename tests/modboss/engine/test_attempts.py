@@ -16,5 +16,5 @@ def test_a_coroutine_that_never_suspends_runs_without_a_loop():
 
 
 def test_suspending_coroutine_is_rejected():
-    with pytest.raises(RuntimeError, match="waits for an event loop, and none runs here"):
+    with pytest.raises(RuntimeError, match="requires a running event loop"):
         run_without_loop(asyncio.sleep(0))

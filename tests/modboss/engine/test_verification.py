@@ -79,9 +79,7 @@ async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
 
         assert len(writes(virtual)) == 1
     assert raised.value.unknown == raised.value.not_written == (name,)
-    said = (
-        "accepted, and not sent again" if error is AcknowledgedError else "unknown whether written"
-    )
+    said = "accepted, and not sent again" if error is AcknowledgedError else "write outcome unknown"
     assert str(raised.value).endswith(f"; written before: nothing; {said}: '{name}'")
 
 

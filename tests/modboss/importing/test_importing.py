@@ -222,7 +222,7 @@ def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
         ("x.csv", "a,b\n1,2\n", "has no table with addresses; its headings need words such as"),
         ("x.csv", "", "has no table with addresses"),
         ("x.pdf", "%PDF-1.7", "is an old workbook or a PDF; save its table as .xlsx or .csv"),
-        ("x.xlsx", b"PK\x03\x04 and more", "is not a workbook that can be read"),
+        ("x.xlsx", b"PK\x03\x04 and more", "is not a readable workbook"),
         ("y/x.csv", None, "cannot be read: No such file or directory"),
     ],
 )
@@ -394,7 +394,7 @@ def test_unrecognized_content_is_reported(
         ("7;Pump;;;7;", "the type, which is missing; what its 7 registers hold"),
         ("7;Pump;U16;;;Byte 0: Bit 0: hot, Bit 1: dry; Byte 1: Bit 0: old", "what its bits mean"),
         ("7;Pump;U16;;;Bit 4 is kept for the maker", "what its bits mean"),
-        ("7;Pump;U16;;;devide by 10", "the scale, of which the table says 'devide by 10'"),
+        ("7;Pump;U16;;;devide by 10", "the scale, which the table lists as 'devide by 10'"),
     ],
 )  # fmt: skip
 def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path) -> None:

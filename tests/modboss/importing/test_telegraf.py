@@ -167,7 +167,7 @@ def test_skipped_items_have_line_numbers() -> None:
 
 def test_other_files_and_faults() -> None:
     assert read('[[inputs.cpu]]\n  name = "inputs.modbus"\n', FILE) is None
-    with pytest.raises(TableError, match=r"telegraf\.conf: not TOML: .*line 2"):
+    with pytest.raises(TableError, match=r"telegraf\.conf: invalid TOML: .*line 2"):
         read("[[inputs.modbus]]\nslave_id = one\n", FILE)
     with pytest.raises(TableError, match=r"telegraf\.conf:1: configuration_type is 'registers'"):
         read('[[inputs.modbus]]\nconfiguration_type = "registers"\n', FILE)
@@ -220,4 +220,4 @@ def test_a_measurement_that_no_name_keeps_is_named() -> None:
     (device,) = read(text, FILE) or []
     assert [*device.intervals] == ["pump", "cellar fan", "attic fan"]
     (line,) = device.left_out
-    assert line.startswith("line 3: measurement: to keep barn, name the device so")
+    assert line.startswith("line 3: measurement: to keep barn, use it as the device name")

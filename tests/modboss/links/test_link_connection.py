@@ -170,7 +170,7 @@ async def test_a_port_that_another_program_has_is_no_connection() -> None:
     async with VirtualServer(make(), over="rtu") as server, Link(server.transport) as first:
         await first.connect()
         async with Link(server.transport) as second:
-            with pytest.raises(UnreachableError, match="another program uses the port"):
+            with pytest.raises(UnreachableError, match="another process is using the port"):
                 await second.connect()
 
 

@@ -243,7 +243,7 @@ def row(name: str, address: Any, **options: Any) -> dict[str, Any]:
         ([row("a", [0, 0])], "address is [0, 0]; one of them appears twice"),
         ([row("a", [0, "x"])], "address is [0, 'x']; expected addresses from 0 to 65535"),
         ([row("a", 0, bit=16)], "bit has 65536, which uint16 cannot hold"),
-        ([row("a", 0, bit="x")], "bits of 'bit' are 'x'; write a bit or (first, last)"),
+        ([row("a", 0, bit="x")], "bits of 'bit' are 'x'; expected a bit number or (first, last)"),
         ([row("a", None, add="b")], "add names 'b', which is not a mapping of this schema"),
         ([row("a", None, add="a")], "add names 'a', which creates a circular reference"),
         (

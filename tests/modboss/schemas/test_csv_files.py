@@ -105,7 +105,7 @@ HEAD = "name,type,address,codec,scale,enum,bits\n"
         (",,1", "2: name and type are empty; a merged cell"),
         ("a,holding_register,1,,,0=off,1=on", "2: the list in enum continues in the next cell"),
         ("a,holding_register,1,,,0=off;0x0=on,", "2: enum: 0 appears twice, as 'off' and"),
-        ('a,holding_register,1,int16,"1,500"', "scale: '1,500' may be 1500 or 1.5; write one of"),
+        ('a,holding_register,1,int16,"1,500"', "scale: '1,500' may be 1500 or 1.5; use one of"),
     ],
 )
 def test_ambiguous_or_mangled_csv_is_rejected_with_its_cause(

@@ -155,13 +155,13 @@ coils: 4
             "input_registers, coils, discrete_inputs"
         ),
         "bad.yaml:6: max_batch_reads of coils is 0; it must be a positive integer",
-        "bad.yaml:7: max_batch_writes is 'x'; write a mapping such as {'holding_registers': 64}",
+        "bad.yaml:7: max_batch_writes is 'x'; expected a mapping such as {'holding_registers': 64}",
         (
             "bad.yaml:9: mapping 'a': it is readable, but there is no built-in codec 'nope', and "
             "the schema has no decode_nope"
         ),
         (
-            "bad.yaml:10: duplicate key 'a' (first in line 9) in holding_registers; remove or "
+            "bad.yaml:10: duplicate key 'a' (first on line 9) in holding_registers; remove or "
             "rename one of them"
         ),
         (
@@ -178,7 +178,7 @@ coils: 4
         "bad.yaml:15: mapping 'f': enum takes no bits",
         "bad.yaml:15: mapping 'f': enum takes no flags",
         "bad.yaml:15: mapping 'f': enum has names by number, such as {0: 'off'}, not 'off'",
-        "bad.yaml:16: mapping 'g': enum has 0: {}; write a number and a name",
+        "bad.yaml:16: mapping 'g': enum has 0: {}; expected an integer and a name",
         "bad.yaml:17: mapping 'all': the name 'all' is reserved; choose another",
         (
             "bad.yaml:18: expected a mapping, got the number 4 in coils; write name: ... below "
@@ -193,7 +193,7 @@ coils: 4
     [
         ("", "bad.yaml:1: the file is empty; write 'key: value' lines"),
         ("- 1", "bad.yaml:1: the file contains a list, not a mapping; write 'key: value' lines"),
-        ("coils: {a: 1\nb: [", "bad.yaml:1: not YAML: "),
+        ("coils: {a: 1\nb: [", "bad.yaml:1: invalid YAML: "),
         (b"coils: {a: 1}\n\xff", "bad.yaml:2: byte 0xff is not UTF-8; save it as UTF-8"),
     ],
 )
@@ -327,7 +327,7 @@ k,coil,9-x
         "bad.csv:11: mapping 'f': gap_safe is 'maybe'; it must be True or False",
         "bad.csv:11: mapping 'f': missing is 'none', which is not a number of int16",
         "bad.csv:12: mapping 'g': count is 'few'; it must be a positive integer",
-        "bad.csv:13: mapping 'h': enum has 'off': ''; write a number and a name",
+        "bad.csv:13: mapping 'h': enum has 'off': ''; expected an integer and a name",
         "bad.csv:15: mapping 'k': address is '9-x'; it must be an integer or a range of them",
         (
             "bad.csv:16: ',' expected after '\"'; put double quotes around a cell, and double "

@@ -541,7 +541,7 @@ def test_options_that_are_wrong_together_are_told() -> None:
 @pytest.mark.parametrize(
     ("options", "code", "text"),
     [
-        ({"max_batch_reads": "x"}, "bad_argument", "max_batch_reads is 'x'; write a mapping"),
+        ({"max_batch_reads": "x"}, "bad_argument", "max_batch_reads is 'x'; expected a mapping"),
         ({"max_batch_reads": {"coil": 5}}, "unknown_limit", "max_batch_reads has no 'coil'"),
         ({"max_batch_reads": {5: 5}}, "unknown_limit", "max_batch_reads has no 5"),
         ({"max_batch_writes": {"discrete_inputs": 5}}, "unknown_limit", "it takes holding_reg"),
@@ -567,7 +567,7 @@ def test_non_mapping_entry_is_reported() -> None:
     (fault,) = faults(lambda: Schema.from_mappings("Device", [("a", "coil", 1)]))  # type: ignore[list-item]  # on purpose
 
     assert fault.code == "bad_argument"
-    assert "is not a mapping; write a dict with name, type and address" in fault.text
+    assert "is not a mapping; expected a dict with name, type and address" in fault.text
 
 
 @pytest.mark.parametrize(

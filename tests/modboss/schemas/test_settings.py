@@ -244,14 +244,14 @@ d,holding_register,5h,uint16
     ("options", "text"),
     [
         ({"missing": 5}, "missing is 5; the only schema-wide sentinel is NaN"),
-        ({"first_address": 7}, "first_address is 7; write 0, 1, 40001 or 400001"),
-        ({"first_address": {"coil": 7}}, "first_address is {'coil': 7}; write 0"),
-        ({"connection": 5}, "connection is 5; write a mapping such as {'unit': 1}"),
+        ({"first_address": 7}, "first_address is 7; expected 0, 1, 40001 or 400001"),
+        ({"first_address": {"coil": 7}}, "first_address is {'coil': 7}; expected 0"),
+        ({"connection": 5}, "connection is 5; expected a mapping such as {'unit': 1}"),
         ({"connection": {"unti": 1}}, "connection has no 'unti'; did you mean 'unit'"),
         ({"connection": {"unit": 256}}, "connection: unit is 256; it must be an integer from 0"),
         ({"connection": {"spacing": -1}}, "connection: spacing is -1; expected seconds from 0 to"),
         ({"connection": {"timeout": math.nan}}, "connection: timeout is nan; expected seconds"),
-        ({"about": 5}, "about is 5; write a mapping of notes"),
+        ({"about": 5}, "about is 5; expected a mapping of notes"),
     ],
     ids=repr,
 )

@@ -151,7 +151,7 @@ def test_samplers(tmp_path: Path, sampler: str, found: str) -> None:
         (
             "readers:",
             "readers: [",
-            r"OTEL_CONFIG_FILE can't be used: .*otel.yaml:\d+:\d+: not YAML",
+            r"OTEL_CONFIG_FILE can't be used: .*otel.yaml:\d+:\d+: invalid YAML",
         ),
     ],
 )

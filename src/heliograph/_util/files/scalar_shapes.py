@@ -145,7 +145,7 @@ class Text(Shape):
             if isinstance(node, Scalar) and fits:
                 fix = f'quote it: "{shorten(node.text)}"'
             elif isinstance(node, Scalar) and self.pattern is None:
-                fix = "enter a string, in quotes if it begins with #"
+                fix = "enter a string, in quotes if it starts with #"
             return wrong(node, where, problems, self.name, fix)
         text = node.value.strip()
         if not text:

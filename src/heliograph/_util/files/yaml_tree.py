@@ -114,7 +114,7 @@ def read(
     except OSError as failure:
         reason = failure.strerror or str(failure)
         problems.append(
-            FileProblem(f"cannot be read: {reason}", start, "name a readable YAML file")
+            FileProblem(f"cannot be read: {reason}", start, "specify a readable YAML file")
         )
         return None
     except ValueError as failure:
@@ -139,7 +139,7 @@ def _build_tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Tabl
             builder.feed(event)
     except yaml.YAMLError as failure:
         line, column, message, fix = explain_syntax_error(failure, text)
-        problems.stop(f"not YAML: {message}", Where(file, line + 1, column + 1, ""), fix)
+        problems.stop(f"invalid YAML: {message}", Where(file, line + 1, column + 1, ""), fix)
     root = builder.root
     if root is None or (isinstance(root, Scalar) and root.value is None):
         problems.stop("the file is empty", Where(file, 1, 1, ""), "write 'key: value' lines")
@@ -244,7 +244,7 @@ class _TreeBuilder:
             case "DocumentStartEvent":
                 self._documents += 1
                 if self._documents > 1:
-                    self._fail(event, "a second document", "keep one document in a file")
+                    self._fail(event, "a second document", "use one document per file")
             case _:  # stream start, stream end and document end
                 pass
 
@@ -320,11 +320,11 @@ class _TreeBuilder:
             self.problems.add(what, where, "write a name before the colon")
             return None
         if node.text == "<<":
-            fix = "write the keys out; merging hides where a key came from"
+            fix = "list the keys explicitly; merging hides where a key came from"
             self.problems.add("merge key '<<'", where, fix)
             return None
         if (first := table.members.get(node.text)) is not None:
-            message = f"duplicate key {shorten(node.text)!r} (first in line {first.line})"
+            message = f"duplicate key {shorten(node.text)!r} (first on line {first.line})"
             self.problems.add(message, where, "remove or rename one of them")
             return None
         return node.text, line, column

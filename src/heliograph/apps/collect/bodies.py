@@ -46,7 +46,7 @@ async def read_body(receive: Receive, length: str | None, limit: int = MAX_BODY)
         part = message["body"]
         remaining -= len(part)
         if remaining < 0:
-            raise BodyError(413, f"the body has more than the {limit} bytes that are accepted")
+            raise BodyError(413, f"the body exceeds the limit of {limit} bytes")
         parts.append(part)
         if not message["more_body"]:
             return b"".join(parts)
@@ -70,7 +70,7 @@ def inflated(body: bytes, encoding: str | None, limit: int = MAX_BODY) -> bytes:
             # Request one extra byte to detect a body that exceeds the limit.
             part = inflater.decompress(body, remaining + 1)
             if len(part) > remaining:
-                message = f"inflated, the body has more than the {limit} bytes that are accepted"
+                message = f"the decompressed body exceeds the limit of {limit} bytes"
                 raise BodyError(413, message)
             if not inflater.eof:
                 raise BodyError(400, f"the {name} body ended early")

@@ -84,7 +84,7 @@ def _checks(scene: Seen) -> Iterator[Check]:
         "retry",
         "A device was busy once; one trace shows the failed request and the retry"
         if scene.retry is not None
-        else "No trace shows the request that a busy device refused, and its retry",
+        else "No trace shows the request that a busy device rejected, and its retry",
         scene.retry is not None,
     )
 
@@ -139,7 +139,7 @@ def _check_failback(failover: Failover | None) -> Check:
     overlap = failover.overlap
     handover = f"both polled them for {overlap:.2f} s" if overlap > 0 else f"{-overlap:.2f} s gap"
     return Check(
-        "return", f"It came back and got its devices again ({handover})", overlap <= PERIOD
+        "return", f"It restarted and took its devices back ({handover})", overlap <= PERIOD
     )
 
 
@@ -158,7 +158,7 @@ def _check_delivery(scene: Seen) -> Check:
         text = f"The collector refused {_format_rejections(refused)}"
     elif scene.refusals:
         # The sender of such a request was either killed or will retry it.
-        text = f"Nothing was dropped; cut short or delayed: {_format_rejections(scene.refusals)}"
+        text = f"Nothing was dropped; interrupted or delayed: {_format_rejections(scene.refusals)}"
     else:
         text = "Nothing was lost on the way to the collector"
     passed = len(summaries) == len(scene.gateways) and not (dropped or unreachable or refused)

@@ -96,7 +96,7 @@ def _observe(folder: Path, output: Output) -> None:
             with suppress(CatalogError):  # there may be no such file
                 declared.update(load_document(here / f"{name}.yaml").events)
         nothing = (
-            "heliograph: the program emitted no undeclared events; to list the declared "
+            "heliograph: the application emitted no undeclared events; to list the declared "
             "events, run: heliograph catalog list"
         )
         write_drafts(recorder.catalogs(declared), folder, output, nothing)

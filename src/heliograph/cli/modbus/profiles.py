@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from heliograph.cli.output import Output
     from heliograph.modboss.profiles import Profile
 
-_UNTRIED = "not tried on a device"
+_UNTRIED = "not tested on a device"
 _EPILOG = """\b
 Examples:
   heliograph modbus profiles meter
@@ -43,7 +43,7 @@ def profiles(ctx: click.Context, word: str, output: Output) -> None:
         _show(output, found[0])
     else:
         rows = [
-            (each.name, each.device, each.tried_on or "not tried on a device") for each in found
+            (each.name, each.device, each.tried_on or "not tested on a device") for each in found
         ]
         output.table(("profile", "device", "tried on"), rows)
     if found:

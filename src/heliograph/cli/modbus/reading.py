@@ -157,7 +157,7 @@ async def _read(
         notes = dict(getattr(responder, "notes", {}))
         if responder is not device:
             notes["unit"] = (
-                f"Its SunSpec registers are at unit {responder.unit.device_id}: give --unit"
+                f"Its SunSpec registers are at unit {responder.unit.device_id}: pass --unit"
             )
         doubts = await lasting(responder, reading, reading)
         return reading, responder.schema, notes, doubts

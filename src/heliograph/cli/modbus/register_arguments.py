@@ -98,7 +98,9 @@ def _parse_mapping(spec: str) -> dict[str, Any]:
     mapping["address"] = range(start, _parse_number(spec, last) + 1) if dash else start
     if rest and _NUMBER.fullmatch(rest[0]):
         if dash:
-            raise click.UsageError(f"{spec!r} has both a last address and a count; give one")
+            raise click.UsageError(
+                f"{spec!r} has both a last address and a count; specify only one"
+            )
         mapping["count"] = _parse_number(spec, rest.pop(0))
     if rest and "=" not in rest[0]:
         mapping["codec"] = rest.pop(0)
@@ -159,6 +161,6 @@ def _integer(text: str) -> int:
 
 def _invalid_address(spec: str) -> click.UsageError:
     return click.UsageError(
-        f"{spec!r} is not an address; write TYPE:ADDRESS[:COUNT][:CODEC][:OPTION=VALUE], as in "
-        "holding:100:2:float32, holding:0x00C8 or coil:5"
+        f"{spec!r} is not a valid address; expected TYPE:ADDRESS[:COUNT][:CODEC][:OPTION=VALUE], "
+        "as in holding:100:2:float32, holding:0x00C8 or coil:5"
     )

@@ -99,7 +99,7 @@ def parse_units(ctx: click.Context, text: str) -> list[int]:
         except click.BadParameter:
             begin, end = 1, 0
         if begin > end or (dash and not last):
-            text = f"{part!r} is not a unit or range of them; write 1-32,100"
+            text = f"{part!r} is not a valid unit ID or range; use a value like 1-32,100"
             raise click.BadParameter(text, ctx, param_hint="--units") from None
         ids.update(range(begin, end + 1))
     return sorted(ids)

@@ -22,7 +22,7 @@ def assignments(texts: Iterable[str], *, addresses: bool) -> list[tuple[str, str
     for text in texts:
         name, equals, value = text.rpartition("=") if addresses else text.partition("=")
         if not equals or not name:
-            raise click.UsageError(f"{text!r} is not an assignment; write NAME=VALUE")
+            raise click.UsageError(f"{text!r} is not an assignment; expected NAME=VALUE")
         if any(name == other for other, _ in pairs):
             raise click.UsageError(f"{name!r} appears twice; assign each name only once")
         pairs.append((name, value))

@@ -125,7 +125,7 @@ class RegisterCodec(Codec[_T]):
         try:
             data = struct.pack(f">{len(registers)}H", *registers)
         except struct.error:
-            raise NotAValueError(f"{shown(value)} is not made of 16 bit registers") from None
+            raise NotAValueError(f"{shown(value)} does not consist of 16-bit registers") from None
         return self.from_bytes(data)
 
     def fitted(self, count: int) -> Codec[_T]:

@@ -200,7 +200,7 @@ class BitField(OnInteger[dict[str, int]]):
             first, last = _first_and_last(name, bits)
             mask = (1 << last - first + 1) - 1
             if used_bits & mask << first:
-                raise ValueError(f"bits of {shown(name)} belong to another part, too")
+                raise ValueError(f"bits of {shown(name)} overlap another part")
             used_bits |= mask << first
             self._parts[name] = first, mask
         self._used_bits = used_bits
@@ -237,5 +237,6 @@ def _first_and_last(name: str, bits: Any) -> tuple[int, int]:
         if 0 <= first <= last <= 63:
             return first, last
     raise ValueError(
-        f"bits of {shown(name)} are {shown(bits)}; write a bit or (first, last), in a file 1-3"
+        f"bits of {shown(name)} are {shown(bits)}; expected a bit number or (first, last), "
+        "written as 1-3 in a file"
     )

@@ -37,7 +37,7 @@ class _Calendar(RegisterCodec[_T]):
 
     def __init__(self, parts: Any = None, encoding: str | None = None) -> None:
         if encoding not in {None, "bcd"}:
-            raise ValueError(f"encoding is {shown(encoding)}; write 'bcd', or omit it")
+            raise ValueError(f"encoding is {shown(encoding)}; use 'bcd', or omit it")
         self._bcd = encoding == "bcd"
         given: Any = self._components if parts is None else parts
         texts = given if isinstance(given, list | tuple) else [given]
@@ -51,7 +51,7 @@ class _Calendar(RegisterCodec[_T]):
         unknown = {*found} - {*known, "yy", "weekday"}
         if needed or unknown or len({*found}) < len(found) or any(len(each) > 2 for each in halves):
             raise ValueError(
-                f"parts are {shown(parts)}; write what each register holds, such as "
+                f"parts are {shown(parts)}; specify what each register holds, such as "
                 f"'year/month day/hour minute/second': {', '.join(known)}, yy, weekday or -"
             )
         self.registers: int | None = len(halves)
@@ -220,7 +220,7 @@ def _zone(name: Any) -> dt.tzinfo:
         return ZoneInfo(name)
     with suppress(TypeError, ValueError):
         return dt.timezone(dt.datetime.strptime(name, "%z").utcoffset() or dt.timedelta())
-    text = "write a name that this system knows, such as 'Europe/Berlin', or '+01:00'"
+    text = "use a time zone name that this system knows, such as 'Europe/Berlin', or '+01:00'"
     raise ValueError(f"zone is {shown(name)}; {text}")
 
 

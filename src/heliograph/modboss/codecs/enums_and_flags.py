@@ -338,7 +338,7 @@ class NamedFlags(_Named[frozenset[str]]):
 def _checked_unlisted(unlisted: Any) -> bool:
     if unlisted in (None, "number"):
         return unlisted is not None
-    raise ValueError(f"unlisted is {shown(unlisted)}; write 'number', or omit it")
+    raise ValueError(f"unlisted is {shown(unlisted)}; use 'number', or omit it")
 
 
 def _checked_names(what: str, names: Any) -> dict[int, str]:
@@ -347,7 +347,7 @@ def _checked_names(what: str, names: Any) -> dict[int, str]:
     for number, name in names.items():
         if type(number) is not int or not isinstance(name, str) or not name:
             raise ValueError(
-                f"{what} has {shown(number)}: {shown(name)}; write a number and a name"
+                f"{what} has {shown(number)}: {shown(name)}; expected an integer and a name"
             )
     return dict(names)
 

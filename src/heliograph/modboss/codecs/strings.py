@@ -188,7 +188,7 @@ class Text(_PaddedText):
         try:
             "A".encode(given)
         except (LookupError, TypeError, ValueError):
-            text = f"encoding is {shown(encoding)}; write a character set such as 'latin-1'"
+            text = f"encoding is {shown(encoding)}; expected a character set such as 'latin-1'"
             raise ValueError(text) from None
         self._encoding = encoding
 

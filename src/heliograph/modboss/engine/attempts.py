@@ -42,7 +42,7 @@ def run_without_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
     except StopIteration as ended:
         result: _T = ended.value
         return result
-    raise RuntimeError(f"{coroutine!r} waits for an event loop, and none runs here")
+    raise RuntimeError(f"{coroutine!r} requires a running event loop")
 
 
 class Raised:

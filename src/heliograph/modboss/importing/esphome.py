@@ -163,7 +163,7 @@ def _serial_line_remark(top: YamlMapping, controller: YamlMapping) -> str:
     query = f"?{'&'.join(options)}" if options else ""
     return (
         f"line {controller.line}: the device is on a serial line of ESPHome's board; connect the "
-        f"line to this machine, and name it, such as rtu:///dev/ttyUSB0{query}"
+        f"line to this machine, and specify its URL, such as rtu:///dev/ttyUSB0{query}"
     )
 
 

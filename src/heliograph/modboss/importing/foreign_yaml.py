@@ -108,14 +108,14 @@ def read_yaml(text: str, path: Path) -> Any:
         raise
     except yaml.MarkedYAMLError as error:
         line, _, message, fix = explain_syntax_error(error, text)
-        raise TableError(f"{path}:{line + 1}: not YAML: {message}; {fix}") from None
+        raise TableError(f"{path}:{line + 1}: invalid YAML: {message}; {fix}") from None
     except (
         yaml.YAMLError,
         ValueError,
     ) as error:  # a control character, or a date such as 2024-13-01
         if isinstance(error, TableError):
             raise
-        raise TableError(f"{path}: not YAML: {' '.join(str(error).split())}") from None
+        raise TableError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
     except RecursionError:
         raise TableError(f"{path}: its values are nested too deeply; flatten them") from None
 

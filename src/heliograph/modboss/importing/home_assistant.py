@@ -194,7 +194,7 @@ class _Hub:
         except UnknownValueError as error:
             unit = re.sub(r"^!\w+ ", "", str(entity[key]))
             if unit not in self._units:
-                text = f"line {error.line}: {error}; add the unit, or name it by --unit"
+                text = f"line {error.line}: {error}; add the unit, or pass --unit"
                 self._unit(unit).remarks.append(text)
             device = self._unit(unit)
         try:
@@ -216,7 +216,7 @@ class _Hub:
         try:
             if hub.get("type") == "serial":
                 if not isinstance(port, str):
-                    return None, f"{line}: the port is {port}; add the address, or name it as URL"
+                    return None, f"{line}: the port is {port}; add the address, or pass a URL"
                 options: dict[str, Any] = {
                     key: hub[key]
                     for key in ("baudrate", "bytesize", "parity", "stopbits")
@@ -227,7 +227,7 @@ class _Hub:
                 known = f"{host}:{port}" if isinstance(port, Tagged) else f"{host}"
                 if "host" not in hub:
                     return None, None
-                return None, f"{line}: the host is {known}; add the address, or name it as URL"
+                return None, f"{line}: the host is {known}; add the address, or pass a URL"
             else:
                 kinds = {"udp": Udp, "rtuovertcp": RtuOverTcp}
                 made = kinds.get(str(hub.get("type")), Tcp)(str(host), hub.whole("port") or 502)

@@ -387,7 +387,7 @@ class _RowParser:
             hint = pattern.search(entry.notes)
             if hint is not None and option not in options and shown is None:
                 said = entry.notes[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
-                entry.doubt(f"the {option}, of which the table says {said!r}")
+                entry.doubt(f"the {option}, which the table lists as {said!r}")
         if self._scales_are_merged and "scale" not in options and not entry.doubts:
             entry.doubt("the scale, since a remark may belong to several rows")
         if options.get("unit") in FINE_RESOLUTION_UNITS and options.get("scale", 1) >= 10:

@@ -110,7 +110,7 @@ def _workbook(path: Path) -> list[Sheet]:
     except TableError:
         raise
     except Exception as error:  # noqa: BLE001 - openpyxl raises anything for a damaged workbook
-        raise TableError(f"{path} is not a workbook that can be read: {error}") from None
+        raise TableError(f"{path} is not a readable workbook: {error}") from None
     try:
         return [_sheet(each) for each in book.worksheets if each.sheet_state == "visible"]
     finally:

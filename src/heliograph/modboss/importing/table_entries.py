@@ -149,7 +149,7 @@ def find_factors(found: FoundTable) -> None:
             continue
         if stems := [each for each in held if title.startswith(held[each])]:
             entry.factor = max(stems, key=len)
-            found.guesses["registers called SF hold the power of ten of others"] = None
+            found.guesses["registers named SF hold the scale factors of other registers"] = None
         else:
             entry.doubt("the scale, which another register may hold")
 

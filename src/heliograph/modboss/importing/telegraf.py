@@ -58,9 +58,9 @@ _REGISTERS: Final = {
 }
 _FRAMINGS: Final[dict[str, Any]] = {"RTUoverTCP": "rtu", "ASCIIoverTCP": "ascii", "ASCII": "ascii"}
 _QUIRKS: Final = {
-    "one_request_per_field": "heliograph joins neighbors in one request",
+    "one_request_per_field": "heliograph merges adjacent addresses into one request",
     "read_coils_starting_at_zero": "heliograph starts at the first coil that it needs",
-    "string_register_location": "one character a register is read if the other halves are 0",
+    "string_register_location": "one character per register is read if the other halves are 0",
     "close_connection_after_gather": "the connection stays open; `close_after` would close it",
 }
 """Workarounds that have no equivalent heliograph option, and what happens instead."""
@@ -131,7 +131,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         parse_toml(text.encode())
         tables = parse_toml(_with_lines(text).encode())
     except ValueError as error:
-        raise TableError(f"{path}: not TOML: {error}; correct that line") from None
+        raise TableError(f"{path}: invalid TOML: {error}; correct that line") from None
     # A file in `telegraf.d` has no `[agent]`, so its interval may be set in `telegraf.conf`.
     every = (
         _table(tables, "agent").get("interval", _DEFAULT_INTERVAL_S) if "agent" in tables else None
@@ -294,7 +294,7 @@ def _device(name: str, fields: list[_Field]) -> Collected:
     lost = [each for each, called in zip(fields, names, strict=True) if each.path[-2] not in called]
     if named := [each for each in lost if each.path[-2] != "modbus"]:
         words = ", ".join(dict.fromkeys(each.path[-2] for each in named))
-        why = f"to keep {words}, name the device so or give it `tags` in the gateway's file"
+        why = f"to keep {words}, use it as the device name or set `tags` in the gateway's file"
         device.leave_out(named[0].line, "measurement", why)
     for each, called in zip(fields, names, strict=True):
         try:
@@ -331,7 +331,7 @@ def _transport(plugin: dict[str, Any]) -> Transport:
     """Return the device's transport. Raise ValueError if it cannot be determined."""
     controller = str(plugin.get("controller", ""))
     if not controller or "$" in controller:
-        raise ValueError(f"{controller!r} is not in this file; name the device's URL")
+        raise ValueError(f"{controller!r} is not in this file; specify the device's URL")
     framing = _FRAMINGS.get(str(plugin.get("transmission_mode")))
     parts = urlsplit(controller)
     if parts.scheme == "tcp":

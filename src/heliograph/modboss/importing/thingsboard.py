@@ -165,7 +165,7 @@ def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) 
     if found is None:
         if type_name in {"bit", "bits"}:
             raise ValueError(
-                "the gateway begins with bit 8 of a register; write `bit: 0` if you mean bit 0"
+                "the gateway starts at bit 8 of a register; write `bit: 0` if you mean bit 0"
             )
         raise ValueError(f"the type {type_name}")
     size, kind = int(found[1]), found[2]

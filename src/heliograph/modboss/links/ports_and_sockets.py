@@ -72,7 +72,7 @@ def _describe_error(error: Exception, where: Transport) -> str:
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         refused = isinstance(error, ConnectionError) or isinstance(where, Serial)
         if error.errno == errno.EAGAIN and isinstance(where, Serial):  # the port is locked
-            return "another program uses the port, such as a gateway"
+            return "another process is using the port, such as a gateway"
         if error.errno and refused and sys.platform != "win32":  # Windows has its own error codes
             return os.strerror(error.errno)
         return error.strerror or str(error) or type(error).__name__

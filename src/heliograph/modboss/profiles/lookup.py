@@ -168,7 +168,7 @@ def format_reference() -> str:
     page = _PAGE_HEADER
     for each in found:
         names = ", ".join(f"`{name}`" for name in (each.name, *each.also))
-        tried = each.tried_on or "not tried on a device"
+        tried = each.tried_on or "not tested on a device"
         page += f"| {names} | {each.device} | {tried} | {len(each.schema.mappings)} |\n"
     page += _CAVEATS_HEADER
     for each in found:

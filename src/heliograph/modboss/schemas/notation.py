@@ -184,7 +184,7 @@ def decimal(text: str, thousands_separators: str) -> str:
     """
     if _THOUSANDS.fullmatch(text) and any(sign in text for sign in thousands_separators):
         whole = re.sub("[.,]", "", text)
-        raise ValueError(f"{text!r} may be {whole} or {int(whole) / 1000:g}; write one of these")
+        raise ValueError(f"{text!r} may be {whole} or {int(whole) / 1000:g}; use one of these")
     return text.replace(",", ".") if has_comma(text) else text
 
 

@@ -107,7 +107,7 @@ def limits(
     if type(given) is int:
         given = {plural: given for plural, each in plurals.items() if each in REGISTERS}
     if not isinstance(given, MappingOf):
-        text = f"{option} is {shown(given)}; write a mapping such as {{'holding_registers': 64}}"
+        text = f"{option} is {shown(given)}; expected a mapping such as {{'holding_registers': 64}}"
         return dict(defaults), [Fault("bad_argument", None, text, {"option": option})]
     result, faults = dict(defaults), []
     for key, limit in given.items():
@@ -162,7 +162,7 @@ def _first_address(option: str, given: Any, _settings: Settings) -> _Checked:
     for key, number in given.items() if isinstance(given, MappingOf) else [(None, None)]:
         if key not in _PLURALS or type(number) is not int or number < 0:
             text = (
-                f"{option} is {shown(given)}; write 0, 1, 40001 or 400001, or a number for each "
+                f"{option} is {shown(given)}; expected 0, 1, 40001 or 400001, or a number for each "
                 "type, such as {'holding_registers': 40000}"
             )
             return _invalid(option, text, given)
@@ -173,7 +173,7 @@ def _first_address(option: str, given: Any, _settings: Settings) -> _Checked:
 def _connection(option: str, given: Any, settings: Settings) -> _Checked:
     known = [each.name for each in fields(Connection)]
     if not isinstance(given, MappingOf):
-        text = f"{option} is {shown(given)}; write a mapping such as {{'unit': 1}}"
+        text = f"{option} is {shown(given)}; expected a mapping such as {{'unit': 1}}"
         return _invalid(option, text, given)
     faults = []
     for key, value in given.items():
@@ -201,7 +201,7 @@ def _connection(option: str, given: Any, settings: Settings) -> _Checked:
 def _about(option: str, given: Any, _settings: Settings) -> _Checked:
     if isinstance(given, MappingOf):
         return {"about": MappingProxyType(dict(given))}, []
-    return _invalid(option, f"{option} is {shown(given)}; write a mapping of notes", given)
+    return _invalid(option, f"{option} is {shown(given)}; expected a mapping of notes", given)
 
 
 def _invalid(option: str, text: str, value: Any) -> _Checked:

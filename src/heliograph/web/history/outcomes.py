@@ -128,5 +128,5 @@ def mark_aborted_request(span: dict[str, Any], slow: float) -> dict[str, Any]:
         and not present.isdisjoint(_METHOD_ATTRIBUTES)
         and present.isdisjoint(STATUS)
     ):
-        return {**span, "status": "error", "message": "The request ended without an answer"}
+        return {**span, "status": "error", "message": "The request ended without a response"}
     return span

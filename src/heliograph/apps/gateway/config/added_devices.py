@@ -35,7 +35,7 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
         result = _inserted(head + text[after:], len(head), lines, end)
     before, found = yaml.safe_load(text), yaml.safe_load(result)
     if None in [found["devices"].pop(name, None) for name in devices] or found != before:
-        raise ValueError("the devices of this file are written in an unusual way")
+        raise ValueError("the layout of its `devices` section is not supported")
     return result
 
 

@@ -141,7 +141,7 @@ async def _plausibility_comments(transport: Transport, found: Identification) ->
             doubts = await inspect(device)
     except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
         return []
-    return [f"    # perhaps the wrong profile: {text}" for _, text in summaries(doubts)]
+    return [f"    # the profile may be wrong: {text}" for _, text in summaries(doubts)]
 
 
 def _unresponsive_comments(transport: Transport, error: Exception) -> Iterator[str]:
