@@ -81,8 +81,8 @@ def cases() -> Iterator[Case]:
     ten = Rival("10 times 1,000 mappings", lambda times: small.cold(10 * times), 1.6)
     yield Case("plan 10,000 mappings", large.cold, [ten], 2)
     for name, planning, times in (("10,000", large, 2), ("1,000", small, 20)):
-        anew = Rival("planned anew", planning.cold, 0.005)
-        yield Case(f"find the plan of {name} mappings", planning.kept, [anew], times)
+        replanning = Rival("replanning", planning.cold, 0.005)
+        yield Case(f"find the plan of {name} mappings", planning.kept, [replanning], times)
 
 
 def rows(effort: Effort) -> Iterator[Row]:

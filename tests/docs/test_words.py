@@ -13,7 +13,7 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 NONSTANDARD = (
-    r"lest|mend(?:s|ed|ing)?|anew|also if|time-outs?|our choice|what waits|is away|becomes of"
+    r"lest|mend(?:s|ed|ing)?|also if|time-outs?|our choice|what waits|is away|becomes of"
     r"|our kind|all is well"
 )
 NEVER = {

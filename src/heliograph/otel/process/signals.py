@@ -107,7 +107,7 @@ def _is_handled_in_c(number: int) -> bool:
 def _end_by(number: int, frame: FrameType | None) -> None:
     _on_its_way.pop(number, None)
     if not PROCESS_INITIALIZED[0]:
-        # A child that has not begun anew has nothing to export: what waits is its parent's.
+        # A child whose exporter has not restarted has only its parent's data in its queues.
         signal.signal(number, signal.SIG_DFL)
         signal.raise_signal(number)
         return
