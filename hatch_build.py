@@ -16,6 +16,6 @@ class CheckedCatalogs(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002 - hatchling's
         """Write them before the wheel is put together."""
         sys.path.insert(0, str(Path(self.root, "src")))
-        from heliograph.catalog.checked_copies import write_cache
+        from heliograph.catalog.document_cache import write_cache
 
         write_cache(Path(self.root, "catalogs"))

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from heliograph import catalog
 from heliograph.apps import gateway
-from heliograph.catalog.checked_copies import write_cache
+from heliograph.catalog.document_cache import write_cache
 from heliograph.catalog.outputs import vmui
 from heliograph.modboss import profiles
 from scripts import api_reference, exception_reference
@@ -22,7 +22,7 @@ def write_files() -> None:
     """Write the reference pages, and the device dashboard in VictoriaMetrics' format."""
     dashboard = Path("catalogs/devices/dashboard.json").read_text(encoding="utf-8")
     contents = {
-        "catalogs/devices/vmui.json": vmui.converted(dashboard),
+        "catalogs/devices/vmui.json": vmui.convert_dashboard(dashboard),
         "docs/reference/catalog-format.md": catalog.format_reference(),
         "docs/reference/exceptions.md": exception_reference.render_page(),
         "docs/reference/gateway-file.md": gateway.format_reference(),

@@ -25,7 +25,7 @@ from itertools import cycle
 from pathlib import Path
 
 from heliograph.apps.collect import Address, Batch, Receiver
-from heliograph.beam.node import CREDIT
+from heliograph.beam.node import FLOW_CONTROL_WINDOW
 from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import ERLANG, Beam, Nodes, serve_epmd
 from tests.ports import free_port
@@ -187,7 +187,7 @@ class Soak:
             reported = sums["beam.events.dropped"], sums["beam.events.missed"]
             left = executed - exported - sum(reported)
             kills = len(self.counts[name]) - 1
-            sound = sound and left <= EVENTS * unsure + kills * CREDIT
+            sound = sound and left <= EVENTS * unsure + kills * FLOW_CONTROL_WINDOW
             # A killed node loses what it has counted since it was asked for the last time.
             lost = kills * self.rate * LATE
             sound = sound and counted - lost <= total <= counted + len(self.counts[name])

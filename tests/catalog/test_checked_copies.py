@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from heliograph import catalog
-from heliograph.catalog.checked_copies import read_cached, write_cache
+from heliograph.catalog.document_cache import read_cached, write_cache
 from heliograph.catalog.find import _read, builtin_folder
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))

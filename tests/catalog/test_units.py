@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import pytest
 
-from heliograph.catalog.units import conversion, is_count, mistaken_for, same_family
+from heliograph.catalog.units import conversion, intended_ucum_code, is_count, same_family
 
 
 @pytest.mark.parametrize(
@@ -69,4 +69,4 @@ def test_a_unit_knows_its_family() -> None:
     ],
 )
 def test_words_are_no_units(written: str, meant: str | None) -> None:
-    assert mistaken_for(written) == meant
+    assert intended_ucum_code(written) == meant

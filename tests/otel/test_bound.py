@@ -20,7 +20,7 @@ import heliograph
 from heliograph import Telemetry
 from heliograph.apps.collect import NumberPoint
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Validator
+from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
 from tests.otel.receiver import PATIENCE, FarSide, Rotel
 

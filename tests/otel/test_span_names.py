@@ -14,7 +14,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from heliograph import Telemetry, otel
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Validator
+from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.checks.lint import lint
 from tests.otel.receiver import FarSide

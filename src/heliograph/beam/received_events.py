@@ -17,7 +17,7 @@ from traceback import StackSummary
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.beam.event_plan import HEADERS
-from heliograph.beam.values import unnamed
+from heliograph.beam.values import unknown_exception
 from heliograph.erlang import Atom, decode
 from heliograph.erlang.errors import DecodeError
 from heliograph.spans import SPAN_CONTEXT
@@ -301,7 +301,7 @@ class EventReceiver:
         if route.kind == "exception":
             reason = metadata.get("reason")
             if reason is None:  # a span only counts as failed if it has a reason
-                reason = metadata["reason"] = unnamed()
+                reason = metadata["reason"] = unknown_exception()
             frames = metadata.setdefault("stacktrace", StackSummary())
             if frames:
                 # The exception has no Python traceback, so attach the node's stack trace as a note.

@@ -32,7 +32,7 @@ __all__ = [
     "operation",
     "packed",
     "samples",
-    "unnamed",
+    "unknown_exception",
 ]
 
 Convert: TypeAlias = Callable[[Term], Any]
@@ -65,7 +65,7 @@ def _create_exception(name: str, text: str = "") -> NodeError:
     return error_class(text) if text else error_class()
 
 
-def unnamed() -> NodeError:
+def unknown_exception() -> NodeError:
     """Return a placeholder for an exception of unknown type."""
     return _create_exception("_OTHER")
 
@@ -161,7 +161,7 @@ def _to_exception(term: Term) -> NodeError:
         case {"__struct__": Atom() as name} | (Atom() as name, _) | (Atom() as name):
             return _create_exception(name.removeprefix("Elixir.") or "_OTHER")
         case _:
-            return unnamed()
+            return unknown_exception()
 
 
 def _to_stack_summary(term: Term) -> StackSummary:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from heliograph.catalog.exported import class_only, withheld
+from heliograph.catalog.exported import class_only, unexported_keys
 from heliograph.plain import pairs
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def build_repr_redactor(
     ) -> tuple[dict[str, Any], dict[str, Any]]:
         keys = known.get(event)
         if keys is None:
-            keys = known[event] = withheld(events[event])
+            keys = known[event] = unexported_keys(events[event])
         messages = not class_only(events, event, metadata)
         return _wrap(measurements, keys[0], messages), _wrap(
             metadata, keys[1] | sensitive, messages

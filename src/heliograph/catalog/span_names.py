@@ -47,7 +47,7 @@ def naming_keys(span: SpanSpec) -> dict[str, str]:
     }
 
 
-def namer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | None:
+def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | None:
     """Return a function that renders a span's name from its metadata, or None for a fixed name.
 
     Missing values are omitted. If the result is empty, the span's name in the catalog is used.
@@ -64,12 +64,12 @@ def namer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | None:
             given = metadata.get(keys[found[1]])
             return "" if given is None else str(given)
 
-        return shortened(_PLACEHOLDER.sub(value, template)) or span.name
+        return normalize_span_name(_PLACEHOLDER.sub(value, template)) or span.name
 
     return name_of
 
 
-def shortened(name: str) -> str:
+def normalize_span_name(name: str) -> str:
     """Collapse the whitespace left by missing values, and truncate the name."""
     return " ".join(name.split())[:_MAX_NAME_LENGTH]
 
@@ -79,7 +79,7 @@ def template_of_attributes(span: SpanSpec) -> str | None:
 
     Receivers only know a span's attributes, not its fields. The result is None for a fixed name.
     """
-    if namer(span) is None:
+    if build_name_renderer(span) is None:
         return None
     fields = fields_in_name(span)
 

@@ -18,7 +18,7 @@ import click
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import JSON_VERSION, json_option, plural
-from heliograph.cli.process_signals import ended_by_signals
+from heliograph.cli.process_signals import stop_on_signals
 from heliograph.cli.seconds import Seconds
 from heliograph.cli.verdict import (
     print_lines,
@@ -159,7 +159,7 @@ def collect(
 
     with (
         TemporaryDirectory(prefix="heliograph-") as reasons,
-        ended_by_signals(end),
+        stop_on_signals(end),
         _live_page(web, output, _enqueuer(batches)) as put,
         Receiver(
             put, http=at_http, grpc=at_grpc, origins=allow_origin, waits=web is not None
@@ -351,9 +351,9 @@ class _CollectSession:
         self._counts["points"] += sum(len(metric.points) for metric in batch.metrics)
         self._counts["logs"] += len(batch.logs)
         if self._output.json:
-            from heliograph.apps.collect.printed_views import objects
+            from heliograph.apps.collect.printed_views import json_objects
 
-            for each in objects(batch):
+            for each in json_objects(batch):
                 self._print_object(each.pop("kind"), each)
         else:
             self._show(self._viewer.add(batch, now))
@@ -363,15 +363,19 @@ class _CollectSession:
         self._output.line(json.dumps(whole, ensure_ascii=False, allow_nan=False))
 
     def _show(self, views: Iterable[View]) -> None:
-        from heliograph.apps.collect.printed_views import Lines
-        from heliograph.apps.collect.terminal_text import METRIC_COLUMNS, metric_lines, shown
+        from heliograph.apps.collect.printed_views import LineBlock
+        from heliograph.apps.collect.terminal_text import (
+            METRIC_COLUMNS,
+            metric_lines,
+            sanitize_for_terminal,
+        )
 
         for view in views:
-            if isinstance(view, Lines):
+            if isinstance(view, LineBlock):
                 self._lines(view.lines)
                 continue
             if view.service:
-                self._lines([[("metrics  ", "dim"), (shown(view.service), "cyan")]])
+                self._lines([[("metrics  ", "dim"), (sanitize_for_terminal(view.service), "cyan")]])
             if self._output.rich:
                 self._lines(metric_lines(view.rows))
             else:

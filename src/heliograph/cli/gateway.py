@@ -244,7 +244,7 @@ def write(
     """
     from heliograph.apps.gateway.command_socket import command, command_path
     from heliograph.cli.modbus.values import assignments
-    from heliograph.modboss.schemas.typed_values import parse_value
+    from heliograph.modboss.schemas.value_parsing import parse_value
 
     pairs = assignments(values, addresses=False)
     path = command_path(Path(file)) if socket is None else Path(socket)

@@ -68,7 +68,7 @@ SIGNALS: Final = Signals()
 
 
 @contextmanager
-def ended_by_signals(end: Callable[[int], None]) -> Iterator[None]:
+def stop_on_signals(end: Callable[[int], None]) -> Iterator[None]:
     """Call `end` on the first SIGINT or SIGTERM, and raise KeyboardInterrupt on the second.
 
     Raising immediately could interrupt the processing of a batch and lose the rest of it.
@@ -95,7 +95,7 @@ def ended_by_signals(end: Callable[[int], None]) -> Iterator[None]:
 
 
 @contextmanager
-def interrupts() -> Iterator[asyncio.Event]:
+def shutdown_event() -> Iterator[asyncio.Event]:
     """Yield an event that is set on SIGINT or SIGTERM. Requires a running event loop."""
     import asyncio  # imported late, because a gateway must install its handler right at startup
 

@@ -132,9 +132,9 @@ class Declared:
 
 
 def _traits(spec: EventSpec) -> Traits:
-    from heliograph.catalog.exported import withheld
+    from heliograph.catalog.exported import unexported_keys
 
-    hidden_measurements, hidden_metadata = withheld(spec)
+    hidden_measurements, hidden_metadata = unexported_keys(spec)
     units = {
         use.key: use.field.unit or "" for use in spec.measurements if use.key not in _TIMESTAMP_KEYS
     }

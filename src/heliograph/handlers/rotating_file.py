@@ -23,7 +23,7 @@ from heliograph._util.files.appending import lock, open_to_append
 
 MAX_BYTES: Final = 16 * 2**20
 """The default maximum file size."""
-BACKUPS: Final = 3
+DEFAULT_BACKUP_COUNT: Final = 3
 """The default number of rotated files to keep."""
 _MAX_SYMLINK_DEPTH: Final = 40  # the same limit as Linux
 _PROC_FD_DIRECTORY: Final = re.compile(r"/proc/(\d+)(?:/task/\d+)?/fd")

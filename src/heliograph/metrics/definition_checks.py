@@ -13,7 +13,7 @@ from heliograph._core.validation import check_name
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import ERROR_TYPE
-from heliograph.catalog.units import conversion, mistaken_for, same_family
+from heliograph.catalog.units import conversion, intended_ucum_code, same_family
 from heliograph.metrics.definitions import Definition, DefinitionError, Tag, Test
 from heliograph.telemetry import EventNameError
 
@@ -121,7 +121,9 @@ class DefinitionBuilder:
         target = unit or source
         factor = conversion(source, target)
         if factor is None:
-            suggestions = [repr(mistaken_for(one)) for one in (source, target) if mistaken_for(one)]
+            suggestions = [
+                repr(intended_ucum_code(one)) for one in (source, target) if intended_ucum_code(one)
+            ]
             fix = f"did you mean {' and '.join(suggestions)}?" if suggestions else ""
             fix = fix or f"expected one of {', '.join(same_family(source))}"
             self.fail(f"cannot convert {source!r} to unit {target!r}", fix)

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, overload
 from heliograph._util.async_waiting import running
 from heliograph.modboss.engine.attempts import Raised
 from heliograph.modboss.engine.operation_options import Options
-from heliograph.modboss.engine.read_operation import reading
-from heliograph.modboss.engine.write_operation import encoding, writing
+from heliograph.modboss.engine.read_operation import read_steps
+from heliograph.modboss.engine.write_operation import encode_steps, write_steps
 from heliograph.spans import EMPTY
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ def read(
         BadValueError: The read function returned values outside the encoding's domain.
     """
     checked = Options(**options)
-    return _drive(reading(schema, names, checked), read_func, checked.retry)
+    return _drive(read_steps(schema, names, checked), read_func, checked.retry)
 
 
 @overload
@@ -198,7 +198,7 @@ async def aread(
     On cancellation, the open spans emit `exception` events of kind `cancelled`.
     """
     checked = Options(**options)
-    return await _adrive(reading(schema, names, checked), read_func, checked.retry)
+    return await _adrive(read_steps(schema, names, checked), read_func, checked.retry)
 
 
 def usual_aread(
@@ -208,7 +208,7 @@ def usual_aread(
     checked = Options(**options)
 
     def bound_read(names: Name | Iterable[Name]) -> Coroutine[Any, Any, Any]:
-        return _adrive(reading(schema, names, checked), read_func, checked.retry)
+        return _adrive(read_steps(schema, names, checked), read_func, checked.retry)
 
     return bound_read
 
@@ -272,7 +272,7 @@ def write(
         refusals=refusals,
         origin=origin,
     )
-    _drive(writing(schema, values, checked), write_func, retry)
+    _drive(write_steps(schema, values, checked), write_func, retry)
 
 
 async def awrite(
@@ -299,7 +299,7 @@ async def awrite(
         refusals=refusals,
         origin=origin,
     )
-    await _adrive(writing(schema, values, checked), write_func, retry)
+    await _adrive(write_steps(schema, values, checked), write_func, retry)
 
 
 def encode(
@@ -328,7 +328,7 @@ def encode(
         EncodeError: An encoding cannot represent its value.
         BadValueError: A value has the wrong type for its encoding.
     """
-    return encoding(schema, values, context)
+    return encode_steps(schema, values, context)
 
 
 class Abandoned(BaseException):

@@ -146,7 +146,7 @@ def claim(shared: Sequence[Path]) -> Claim:
     )
 
 
-def numbers(shared: Sequence[Path]) -> list[int]:
+def subdirectory_numbers(shared: Sequence[Path]) -> list[int]:
     """Return the numbers of all existing per-process subdirectories."""
     found: set[int] = set()
     for each in shared:
@@ -168,7 +168,7 @@ def is_locked(shared: Sequence[Path], number: int) -> bool:
 
 def claim_orphaned(shared: Sequence[Path], own: int) -> Iterator[Claim]:
     """Claim and yield the directories of exited processes. The caller must release each claim."""
-    for number in numbers(shared):
+    for number in subdirectory_numbers(shared):
         if number != own:
             with suppress(OSError):
                 found = _claim(number, shared, create=False)

@@ -15,8 +15,8 @@ from heliograph.store import clock_correction as clock
 from heliograph.store.directories import (
     existing_staging_directories,
     is_locked,
-    numbers,
     staging_directory,
+    subdirectory_numbers,
 )
 from heliograph.store.journal import read_journals
 from heliograph.store.segment import (
@@ -83,7 +83,7 @@ def inspect_buffer(
     shared = _root_directories(folder, journal)
     os.listdir(shared[0])  # noqa: PTH208 - only to raise if the directory is unreadable
     found = []
-    for number in numbers(shared):
+    for number in subdirectory_numbers(shared):
         waiting: dict[Signal, list[Segment]] = {signal: [] for signal in SIGNALS}
         unreadable: dict[str, str] = {}
         for path in _files(shared, number, SUFFIX):
@@ -129,7 +129,7 @@ def requests(
     `journal` have the same meaning as in `Keep`.
     """
     shared = _root_directories(folder, journal)
-    for number in numbers(shared):
+    for number in subdirectory_numbers(shared):
         for path in _files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
             if parse_name(path)[0] != signal:
                 continue

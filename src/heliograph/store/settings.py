@@ -23,8 +23,8 @@ class Keep:
     Attributes:
         folder: The buffer's directory. Several processes can share it. Each uses its own
             subdirectory, and takes over the data of processes that have exited.
-        size: Maximum size per process in bytes, at least 1 MiB. Beyond it, the oldest data is
-            evicted: spans first, then log records, then metrics.
+        size: Maximum size per process in bytes (often called `max_size`), at least 1 MiB. Beyond
+            it, the oldest data is evicted: spans first, then log records, then metrics.
         age: Maximum age in seconds. Older data is dropped.
         sync: Interval between fsyncs during an outage, in seconds, which is how much data a power
             failure can lose. Frequent syncs wear out flash storage. Surviving a killed process does

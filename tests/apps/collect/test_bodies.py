@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.bodies import BodyError, CutOffError, inflated, read_body
+from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
 
 BOMB = gzip.compress(bytes(50 * 2**20), mtime=0)
 LIMIT = 100
@@ -45,33 +45,33 @@ def test_a_body_that_is_too_long_is_refused_before_all_of_it_is_held(parts, leng
 
 
 def test_a_body_that_ends_early_is_known_as_such():
-    with pytest.raises(CutOffError):
+    with pytest.raises(TruncatedBodyError):
         read([b"abc"], "4", cut_off=True)
 
 
 @pytest.mark.parametrize("encoding", [None, "identity", " Identity "])
 def test_uncompressed_body_is_unchanged(encoding: str | None) -> None:
-    assert inflated(b"abc", encoding) == b"abc"
+    assert decompress_body(b"abc", encoding) == b"abc"
 
 
 @pytest.mark.thorough
 @given(st.lists(st.binary(max_size=300), min_size=1, max_size=3))
 def test_gzip_may_have_several_members(parts: list[bytes]) -> None:
-    assert inflated(b"".join(map(gzip.compress, parts)), "gzip") == b"".join(parts)
+    assert decompress_body(b"".join(map(gzip.compress, parts)), "gzip") == b"".join(parts)
 
 
 @given(st.binary(max_size=300))
 def test_deflate_is_what_http_means_by_it(body: bytes) -> None:
-    assert inflated(zlib.compress(body), "Deflate") == body
+    assert decompress_body(zlib.compress(body), "Deflate") == body
 
 
 @pytest.mark.parametrize("limit", [0, 1, 5, 6])
 def test_the_limit_is_exact(limit: int) -> None:
     body = gzip.compress(bytes(limit))
 
-    assert inflated(body, "gzip", limit) == bytes(limit)
+    assert decompress_body(body, "gzip", limit) == bytes(limit)
     with pytest.raises(BodyError, match=f"limit of {limit} bytes"):
-        inflated(gzip.compress(bytes(limit + 1)), "gzip", limit)
+        decompress_body(gzip.compress(bytes(limit + 1)), "gzip", limit)
 
 
 @pytest.mark.parametrize(
@@ -92,6 +92,6 @@ def test_a_body_that_cannot_be_inflated_is_refused_with_a_status(
     body: bytes, encoding: str, status: int
 ) -> None:
     with pytest.raises(BodyError) as refused:
-        inflated(body, encoding)
+        decompress_body(body, encoding)
 
     assert refused.value.status == status

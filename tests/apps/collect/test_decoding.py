@@ -26,7 +26,7 @@ from heliograph.apps.collect import (
     SummaryPoint,
     decode,
 )
-from heliograph.apps.collect.decoding import Encoding, accepted
+from heliograph.apps.collect.decoding import Encoding, success_response_body
 from heliograph.apps.collect.model import Signal
 from tests.apps.collect.samples import TRACE, logs_request, metrics_request, traces_request
 
@@ -193,5 +193,5 @@ def test_any_octets_are_decoded_or_refused(body: bytes, signal: Signal) -> None:
 
 
 def test_the_answer_that_all_was_taken_is_empty() -> None:
-    assert accepted("logs", "protobuf") == b""
-    assert accepted("logs", "json") == b"{}"
+    assert success_response_body("logs", "protobuf") == b""
+    assert success_response_body("logs", "json") == b"{}"

@@ -21,8 +21,14 @@ from heliograph.apps.collect import (
     SummaryPoint,
     decode,
 )
-from heliograph.apps.collect.printed_views import Lines, Rows, Viewer, objects
-from heliograph.apps.collect.terminal_text import Line, log_line, metric_row, shown, trace_lines
+from heliograph.apps.collect.printed_views import LineBlock, MetricsTable, Viewer, json_objects
+from heliograph.apps.collect.terminal_text import (
+    Line,
+    log_line,
+    metric_row,
+    sanitize_for_terminal,
+    trace_lines,
+)
 from heliograph.apps.collect.traces import FlushDelays, Trace
 from tests.apps.collect.samples import (
     SOURCE,
@@ -190,10 +196,10 @@ def test_a_time_that_no_calendar_has_is_left_out() -> None:
 
 
 def test_texts_are_cut_and_harmless() -> None:
-    assert shown("abc", 3) == "abc"
-    assert shown("abcd", 3) == "ab…"
-    assert shown("\x1b[2J") == '"\\u001b[2J"'
-    assert shown("a\u202eb") == '"a\\u202eb"'
+    assert sanitize_for_terminal("abc", 3) == "abc"
+    assert sanitize_for_terminal("abcd", 3) == "ab…"
+    assert sanitize_for_terminal("\x1b[2J") == '"\\u001b[2J"'
+    assert sanitize_for_terminal("a\u202eb") == '"a\\u202eb"'
 
 
 # -- Metrics ---------------------------------------------------------------------------------------
@@ -253,7 +259,7 @@ def test_log_records_are_shown_at_once() -> None:
 
     (view,) = viewer.add(Batch(logs=(log(), log())), 0)
 
-    assert isinstance(view, Lines)
+    assert isinstance(view, LineBlock)
     assert len(view.lines) == 2
     assert viewer.next_due() is None
 
@@ -266,10 +272,10 @@ def test_traces_and_metrics_are_shown_when_it_is_quiet() -> None:
     assert viewer.next_due() == 1
     assert viewer.due(0.9) == []
     (trace,) = viewer.due(1)
-    assert isinstance(trace, Lines)
+    assert isinstance(trace, LineBlock)
     assert viewer.next_due() == 1.5
     (table,) = viewer.due(1.5)
-    assert isinstance(table, Rows)
+    assert isinstance(table, MetricsTable)
     assert (table.service, len(table.rows)) == ("shop", 2)
     assert viewer.next_due() is None
 
@@ -282,7 +288,9 @@ def test_of_a_series_the_latest_is_shown_and_services_are_apart() -> None:
     views = viewer.rest()
 
     assert [
-        (view.service, [row[2] for row in view.rows]) for view in views if isinstance(view, Rows)
+        (view.service, [row[2] for row in view.rows])
+        for view in views
+        if isinstance(view, MetricsTable)
     ] == [
         ("shop", ["2"]),
         ("till", ["5"]),
@@ -304,7 +312,7 @@ def test_more_series_than_are_held_are_shown_early() -> None:
 
     views = viewer.add(Batch(metrics=(metric(*(number(1, shop=n) for n in range(3))),)), 0)
 
-    assert [len(view.rows) for view in views if isinstance(view, Rows)] == [2]
+    assert [len(view.rows) for view in views if isinstance(view, MetricsTable)] == [2]
     assert len(viewer.rest()) == 1
 
 
@@ -327,7 +335,7 @@ def test_a_span_for_programs() -> None:
         links=(SpanLink(TRACE, "c", {}),),
     )
 
-    (found,) = objects(Batch(spans=(each,)))
+    (found,) = json_objects(Batch(spans=(each,)))
 
     assert found == {
         "kind": "span",
@@ -359,7 +367,7 @@ def test_a_span_for_programs() -> None:
 def test_points_for_programs() -> None:
     batch = decode("metrics", metrics_request().SerializeToString(), "protobuf")
 
-    found = list(objects(batch))
+    found = list(json_objects(batch))
 
     common = {"kind", "name", "unit", "description", "metric_kind", "temporality", "monotonic"}
     common |= {"attributes", "start", "time", "resource", "scope"}
@@ -387,7 +395,7 @@ def test_points_for_programs() -> None:
 
 
 def test_log_records_for_programs() -> None:
-    (found,) = objects(Batch(logs=(log(body=b"\xff", trace_id=TRACE),)))
+    (found,) = json_objects(Batch(logs=(log(body=b"\xff", trace_id=TRACE),)))
 
     assert found["kind"] == "log"
     assert (found["body"], found["trace_id"], found["span_id"]) == ("ff", TRACE, None)
@@ -404,7 +412,7 @@ def test_printed_output_is_redacted() -> None:
     )
     viewer = Viewer(MOMENTS)
 
-    printed = [*objects(batch)]
+    printed = [*json_objects(batch)]
 
     assert printed[0]["attributes"] == attributes | {"url.path": "/join/***", "cookie": "***"}
     assert "hunter2" not in str([printed, viewer.add(batch, 0), viewer.rest()])

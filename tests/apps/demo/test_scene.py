@@ -15,7 +15,7 @@ from rich.console import Console
 from heliograph.apps.collect.intake import Refusal
 from heliograph.apps.demo import Demo, Scene, checks, event_counts
 from heliograph.apps.demo.observations import Failover
-from heliograph.apps.demo.terminal import picture, sparkline, summary
+from heliograph.apps.demo.terminal import render_live_view, sparkline, summary
 
 NAMES = ("g1@a", "g2@b", "g3@c")
 
@@ -204,7 +204,7 @@ def test_the_pages_address_is_always_visible(size: tuple[int, int]) -> None:
     demo.stage = "The chiller refuses one request; the trace shows the retry"
     console = Console(width=size[0], height=size[1], record=True, file=io.StringIO())
 
-    console.print(picture(demo))
+    console.print(render_live_view(demo))
 
     text = console.export_text()
     assert demo.page in text
@@ -224,7 +224,7 @@ def test_live_view_renders_without_observations(width: int) -> None:
     demo = Demo()
     console = Console(width=width, height=40, record=True, file=io.StringIO())
 
-    console.print(picture(demo))
+    console.print(render_live_view(demo))
     console.print(summary(checks(demo.scene)))
 
     text = console.export_text()
@@ -243,7 +243,7 @@ def test_live_view_renders_without_observations(width: int) -> None:
 def test_live_view_fits_the_terminal(width: int, height: int, panels: set[str]) -> None:
     console = Console(width=width, height=height, record=True, file=io.StringIO())
 
-    console.print(picture(Demo()))
+    console.print(render_live_view(Demo()))
 
     lines = console.export_text().splitlines()
     named = {"Cluster", "Devices", "Traces", "Log events", "Metrics"}

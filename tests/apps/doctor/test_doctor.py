@@ -193,7 +193,7 @@ class TestDevices:
         serve = [SimpleNamespace(listen="127.0.0.1:5020")]
         boiler = cast(Any, SimpleNamespace(address="tcp://127.0.0.1:1502", serve=serve))
         states = {"own": {"gateway": "g1", "state": "ok"}, "other": {"gateway": "g2"}}
-        own, other = gateway_checks.reported(dict.fromkeys(states, boiler), states)
+        own, other = gateway_checks.device_findings(dict.fromkeys(states, boiler), states)
         assert own.text == "g1 is running and reads it; other clients reach it at 127.0.0.1:5020"
         assert other.text == "g2 is running and reads it"
 

@@ -19,7 +19,7 @@ import pytest
 from websockets.asyncio.server import serve
 
 from heliograph.apps.doctor import gateway_checks
-from heliograph.apps.doctor.gateway_checks import reach
+from heliograph.apps.doctor.gateway_checks import check_connectivity
 from heliograph.apps.doctor.installation import Finding
 from heliograph.apps.gateway import load
 from heliograph.apps.gateway.devices.readings import DeviceReading
@@ -316,7 +316,7 @@ def test_a_refused_subscription_is_named(
         with capture("gateway.part.*") as events:
             async with running(tmp_path, file) as gateway:
                 failing = await events.until("gateway.part.failing")
-                looked = await reach(gateway.gateway.config, 10)
+                looked = await check_connectivity(gateway.gateway.config, 10)
         [finding] = [each for each in looked if each.topic == "broker"]
         for text in (str(failing.metadata["failure"]), finding.text):
             assert "subscribe to heliograph/pump/speed/set" in text
@@ -330,7 +330,7 @@ def test_a_refused_subscription_is_named(
 def look(folder: Path, server: VirtualServer, **section: Any) -> tuple[str, str]:
     """What the doctor finds at the broker."""
     (folder / "gateway.yaml").write_text(json.dumps(document(server, "pump", folder, **section)))
-    found = asyncio.run(reach(load(folder / "gateway.yaml"), 10))
+    found = asyncio.run(check_connectivity(load(folder / "gateway.yaml"), 10))
     [finding] = [each for each in found if each.topic == "broker"]
     return finding.status, finding.text
 

@@ -22,11 +22,11 @@ import pytest
 from heliograph.apps.free_ports import reserve_ports
 from heliograph.apps.gateway import Gateway
 from heliograph.apps.gateway.device_assignment import owner
-from heliograph.apps.gateway.page.curves import MAX_POINTS, Curves
 from heliograph.apps.gateway.page.event_stats import EventStats, SlidingWindow
 from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.gateway_page import files
 from heliograph.apps.gateway.page.traffic import Traffic, rows
+from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
@@ -255,7 +255,7 @@ def test_page_includes_devices_polled_by_another_gateway(
                 read_here, peers.read_here = peers.read_here, lambda _: [old]
                 await shown(gateway, lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
                 # A gateway that hangs says nothing, and its last word on the device runs out.
-                monkeypatch.setattr("heliograph.apps.gateway.page.plant.STALE_AFTER_S", 0)
+                monkeypatch.setattr("heliograph.apps.gateway.page.page_state.STALE_AFTER_S", 0)
                 state = await shown(gateway, bool)
                 assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
                 monkeypatch.undo()
@@ -520,7 +520,7 @@ def test_the_wait_behind_a_silent_device_is_not_counted_for_its_neighbour() -> N
 
 @pytest.mark.medium
 def test_a_curve_grows_to_six_hours() -> None:
-    curves = Curves()
+    curves = ValueHistory()
     for value in range(10_000):
         curves.add({"pump": {"temp": value}})
         points = curves.of("pump", "temp") or []
@@ -530,7 +530,7 @@ def test_a_curve_grows_to_six_hours() -> None:
 
 
 def test_a_curve_has_gaps_where_nothing_was_read() -> None:
-    curves = Curves()
+    curves = ValueHistory()
     for numbers in ({}, {"temp": 1.0}, {}, {"temp": 2.0}):
         curves.add({"pump": numbers})
     assert curves.of("pump", "temp") == [None, 1.0, None, 2.0]

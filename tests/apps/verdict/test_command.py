@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 from heliograph.apps.collect import Address
-from heliograph.apps.verdict.command import environment, hiding
+from heliograph.apps.verdict.command import environment, suppressing_variables
 
 HERE = Address("127.0.0.1", 4000)
 
@@ -56,8 +56,10 @@ def test_variables_that_hide_telemetry_are_found() -> None:
         "OTEL_METRICS_EXPORTER": "otlp",
     }
 
-    assert hiding({**hidden, **others}) == [f"{name}={value}" for name, value in hidden.items()]
-    assert hiding({"OTEL_SDK_DISABLED": "false"}) == []
+    assert suppressing_variables({**hidden, **others}) == [
+        f"{name}={value}" for name, value in hidden.items()
+    ]
+    assert suppressing_variables({"OTEL_SDK_DISABLED": "false"}) == []
 
 
 ASKED = """

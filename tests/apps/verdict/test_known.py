@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.findings import read_known, write_known
-from heliograph.apps.verdict.judge import Validator
+from heliograph.apps.verdict.findings import read_baseline, write_baseline
 from heliograph.apps.verdict.report import conclude
+from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
 from tests.apps.verdict.telemetry import ORDER, SHOP, span
 
@@ -20,13 +20,13 @@ def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
     judge.add(span("a name\nof two lines"))
     judge.add(span("shop.checkout", ORDER | {"shop.coupon": "X"}))
     file = tmp_path / "known.txt"
-    assert read_known(file) is None
+    assert read_baseline(file) is None
 
-    write_known(file, judge.findings.all())
+    write_baseline(file, judge.findings.all())
     with file.open("a", encoding="utf-8") as more:
         more.write("\n# fixed soon\nmissing_span span gone\n")
     file.write_text(file.read_text("utf-8"), "utf-8-sig")  # as editors of Windows save it
-    made = conclude(judge, strict=True, known=read_known(file) or ())
+    made = conclude(judge, strict=True, known=read_baseline(file) or ())
 
     assert (made.result, made.findings, len(made.known)) == ("passed", (), 2)
     assert made.gone == ("missing_span span gone",)
@@ -41,4 +41,4 @@ def test_another_file_is_refused(tmp_path: Path, content: bytes, problem: str) -
     file.write_bytes(content)
 
     with pytest.raises(ValueError, match=problem):
-        read_known(file)
+        read_baseline(file)

@@ -11,8 +11,8 @@ import pytest
 
 from heliograph.apps.collect import Batch
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Validator
-from heliograph.apps.verdict.report import Outcome, conclude, junit, lines, objects
+from heliograph.apps.verdict.report import Outcome, conclude, junit, lines, outcome_to_json
+from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
 from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
 
@@ -99,7 +99,7 @@ def test_a_report_stays_below_1_mb() -> None:
     made = conclude(judge, coverage=True)
 
     assert made.left_out == 1500
-    assert len(json.dumps(objects(made))) < 1_000_000
+    assert len(json.dumps(outcome_to_json(made))) < 1_000_000
     assert len(junit(made)) < 1_000_000
     assert len(text(made)) < 1_000_000
 

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.apps.collect import Batch
 from heliograph.apps.verdict.expected import of_documents
-from heliograph.apps.verdict.judge import Validator
+from heliograph.apps.verdict.validator import Validator
 from heliograph.apps.verdict.weaver_registry import is_registry, read_registry
 from heliograph.catalog import CatalogError, load_text
 from heliograph.catalog.outputs import weaver

@@ -10,9 +10,9 @@ import pytest
 
 from heliograph.cli.modbus.register_arguments import parse_ranges, schema_of_addresses
 from heliograph.cli.modbus.serving import parse_fault
-from heliograph.cli.modbus.values import parse_script, shown
+from heliograph.cli.modbus.values import format_value, parse_script
 from heliograph.modboss import codecs
-from heliograph.modboss.schemas.typed_values import fitting, parse_value
+from heliograph.modboss.schemas.value_parsing import parse_for_mapping, parse_value
 from heliograph.modboss.virtual import (
     Close,
     Corrupt,
@@ -75,20 +75,22 @@ def test_a_value_is_what_it_looks_like(text: str, value: Any) -> None:
 def test_a_text_stands_for_what_the_codec_takes(spec: str, text: str, value: Any) -> None:
     mapping = schema_of_addresses([spec]).mappings[spec]
 
-    assert fitting(mapping, text) == value
-    assert type(fitting(mapping, text)) is type(value)
+    assert parse_for_mapping(mapping, text) == value
+    assert type(parse_for_mapping(mapping, text)) is type(value)
 
 
 def test_a_codec_of_ones_own_may_raise_what_python_does() -> None:
     own: Any = SimpleNamespace(encode=len)  # a number has no length
 
-    assert fitting(own, "12") == "12"
+    assert parse_for_mapping(own, "12") == "12"
 
 
 @pytest.mark.parametrize("name", codecs.NAMES)
 def test_formatted_values_can_be_written_back(name: str) -> None:
     mapping, value = sample(name)
-    written = fitting(mapping, shown(value).strip('"'))  # a shell takes the quotes off, too
+    written = parse_for_mapping(
+        mapping, format_value(value).strip('"')
+    )  # a shell takes the quotes off, too
 
     assert mapping.decode(mapping.encode(written)) == value
 

@@ -23,7 +23,7 @@ from heliograph.modboss import (
     coil,
     holding_register,
 )
-from heliograph.modboss.engine.verification import holds
+from heliograph.modboss.engine.verification import read_back_matches
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from tests.modboss.serving import SHORT, in_loop, listening
 
@@ -192,4 +192,4 @@ def test_registers_without_meaning_do_not_hold_what_was_written() -> None:
     class Fan(Schema):
         stage = holding_register(0, enum={0: "off", 1: "low"}, mode="rw")
 
-    assert not holds(Fan.mappings["stage"], written=[1], found=[7])
+    assert not read_back_matches(Fan.mappings["stage"], written=[1], found=[7])

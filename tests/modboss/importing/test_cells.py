@@ -10,11 +10,11 @@ import pytest
 from heliograph.modboss.importing.cells import (
     addresses_of,
     example_in,
-    missing_of,
+    missing_sentinel_of,
     name_of,
+    scale_in_prose,
     scale_of,
     states_of,
-    step_in,
     unit_of,
 )
 from heliograph.modboss.importing.headings import scaling_of
@@ -176,9 +176,9 @@ def test_a_factor_is_read_as_its_column_means_it() -> None:
 
 
 def test_scales_stand_in_sentences() -> None:
-    assert step_in("Temperature in 0.1 °C")[1:] == (Fraction("0.1"), "Cel")  # type: ignore[index]
-    assert step_in("Value weight: Ampere*1000")[1:] == (Fraction("0.001"), "A")  # type: ignore[index]
-    assert step_in("from 0.1 to 5 s") is None
+    assert scale_in_prose("Temperature in 0.1 °C")[1:] == (Fraction("0.1"), "Cel")  # type: ignore[index]
+    assert scale_in_prose("Value weight: Ampere*1000")[1:] == (Fraction("0.001"), "A")  # type: ignore[index]
+    assert scale_in_prose("from 0.1 to 5 s") is None
     assert example_in("325 = 32.5 °C") == ("325 = 32.5 °C", Fraction("0.1"), "Cel")
     assert example_in("1 = 16 A, 2 = 32 A") is None
 
@@ -189,5 +189,5 @@ def test_names_states_and_missing_numbers() -> None:
     assert states_of("0: off; 1: on") == {0: "off", 1: "on"}
     assert states_of("0 = Stop 1 = Run, 0x10 = Fault") == {0: "Stop", 1: "Run", 16: "Fault"}
     assert states_of("1: only one") == {}
-    assert missing_of("0xFFFF = invalid") == 0xFFFF
-    assert missing_of("0x10 = on") is None
+    assert missing_sentinel_of("0xFFFF = invalid") == 0xFFFF
+    assert missing_sentinel_of("0x10 = on") is None

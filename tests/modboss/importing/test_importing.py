@@ -346,7 +346,7 @@ def test_table_details_are_preserved(
     proposal = propose(write(tmp_path, "device.txt", table))
 
     open_ones = {"first_address": 0, "word_order": "big"}
-    answers = {option: open_ones[option] for option in proposal.doubts}
+    answers = {option: open_ones[option] for option in proposal.open_options}
     first = next(iter(proposal.schema(**answers).mappings.values()))
     assert first.addresses[0] == 7
     assert first.decode(held) == value
@@ -362,7 +362,7 @@ def test_a_scale_may_stand_in_a_register_of_its_own(tmp_path: Path) -> None:
     assert [each.get("scale_factor") for each in proposal.mappings] == [
         *["ac_volt_sf"] * 2, None, None
     ]  # fmt: skip
-    assert proposal.unsure == {"current": "the scale, which another register may hold"}
+    assert proposal.review_notes == {"current": "the scale, which another register may hold"}
 
 
 def test_unrecognized_content_is_reported(
@@ -403,7 +403,7 @@ def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path)
 
     proposal = propose(write(tmp_path, "pump.csv", table))
 
-    assert proposal.unsure == {"pump": doubt}
+    assert proposal.review_notes == {"pump": doubt}
     assert not proposal.mappings[0].keys() & {"unit", "scale", "flags", "enum"}
 
 
@@ -500,7 +500,7 @@ def test_a_second_name_may_say_the_scale_of_a_float(tmp_path: Path) -> None:
 
     (mapping,) = found.mappings
     assert (mapping["unit"], mapping["scale"]) == ("V", 0.1)
-    assert "scale" in found.unsure["ua"]
+    assert "scale" in found.review_notes["ua"]
 
 
 def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ Address   Name          Type    Remarks
     )
 
     assert proposal.mappings[0]["enum"] == {0: "off", 1: "on"}
-    assert not proposal.unsure
+    assert not proposal.review_notes
 
 
 def test_a_line_that_may_be_of_either_row_is_named(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ Address   Name          Type    Remarks
     )
 
     assert [each.get("enum") for each in proposal.mappings] == [None, None, None]
-    assert proposal.unsure == {
+    assert proposal.review_notes == {
         "flow": "whether '0: off' belongs to it",
         "pump": "whether '0: off', '2: fault' belongs to it",
         "level": "whether '2: fault' belongs to it",
@@ -89,7 +89,7 @@ Address   Name          Type    Remarks
     )
 
     assert [each.get("scale") for each in proposal.mappings] == [None, 0.1, None]
-    assert proposal.unsure == dict.fromkeys(
+    assert proposal.review_notes == dict.fromkeys(
         ["voltage_l1", "voltage_l3"], "the scale, since a remark may belong to several rows"
     )
 
@@ -187,7 +187,7 @@ Address   Name          Type    Unit
         ("delay_of", 11),
         ("flow", 120),
     ]
-    assert proposal.unsure["delay_of"] == "whether 'Delay of', 'the pump' belongs to it"
+    assert proposal.review_notes["delay_of"] == "whether 'Delay of', 'the pump' belongs to it"
     assert proposal.left_out == ["meter, row 8: '13' has nothing but an address"]
 
 
@@ -204,7 +204,7 @@ Address   Name            Type     Unit   Remarks
 """,
     )
 
-    assert proposal.unsure == dict.fromkeys(
+    assert proposal.review_notes == dict.fromkeys(
         ["frequency", "active_power"], "whether its cells are in the right columns"
     )
 

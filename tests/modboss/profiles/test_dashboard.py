@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 import heliograph
-from heliograph.catalog.outputs.vmui import converted
+from heliograph.catalog.outputs.vmui import convert_dashboard
 from heliograph.modboss.profiles import profile, profiles
 from heliograph.modboss.profiles.hardware import report
 from heliograph.modboss.snapshot import Snapshot
@@ -46,7 +46,9 @@ def test_every_panel_shows_values_that_devices_have():
 def test_the_dashboard_for_victoriametrics_is_the_same():
     dashboard = (FOLDER / "dashboard.json").read_text("utf-8")
 
-    assert (FOLDER / "vmui.json").read_text("utf-8") == converted(dashboard), "run: make generated"
+    assert (FOLDER / "vmui.json").read_text("utf-8") == convert_dashboard(dashboard), (
+        "run: make generated"
+    )
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ import anyio.lowlevel
 import pytest
 
 from heliograph.partisan import JoinError, Limits, Node
-from heliograph.partisan.discovery.discoverer import ask
+from heliograph.partisan.discovery.discoverer import query_node_name
 from heliograph.partisan.transport.framing import framed
 from heliograph.partisan.wire import Atom, ListenAddr, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
@@ -136,7 +136,7 @@ async def look(peer: Listening) -> None:
     """Ask who it is, and do not wait for the answer."""
     host, port = peer.address.split(":")
     async with anyio.create_task_group() as tasks:
-        tasks.start_soon(ask, ListenAddr(host, int(port)), None)
+        tasks.start_soon(query_node_name, ListenAddr(host, int(port)), None)
         await until(lambda: peer.accepted)
         await anyio.wait_all_tasks_blocked()  # until it knows that it is connected
         tasks.cancel_scope.cancel()
@@ -167,7 +167,7 @@ def unanswered() -> Iterator[tuple[str, Callable[[], list[bytes]]]]:
 async def ask_once(address: str) -> None:
     """Ask for the name of the node at an address."""
     host, port = address.split(":")
-    await ask(ListenAddr(host, int(port)), None)
+    await query_node_name(ListenAddr(host, int(port)), None)
 
 
 async def join_once(address: str) -> None:
@@ -261,7 +261,7 @@ def test_expired_deadline_prevents_dialing(run: Run) -> None:
         async with listening(greets=False) as peer:
             host, port = peer.address.split(":")
             with anyio.move_on_after(0):
-                await ask(ListenAddr(host, int(port)), None)
+                await query_node_name(ListenAddr(host, int(port)), None)
             async with make("a") as a:
                 with pytest.raises(JoinError):
                     await a.join(PEER, peer.address, deadline=0)

@@ -14,7 +14,7 @@ from heliograph.partisan.protocol import (
 )
 from heliograph.partisan.protocol.core import NAMES, REFUSED
 from heliograph.partisan.protocol.effects import Refused, Transmit
-from heliograph.partisan.protocol.heliograph_marks import is_apart, may_refuse
+from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream, sender_retries
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import UNDEFINED, Ack, Clock, Forward
 from tests.partisan.protocol.playing import N1, N2, S1, S2, Play, identity, members, of
@@ -58,8 +58,8 @@ def test_others_are_sent_again_and_the_first_refused_one_is_tried() -> None:
     assert sent(effects) == [[(OTHERS, 2)], [(JOBS, 1)]]
     assert refuse(node, connection, first + 1) == []  # it came twice
     (_, apart) = node.core.delivery.streams()
-    assert is_apart(apart.base)
-    assert may_refuse(apart.base)
+    assert has_per_name_stream(apart.base)
+    assert sender_retries(apart.base)
 
     # The peer still has no such name: the first is tried again after an interval.
     assert refuse(node, connection, apart.base + 1) == []
@@ -101,7 +101,7 @@ def test_refused_messages_are_dropped_on_leave_or_resent_after_a_restart() -> No
     _, apart = node.core.delivery.streams()
     assert node.core.delivery.met(N2, 5)
     assert not apart.refused
-    assert is_apart(apart.base)
+    assert has_per_name_stream(apart.base)
     assert node.core.delivery.forget(N2) == {UNDEFINED: [(JOBS, 0)]}
     assert [*node.core.delivery.streams()] == []
 

@@ -11,7 +11,7 @@ import pytest
 
 from heliograph import Telemetry, metrics
 from heliograph.web.history import History, Series
-from heliograph.web.history.metric_curves import MetricSampler
+from heliograph.web.history.metric_sampler import MetricSampler
 from tests.web.page.samples import worker
 
 EVENT = "shop.order"
@@ -27,7 +27,7 @@ def order(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]]:
         metrics.histogram("shop.size", event=EVENT, measurement="m", buckets="exponential"),
     ]
     with metrics.Aggregate(counted, telemetry=telemetry) as own:
-        monkeypatch.setattr("heliograph.web.history.metric_curves.attached", lambda: [own])
+        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [own])
         yield lambda m, **tags: telemetry.execute(EVENT, {"m": m}, tags)
 
 
@@ -70,7 +70,7 @@ def test_series_that_look_alike_are_two(monkeypatch: pytest.MonkeyPatch, tmp_pat
         metrics.Aggregate([first], telemetry=telemetry) as one,
         metrics.Aggregate([second], telemetry=telemetry) as two,
     ):
-        monkeypatch.setattr("heliograph.web.history.metric_curves.attached", lambda: [one, two])
+        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [one, two])
         for end in ("a", "b"):
             telemetry.execute(EVENT, {}, {"to": "/" * 390 + end})
         found = [each for each in MetricSampler().snapshot() if each.data["name"] == "shop.asked"]

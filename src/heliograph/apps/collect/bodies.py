@@ -26,7 +26,7 @@ class BodyError(ValueError):
         self.status = status
 
 
-class CutOffError(BodyError):
+class TruncatedBodyError(BodyError):
     """The connection closed before the body was complete."""
 
     def __init__(self) -> None:
@@ -42,7 +42,7 @@ async def read_body(receive: Receive, length: str | None, limit: int = MAX_BODY)
     while True:
         message = await receive()
         if message["type"] == "http.disconnect":
-            raise CutOffError
+            raise TruncatedBodyError
         part = message["body"]
         remaining -= len(part)
         if remaining < 0:
@@ -52,7 +52,7 @@ async def read_body(receive: Receive, length: str | None, limit: int = MAX_BODY)
             return b"".join(parts)
 
 
-def inflated(body: bytes, encoding: str | None, limit: int = MAX_BODY) -> bytes:
+def decompress_body(body: bytes, encoding: str | None, limit: int = MAX_BODY) -> bytes:
     """Decompress a body according to its Content-Encoding, producing at most `limit` bytes."""
     name = (encoding or "identity").strip().lower()
     if name == "identity":

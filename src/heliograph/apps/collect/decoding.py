@@ -109,7 +109,7 @@ def decode(signal: Signal, body: bytes, encoding: Encoding) -> Batch:
     )
 
 
-def accepted(signal: Signal, encoding: Encoding) -> bytes:
+def success_response_body(signal: Signal, encoding: Encoding) -> bytes:
     """Return the body of a success response."""
     response = _RESPONSES[signal]()
     return b"{}" if encoding == "json" else response.SerializeToString()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import grpc
 
-from heliograph.apps.collect.decoding import MalformedError, accepted
+from heliograph.apps.collect.decoding import MalformedError, success_response_body
 from heliograph.apps.collect.intake import BusyError
 
 if TYPE_CHECKING:
@@ -87,6 +87,6 @@ def _export_handler(
         except BusyError:
             intake.refuse(HTTPStatus.SERVICE_UNAVAILABLE, f"gRPC {signal}", "busy")
             context.abort(grpc.StatusCode.UNAVAILABLE, "busy; try again")
-        return accepted(signal, "protobuf")
+        return success_response_body(signal, "protobuf")
 
     return export

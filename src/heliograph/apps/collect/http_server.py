@@ -21,8 +21,8 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it h
 
 from heliograph._util.hosts import is_loopback, reachable
 from heliograph.apps.asgi_server import HttpServer, in_thread, respond
-from heliograph.apps.collect.bodies import BodyError, CutOffError, inflated, read_body
-from heliograph.apps.collect.decoding import MalformedError, accepted
+from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
+from heliograph.apps.collect.decoding import MalformedError, success_response_body
 from heliograph.apps.collect.intake import BusyError
 
 if TYPE_CHECKING:
@@ -206,7 +206,7 @@ class OtlpHttpServer:
                 await asyncio.to_thread(self._process_body, signal, body, encoding, coding)
             else:
                 self._intake.take(signal, body, encoding)
-        except CutOffError as error:
+        except TruncatedBodyError as error:
             self._intake.refuse(error.status, requested, str(error), cut_off=True)
             return
         except BodyError as error:
@@ -217,7 +217,7 @@ class OtlpHttpServer:
             status, message = HTTPStatus.SERVICE_UNAVAILABLE, "busy; try again"
         else:
             about = {"Content-Type": _CONTENT_TYPES[encoding], **allowed}
-            await respond(send, HTTPStatus.OK, about, accepted(signal, encoding))
+            await respond(send, HTTPStatus.OK, about, success_response_body(signal, encoding))
             return
         self._intake.refuse(status, requested, message)
         await _send_error(send, status, message, encoding, allowed)
@@ -225,7 +225,7 @@ class OtlpHttpServer:
     def _process_body(
         self, signal: Signal, body: bytes, encoding: Encoding, coding: str | None
     ) -> None:
-        self._intake.take(signal, inflated(body, coding, self._intake.limit), encoding)
+        self._intake.take(signal, decompress_body(body, coding, self._intake.limit), encoding)
 
     async def _proxy_grpc(
         self, preface: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

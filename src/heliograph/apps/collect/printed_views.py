@@ -27,21 +27,21 @@ _SECRETS: Final = Secrets()
 
 
 @dataclass(frozen=True, slots=True)
-class Lines:
+class LineBlock:
     """A block of lines that is printed as a unit."""
 
     lines: tuple[Line, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Rows:
+class MetricsTable:
     """The metrics table of one service."""
 
     service: str
     rows: tuple[tuple[str, ...], ...]
 
 
-View: TypeAlias = "Lines | Rows"
+View: TypeAlias = "LineBlock | MetricsTable"
 
 
 class Viewer:
@@ -69,18 +69,18 @@ class Viewer:
                 if len(self._series) >= self._capacity:
                     views.extend(self._rows())
         if batch.logs:
-            views.append(Lines(tuple(log_line(log) for log in batch.logs)))
+            views.append(LineBlock(tuple(log_line(log) for log in batch.logs)))
         return views
 
     def due(self, now: float) -> list[View]:
-        views: list[View] = [Lines(tuple(trace_lines(each))) for each in self._traces.due(now)]
+        views: list[View] = [LineBlock(tuple(trace_lines(each))) for each in self._traces.due(now)]
         if self._series and self._deadline() <= now:
             views.extend(self._rows())
         return views
 
     def rest(self) -> list[View]:
         traces = self._traces.rest()
-        return [*(Lines(tuple(trace_lines(each))) for each in traces), *self._rows()]
+        return [*(LineBlock(tuple(trace_lines(each))) for each in traces), *self._rows()]
 
     def next_due(self) -> float | None:
         moments = [self._traces.next_due(), self._deadline() if self._series else None]
@@ -89,13 +89,13 @@ class Viewer:
     def _deadline(self) -> float:
         return min(self._last + self._moments.quiet, self._first + self._moments.longest)
 
-    def _rows(self) -> Iterator[Rows]:
+    def _rows(self) -> Iterator[MetricsTable]:
         by_service: dict[str, list[tuple[str, ...]]] = {}
         for metric, point in self._series.values():
             by_service.setdefault(metric.source.service, []).append(metric_row(metric, point))
         self._series.clear()
         for service, rows in sorted(by_service.items()):
-            yield Rows(service, tuple(sorted(rows)))
+            yield MetricsTable(service, tuple(sorted(rows)))
 
 
 def _series(metric: Metric, point: Point) -> tuple[str, ...]:
@@ -108,7 +108,7 @@ def _series(metric: Metric, point: Point) -> tuple[str, ...]:
     )
 
 
-def objects(batch: Batch) -> Iterator[dict[str, Any]]:
+def json_objects(batch: Batch) -> Iterator[dict[str, Any]]:
     """Yield one JSON object per span, metric point and log record."""
     batch = redact_batch(batch, _SECRETS)
     for span in batch.spans:

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from heliograph.apps.demo.observations import PERIOD, VALUES
+from heliograph.apps.demo.observations import POLL_INTERVAL_S, VALUES
 
 if TYPE_CHECKING:
     from heliograph.apps.collect.intake import Refusal
-    from heliograph.apps.demo.observations import Failover, Seen
+    from heliograph.apps.demo.observations import Failover, Observations
 
-_MAX_FAILOVER_S: Final = max(3 * PERIOD, 5.0)
+_MAX_FAILOVER_S: Final = max(3 * POLL_INTERVAL_S, 5.0)
 _MAX_LISTED_REJECTIONS: Final = 3
 _SIGNALS: Final = {"spans": "traces", "metrics": "metrics", "logs": "logs"}
 
@@ -34,12 +34,12 @@ class Check:
     kept: bool | None
 
 
-def checks(scene: Seen) -> list[Check]:
+def checks(scene: Observations) -> list[Check]:
     """Evaluate all checks against the current state."""
     return list(_checks(scene))
 
 
-def verdict(found: list[Check], *, interrupted: bool = False) -> str:
+def summarize_checks(found: list[Check], *, interrupted: bool = False) -> str:
     """Summarize the checks in one line."""
     passed = sum(check.kept is True for check in found)
     skipped = sum(check.kept is None for check in found)
@@ -52,7 +52,7 @@ def verdict(found: list[Check], *, interrupted: bool = False) -> str:
     return f"All {total} checks passed{skipped_note}"
 
 
-def _checks(scene: Seen) -> Iterator[Check]:
+def _checks(scene: Observations) -> Iterator[Check]:
     gateways, devices = len(scene.gateways), len(scene.devices)
 
     met = len(scene.met)
@@ -139,11 +139,11 @@ def _check_failback(failover: Failover | None) -> Check:
     overlap = failover.overlap
     handover = f"both polled them for {overlap:.2f} s" if overlap > 0 else f"{-overlap:.2f} s gap"
     return Check(
-        "return", f"It restarted and took its devices back ({handover})", overlap <= PERIOD
+        "return", f"It restarted and took its devices back ({handover})", overlap <= POLL_INTERVAL_S
     )
 
 
-def _check_delivery(scene: Seen) -> Check:
+def _check_delivery(scene: Observations) -> Check:
     summaries = [each.summary for each in scene.gateways.values() if each.summary is not None]
     dropped = sum(sum(signal["dropped"].values()) for each in summaries for signal in each.values())
     unreachable = any(signal.get("away") for each in summaries for signal in each.values())

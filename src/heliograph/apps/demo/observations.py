@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from heliograph.apps.collect.terminal_text import Line
     from heliograph.apps.collect.traces import Trace
 
-PERIOD: Final = 0.5
+POLL_INTERVAL_S: Final = 0.5
 """The polling interval for each device, in seconds."""
 
 VALUES: Final[dict[str, str | None]] = {
@@ -114,7 +114,7 @@ class Failover:
         )
 
 
-class Seen:
+class Observations:
     """All observations so far.
 
     Args:

@@ -65,7 +65,7 @@ class _LiveView:
         yield _layout(self._demo, wide=wide, height=options.height or console.height)
 
 
-def picture(demo: Demo) -> RenderableType:
+def render_live_view(demo: Demo) -> RenderableType:
     """Return the live view. A small terminal omits the metrics and, if it is short, the logs."""
     return _LiveView(demo)
 
@@ -205,7 +205,7 @@ def _lines(lines: Iterable[Line], maximum: int, *, last: bool = False) -> Render
     return Group(*(Text.assemble(*line, no_wrap=True, overflow="ellipsis") for line in shown))
 
 
-def mark(check: Check) -> str:
+def result_label(check: Check) -> str:
     """Return the label for a check's result."""
     return {True: "ok", False: "FAILED", None: "not checked"}[check.kept]
 
@@ -214,7 +214,7 @@ def summary(found: Iterable[Check]) -> RenderableType:
     """List the checks."""
     table = Table(box=None, pad_edge=False, show_header=False)
     for check in found:
-        label = mark(check)
+        label = result_label(check)
         table.add_row(Text(f"  {label}", _RESULT_STYLES.get(label, "dim")), Text(check.text))
     return table
 

@@ -71,11 +71,15 @@ def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
     count = len(config.devices)
     yield Finding("file", file, "ok", f"{count} device{'s' if count != 1 else ''}")
     yield from _check_state_file(config)
-    from heliograph.apps.doctor.gateway_checks import collector, reach, store
+    from heliograph.apps.doctor.gateway_checks import (
+        check_collector,
+        check_connectivity,
+        check_disk_buffer,
+    )
 
-    yield from collector(config, timeout)
-    yield from store(config, timeout)
-    yield from asyncio.run(reach(config, timeout))
+    yield from check_collector(config, timeout)
+    yield from check_disk_buffer(config, timeout)
+    yield from asyncio.run(check_connectivity(config, timeout))
 
 
 def _check_state_file(config: GatewayConfig) -> Iterator[Finding]:

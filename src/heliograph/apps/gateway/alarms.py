@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 
-from heliograph.apps.gateway.config.alarm_limits import numbers
+from heliograph.apps.gateway.config.alarm_limits import comparable_numbers
 from heliograph.apps.gateway.events import (
     ALARM_CLEARED,
     ALARM_RAISED,
@@ -240,7 +240,7 @@ class AlarmWatch:
     def check_limits(self, device: DeviceConfig, mapping: str, value: Any) -> None:
         """Compare a value with its limits."""
         limits = device.limits[mapping]
-        found = numbers(device.schema.mappings[mapping], value)
+        found = comparable_numbers(device.schema.mappings[mapping], value)
         if not found:
             if mapping not in self._warned_incomparable[device.name]:
                 self._warned_incomparable[device.name].add(mapping)

@@ -24,8 +24,8 @@ ILLEGAL_ADDRESS: Final = 2
 ILLEGAL_VALUE: Final = 3
 DEVICE_FAILURE: Final = 4
 BUSY: Final = 6
-NO_PATH: Final = 10
-NO_ANSWER: Final = 11
+GATEWAY_PATH_UNAVAILABLE: Final = 10
+GATEWAY_TARGET_NO_RESPONSE: Final = 11
 
 
 class RefusedError(Exception):
@@ -36,11 +36,13 @@ class RefusedError(Exception):
         self.code = code
 
 
-def refusal(error: DeviceError) -> RefusedError:
+def to_client_exception(error: DeviceError) -> RefusedError:
     """Map an error between the gateway and a device to the exception code for the client."""
     if isinstance(error, ExceptionReplyError):
         return RefusedError(error.code, str(error))
     if isinstance(error, OtherValueError | VerifyError):
         return RefusedError(ILLEGAL_VALUE, str(error))
     away = isinstance(error, UnreachableError | LinkClosedError)
-    return RefusedError(NO_PATH if away else NO_ANSWER, str(error))
+    return RefusedError(
+        GATEWAY_PATH_UNAVAILABLE if away else GATEWAY_TARGET_NO_RESPONSE, str(error)
+    )

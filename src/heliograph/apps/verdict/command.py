@@ -70,7 +70,7 @@ def environment(given: Mapping[str, str], address: Address, *, grpc: bool) -> di
     return variables
 
 
-def exporting(given: Mapping[str, str], reasons: Path) -> dict[str, str]:
+def with_auto_instrumentation(given: Mapping[str, str], reasons: Path) -> dict[str, str]:
     """Return `given` with the environment variables that auto-instrument Python web services.
 
     Each process that handles a request reports in the directory `reasons` why it may send no spans.
@@ -99,7 +99,7 @@ def _requirement() -> str:
     return f"heliograph[otel] @ {source['url']}"
 
 
-def hiding(variables: Mapping[str, str]) -> list[str]:
+def suppressing_variables(variables: Mapping[str, str]) -> list[str]:
     """Return the environment variables that suppress telemetry, as `NAME=value` strings."""
     hides: dict[str, Callable[[str], bool]] = {
         "OTEL_SDK_DISABLED": lambda value: value == "true",

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from heliograph.apps.verdict.expected import SignalKind
     from heliograph.apps.verdict.finding_levels import Level
 
-LIMIT: Final = 500
+MAX_FINDINGS: Final = 500
 """The maximum number of distinct findings, which keeps a report below 1 MB."""
 _MAX_SERVICES: Final = 5
 _MAX_NAME_CHARS: Final = 200
@@ -56,7 +56,7 @@ class VerdictFinding:
 
 
 class Findings:
-    """Collects findings. `left_out` counts the occurrences dropped after `LIMIT` was reached."""
+    """Collects findings. `left_out` counts the occurrences dropped beyond `MAX_FINDINGS`."""
 
     left_out: int
 
@@ -84,7 +84,7 @@ class Findings:
         key = (rule, signal, name, detail)
         found = self._found.get(key)
         if found is None:
-            if len(self._found) >= LIMIT:
+            if len(self._found) >= MAX_FINDINGS:
                 self.left_out += 1
                 return None
             found = VerdictFinding(
@@ -110,7 +110,7 @@ _BASELINE_HEADER: Final = (
 _MAX_BASELINE_CHARS: Final = 1_000_000
 
 
-def read_known(path: Path) -> frozenset[str] | None:
+def read_baseline(path: Path) -> frozenset[str] | None:
     """Read a baseline of known findings, or return None if the file does not exist.
 
     A baseline lets a team accept existing findings and fail only on new ones. Each line is a
@@ -136,7 +136,7 @@ def read_known(path: Path) -> frozenset[str] | None:
     return frozenset(line for line in lines if line and not line.startswith("#"))
 
 
-def write_known(path: Path, findings: Iterable[VerdictFinding]) -> None:
+def write_baseline(path: Path, findings: Iterable[VerdictFinding]) -> None:
     """Write a file of known findings."""
     keys = sorted({finding.key for finding in findings})
     write_bytes(path, (_BASELINE_HEADER + "".join(f"{key}\n" for key in keys)).encode())

@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from heliograph.catalog.span_names import shortened
+from heliograph.catalog.span_names import normalize_span_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -50,7 +50,7 @@ class SpanNamePattern:
             given = attributes.get(found[1])
             return "" if given is None else str(given)
 
-        return shortened(_ATTRIBUTE.sub(value, self._template)) == name
+        return normalize_span_name(_ATTRIBUTE.sub(value, self._template)) == name
 
 
 def _word(word: str, known: Mapping[str, str]) -> str:

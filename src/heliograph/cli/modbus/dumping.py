@@ -16,7 +16,7 @@ from heliograph.cli.modbus.target import (
     schema_option,
     target_options,
 )
-from heliograph.cli.modbus.values import shown
+from heliograph.cli.modbus.values import format_value
 from heliograph.cli.new_files import NewFile
 from heliograph.cli.output import json_option, plural
 
@@ -149,7 +149,7 @@ def diff(ctx: click.Context, before: str, after: str, schema: str | None, output
 
         def format_side(value: Any, integers: tuple[int | None, ...]) -> str:
             if value is not None:
-                return shown(value)
+                return format_value(value)
             return " ".join("missing" if each is None else str(each) for each in integers)
 
         output.table(

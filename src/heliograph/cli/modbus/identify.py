@@ -18,7 +18,7 @@ from heliograph.cli.modbus.target import (
     search_timeout,
     transport_of,
 )
-from heliograph.cli.modbus.values import shown
+from heliograph.cli.modbus.values import format_value
 from heliograph.cli.output import json_option
 
 if TYPE_CHECKING:
@@ -137,7 +137,9 @@ def _rows(found: Identification) -> list[tuple[str, str, str]]:
 
 
 def _format_values(values: dict[str, Any], mappings: Mapping[str, Any] | None = None) -> str:
-    found = ((name, shown(value, (mappings or {}).get(name))) for name, value in values.items())
+    found = (
+        (name, format_value(value, (mappings or {}).get(name))) for name, value in values.items()
+    )
     return ", ".join(f"{name} {text}" for name, text in found)
 
 

@@ -207,7 +207,10 @@ def _add_to_gateway(
     ctx: click.Context, file: Path, devices: Sequence[ConfiguredDevice], output: Output
 ) -> None:
     try:
-        from heliograph.apps.gateway.config.imported_devices import imported_entries, read_sooner
+        from heliograph.apps.gateway.config.imported_devices import (
+            imported_entries,
+            names_with_capped_interval,
+        )
         from heliograph.apps.gateway.config.new_file import new_file
     except ImportError as error:
         output.note(f"{file} is not written: {error}")
@@ -220,7 +223,7 @@ def _add_to_gateway(
     for line in found.blanks:
         output.note(line)
     for each in devices:
-        if names := read_sooner(each):
+        if names := names_with_capped_interval(each):
             why = "read once a day, which is a gateway's longest interval"
             output.note(f"{each.name}: to check: {', '.join(names)}: {why}")
     output.note(f"{file}: {plural(len(found.devices), 'new device')}")

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.modbus.target import place
+from heliograph.cli.modbus.target import format_location
 from heliograph.cli.output import json_option, plural
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ def _show(output: Output, profile: Profile) -> None:
     output.table(
         ("name", "unit", "where"),
         [
-            (name, mapping.unit or "", place(mapping))
+            (name, mapping.unit or "", format_location(mapping))
             for name, mapping in profile.schema.mappings.items()
         ],
     )
@@ -97,7 +97,7 @@ def _as_json(profile: Profile) -> dict[str, Any]:
         "connection": _connection(profile),
         "path": str(profile.path),
         "values": [
-            {"name": name, "unit": mapping.unit, "where": place(mapping)}
+            {"name": name, "unit": mapping.unit, "where": format_location(mapping)}
             for name, mapping in profile.schema.mappings.items()
         ],
     }

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.cli.modbus.target import Target, place, target_options
-from heliograph.cli.modbus.values import shown
+from heliograph.cli.modbus.target import Target, format_location, target_options
+from heliograph.cli.modbus.values import format_value
 from heliograph.cli.output import json_option, plural
 
 if TYPE_CHECKING:
@@ -203,9 +203,9 @@ def _print_table(output: Output, target: Target, names: tuple[str, ...], reading
             reason = reading.undecoded[name]
             value = f"missing: {getattr(reason, 'detail', reason)}"
         else:
-            value = shown(reading[name], mapping)
+            value = format_value(reading[name], mapping)
         if mapping is None:  # defined by SunSpec, but not implemented by this device
             return name, value, "", ""
-        return name, value, mapping.unit or "", place(mapping)
+        return name, value, mapping.unit or "", format_location(mapping)
 
     output.table(("name", "value", "unit", "where"), map(row, names))

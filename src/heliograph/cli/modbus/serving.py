@@ -16,9 +16,9 @@ import click
 from heliograph._util.hosts import is_loopback
 from heliograph.cli.modbus.register_arguments import UNIT_ID, load_schema
 from heliograph.cli.modbus.target import SECONDS, require_serial, schema_option
-from heliograph.cli.modbus.values import assignments, clock, parse_script
+from heliograph.cli.modbus.values import assignments, format_time_of_day, parse_script
 from heliograph.cli.output import JSON_VERSION, json_option, plural
-from heliograph.cli.process_signals import interrupts
+from heliograph.cli.process_signals import shutdown_event
 
 if TYPE_CHECKING:
     import ssl
@@ -103,7 +103,7 @@ def _create_device(
     unit: int | None,
     values: tuple[str, ...],
 ) -> VirtualDevice:
-    from heliograph.modboss.schemas.typed_values import fitting
+    from heliograph.modboss.schemas.value_parsing import parse_for_mapping
     from heliograph.modboss.snapshot import Snapshot
     from heliograph.modboss.virtual import VirtualDevice
 
@@ -122,7 +122,7 @@ def _create_device(
     for name, text in assignments(values, addresses=False):
         script = parse_script(text)
         if script is None and found is not None and name in found.mappings:
-            device[name] = fitting(found.mappings[name], text)
+            device[name] = parse_for_mapping(found.mappings[name], text)
             continue
         try:
             device[name] = script
@@ -155,7 +155,7 @@ class _ServingSession:
         device, output = self._server.device, self._output
         requests: asyncio.Queue[Request] = asyncio.Queue()
         device.on_request = requests.put_nowait
-        with interrupts() as ended:
+        with shutdown_event() as ended:
             async with self._server:
                 self._announce(device)
                 showing = asyncio.create_task(self._show(requests))
@@ -215,7 +215,7 @@ class _ServingSession:
                 },
             )
         else:
-            self._output.line(f"{clock(time.time())}  {request}")
+            self._output.line(f"{format_time_of_day(time.time())}  {request}")
 
     def _print_object(self, kind: str, data: dict[str, Any]) -> None:
         whole = {"version": JSON_VERSION, "command": "modbus serve", "kind": kind, **data}

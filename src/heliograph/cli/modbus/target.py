@@ -178,13 +178,13 @@ class Target:
 
 def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
     """Extend a schema with mappings for the named flags or bit fields, like `status.running`."""
-    from heliograph.modboss.codecs.enums_and_flags import OnInteger
+    from heliograph.modboss.codecs.enums_and_flags import IntegerBackedCodec
 
     added = []
     for name in names:
         whole, _, part = name.rpartition(".")
         mapping = None if name in schema.mappings else schema.mappings.get(whole)
-        if mapping is None or not isinstance(mapping.codec, OnInteger):
+        if mapping is None or not isinstance(mapping.codec, IntegerBackedCodec):
             continue
         codec = mapping.codec
         if (definition := codec.part(part)) is None:
@@ -229,7 +229,7 @@ def check_unit(ctx: click.Context, transport: Transport, unit: int) -> None:
         raise click.BadParameter(problem, ctx, param_hint="unit")
 
 
-def place(mapping: Mapping) -> str:
+def format_location(mapping: Mapping) -> str:
     """Format a mapping's location, such as `holding_register:100-101`."""
     first, last = mapping.starting_address, mapping.end_address - 1
     return f"{mapping.object_type}:{first}" + (f"-{last}" if last > first else "")

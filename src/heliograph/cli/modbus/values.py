@@ -48,7 +48,7 @@ def parse_script(text: str) -> Script | None:
         raise click.UsageError(f"{text!r} is not a script: {error}") from None
 
 
-def shown(value: Any, mapping: Mapping | None = None) -> str:
+def format_value(value: Any, mapping: Mapping | None = None) -> str:
     """Format a value on one line, limiting a `float32` to single precision."""
     from heliograph.plain import plain, rendered, single
 
@@ -57,6 +57,6 @@ def shown(value: Any, mapping: Mapping | None = None) -> str:
     return rendered(plain(value))
 
 
-def clock(at: float) -> str:
+def format_time_of_day(at: float) -> str:
     """Format a timestamp as local time of day, with milliseconds."""
     return time.strftime("%H:%M:%S", time.localtime(at)) + f".{int(at % 1 * 1000):03}"

@@ -12,9 +12,9 @@ import click
 
 import heliograph
 from heliograph.cli.modbus.target import SECONDS, Target, target_options
-from heliograph.cli.modbus.values import clock, shown
+from heliograph.cli.modbus.values import format_time_of_day, format_value
 from heliograph.cli.output import JSON_VERSION, json_option, plural
-from heliograph.cli.process_signals import interrupts
+from heliograph.cli.process_signals import shutdown_event
 from heliograph.cli.seconds import Seconds
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class _WatchSession:
 
         heliograph.attach("heliograph modbus watch", "modboss.poll.cycle", count)
         try:
-            with interrupts() as interrupted:
+            with shutdown_event() as interrupted:
                 async with device:
                     async with polling:
                         self._announce(group)
@@ -135,7 +135,7 @@ class _WatchSession:
             return
         if quiet:
             return
-        at = clock(update.at)
+        at = format_time_of_day(update.at)
         if update.failure is not None:
             self._output.line(f"{at}\t\t{type(update.failure).__name__}: {update.failure}")
             return
@@ -151,7 +151,7 @@ class _WatchSession:
             self._seen.add(name)
             mapping = update.device.schema.mappings[name]
             unit = f" {mapping.unit}" if mapping.unit else ""
-            self._output.line(f"{at}\t{name}\t{shown(value, mapping)}{unit}")
+            self._output.line(f"{at}\t{name}\t{format_value(value, mapping)}{unit}")
 
     def _document(self, update: Update) -> None:
         from heliograph.plain import plain
@@ -253,7 +253,7 @@ class _View:
             else:
                 known = name in group.values
                 value = Text(
-                    shown(group.values[name], mappings[name]) if known else "", style="bold"
+                    format_value(group.values[name], mappings[name]) if known else "", style="bold"
                 )
             table.add_row(
                 Text(name, style="cyan"),
@@ -265,7 +265,7 @@ class _View:
         if group.failure is not None:
             status.append(f" {type(group.failure).__name__}: {group.failure}", "red")
         elif group.at:
-            status.append(f" {clock(group.at)}, {group.missed} missed", "dim")
+            status.append(f" {format_time_of_day(group.at)}, {group.missed} missed", "dim")
             for reason in group.missing.values():
                 status.append(f"\n {reason}", "yellow")
         return Group(table, status)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from heliograph.cli.modbus.target import Target, place, target_options
-from heliograph.cli.modbus.values import assignments, shown
+from heliograph.cli.modbus.target import Target, format_location, target_options
+from heliograph.cli.modbus.values import assignments, format_value
 from heliograph.cli.output import json_option
 
 if TYPE_CHECKING:
@@ -84,7 +84,12 @@ def write(
         output.document({"device": target.about, "written": written, "verified": verify})
         return
     rows = [
-        (name, _as_written(mappings[name], value), mappings[name].unit or "", place(mappings[name]))
+        (
+            name,
+            _as_written(mappings[name], value),
+            mappings[name].unit or "",
+            format_location(mappings[name]),
+        )
         for name, value in wanted.items()
     ]
     output.table(("name", "written", "unit", "where"), rows)
@@ -93,14 +98,14 @@ def write(
 def _as_written(mapping: Mapping, value: Any) -> str:
     """Format the value after encoding, which may have rounded it."""
     encoded = mapping.encode(value)
-    return shown(mapping.decode(encoded) if mapping.decoder is not None else value)
+    return format_value(mapping.decode(encoded) if mapping.decoder is not None else value)
 
 
 async def _write(
     device: AsyncDevice[Any], pairs: list[tuple[str, str]], *, verify: bool
 ) -> tuple[MappingOf[str, Mapping], dict[str, Any]]:
     """Parse and write the values. Return the mappings and the parsed values."""
-    from heliograph.modboss.schemas.typed_values import fitting
+    from heliograph.modboss.schemas.value_parsing import parse_for_mapping
     from heliograph.modboss.sunspec.sunspec_device import AsyncSunSpecDevice
 
     async with device:
@@ -110,7 +115,7 @@ async def _write(
         mappings = schema.mappings
         # Unknown names are passed through so that `device.write` reports them.
         values = {
-            name: fitting(mappings[name], text) if name in mappings else text
+            name: parse_for_mapping(mappings[name], text) if name in mappings else text
             for name, text in pairs
         }
         await device.write(values, verify=verify)

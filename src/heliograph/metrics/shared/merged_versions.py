@@ -43,11 +43,11 @@ def merge_versions(metrics: Sequence[MetricPoints]) -> MetricPoints:
             if key not in found:
                 found[key] = _rebucket(point, latest.definition)
             elif latest.instrument != "last_value":
-                found[key] = added(found[key], _rebucket(point, latest.definition))
+                found[key] = add_points(found[key], _rebucket(point, latest.definition))
     return replace(latest, points=tuple(found.values()))
 
 
-def added(one: Point, other: Point) -> Point:
+def add_points(one: Point, other: Point) -> Point:
     """Return the sum of two points. Explicit histograms must have the same bounds."""
     start = min(one.start_time or 0, other.start_time or 0)
     if isinstance(one, NumberPoint) or isinstance(other, NumberPoint):

@@ -7,7 +7,7 @@ from collections.abc import Mapping as MappingOf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from heliograph.modboss.codecs.base import Codec
-from heliograph.modboss.codecs.enums_and_flags import Choice, OnInteger
+from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec
 from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.errors import CodecError, NotAValueError, listed, shown
 
@@ -33,7 +33,7 @@ class BitChange(NamedTuple):
         )
 
 
-class Part(OnInteger[Any]):
+class Part(IntegerBackedCodec[Any]):
     """A single bit as a boolean, or a range of bits as a number or enum name.
 
     A range is `(first, last)`, inclusive, where bit 0 is the least significant. Its value is
@@ -163,7 +163,7 @@ class Bits(Codec[list[bool]]):
         return [bool(each >> at & 1) for each in addresses for at in range(per_address)]
 
 
-class BitField(OnInteger[dict[str, int]]):
+class BitField(IntegerBackedCodec[dict[str, int]]):
     """Several small numbers packed into one integer, decoded as a dict.
 
     Bits outside every part are ignored when reading and written as 0.

@@ -27,7 +27,7 @@ _E = TypeVar("_E", bound=enum.Enum)
 _UNSIGNED: dict[int, IntName] = {1: "uint16", 2: "uint32", 4: "uint64"}
 
 
-class OnInteger(RegisterCodec[_T]):
+class IntegerBackedCodec(RegisterCodec[_T]):
     """Base class of the codecs that reinterpret an integer of one, two or four registers.
 
     Args:
@@ -131,7 +131,7 @@ class OnInteger(RegisterCodec[_T]):
         return self.from_number(number)
 
 
-class Enumeration(OnInteger[_E]):
+class Enumeration(IntegerBackedCodec[_E]):
     """A member of an `enum.Enum` with integer values, or a combination of `enum.Flag` members.
 
     Args:
@@ -200,7 +200,7 @@ class Enumeration(OnInteger[_E]):
             raise _not_a_member_error(self.name, number, self._numbers) from None
 
 
-class _Named(OnInteger[_T]):
+class _Named(IntegerBackedCodec[_T]):
     """Base class of the codecs that name states or bits. Names need not be unique."""
 
     _names: dict[int, str]

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _CompiledStruct: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
 
 # Sentinels in `_places`, which otherwise holds each mapping's index among the unpacked values.
-_RAW: Final = -1
+_NO_CODEC: Final = -1
 """The mapping has no codec."""
 _NEEDS_CODEC: Final = -2
 """The mapping must be decoded by calling its codec."""
@@ -66,7 +66,7 @@ class Decoder:
                     grown = max(address + count - end, 0)
                     skipped += grown
                     end += grown
-                    places.append(_RAW if type(mapping.codec) is Raw else _NEEDS_CODEC)
+                    places.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
                     plain = False
                     continue
                 skipped += address - end
@@ -79,7 +79,7 @@ class Decoder:
                     plain = plain and mapping.finish is None
                 else:
                     skipped += count
-                    places.append(_RAW if type(mapping.codec) is Raw else _NEEDS_CODEC)
+                    places.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
                     plain = False
             if codes:
                 if skipped:
@@ -157,7 +157,7 @@ class Decoder:
         values = []
         for mapping, place, offset in zip(self._mappings, self._places, self._offsets, strict=True):
             count = mapping.address_count
-            if place == _RAW:
+            if place == _NO_CODEC:
                 values.append(raw[offset] if count == 1 else raw[offset : offset + count])
                 continue
             if place >= 0 and unpacked:

@@ -20,8 +20,8 @@ from heliograph.modboss.engine.refused_batches import Splitter
 from heliograph.modboss.engine.requested_names import (
     IDENTITY_LOOKUP_THRESHOLD,
     ReadPlan,
-    measured,
     planner_of,
+    read_measurements,
 )
 from heliograph.modboss.errors import (
     DecodeError,
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema
 
 
-def reading(
+def read_steps(
     schema: type[Schema], names: str | Field[Any] | Iterable[str | Field[Any]], options: Options
 ) -> Steps:
     """Read mappings by name. See `heliograph.modboss.read` for the arguments."""
@@ -183,10 +183,10 @@ class _ReadState:
         if calls is None:
             if started == len(plan.batches):
                 return plan.measured
-            return measured(plan.batches[:started], started)
+            return read_measurements(plan.batches[:started], started)
         if not started:
-            return measured(plan.batches[: calls.batches], calls.attempts)
-        return measured(plan.batches[:started], started - calls.batches + calls.attempts)
+            return read_measurements(plan.batches[: calls.batches], calls.attempts)
+        return read_measurements(plan.batches[:started], started - calls.batches + calls.attempts)
 
     # -- Requests ---------------------------------------------------------------------------------
 

@@ -54,7 +54,7 @@ class ReadPlan:
         self.requests: tuple[tuple[ObjectType, int, int], ...] = tuple(
             [batch[:3] for batch in batches]
         )
-        self.measured: dict[str, int] = measured(self.batches, len(self.batches))
+        self.measured: dict[str, int] = read_measurements(self.batches, len(self.batches))
         self.prepared: Prepared | None = None
         self._decoder: Decoder | None = None
 
@@ -67,7 +67,7 @@ class ReadPlan:
         return decoder
 
 
-def measured(attempted: Sequence[Batch], attempts: int) -> dict[str, int]:
+def read_measurements(attempted: Sequence[Batch], attempts: int) -> dict[str, int]:
     """Return the measurements of a read that attempted these batches."""
     addresses = sum(batch.address_count for batch in attempted)
     gap_addresses = sum(batch.gap_addresses for batch in attempted)

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.schema import Schema
 
 
-def writing(
+def write_steps(
     schema: type[Schema],
     values: MappingOf[Any, Any] | Iterable[tuple[Any, Any]],
     options: Options,
@@ -104,7 +104,7 @@ def writing(
         del failure  # break the reference cycle between the exception and this frame
 
 
-def encoding(
+def encode_steps(
     schema: type[Schema],
     values: MappingOf[Any, Any] | Iterable[tuple[Any, Any]],
     context: MappingOf[str, Any],

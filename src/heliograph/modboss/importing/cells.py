@@ -179,7 +179,7 @@ _STEPS: Final = re.compile(rf"(?:\bin |[\[(x*×] ?)(0[.,]0*[125]) ?{_WORD}")
 _EXAMPLES: Final = re.compile(rf"([0-9]+) ?(?:=|-+>) ?\+?({NUMERAL}) ?{_WORD}")
 
 
-def step_in(text: str) -> tuple[str, Fraction, str | None] | None:
+def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
     """Find a scale in prose, and return the matching text, the scale and the unit.
 
     Examples are `temperature in 0.1 °C`, `Unit: 0.1V` and `Value weight: Volt*10`.
@@ -197,7 +197,7 @@ def step_in(text: str) -> tuple[str, Fraction, str | None] | None:
 
 
 def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
-    """Like `step_in`, but infer the scale from text such as `325 = 32.5 °C` or `Factor 1000`."""
+    """Like `scale_in_prose`, but for text such as `325 = 32.5 °C` or `Factor 1000`."""
     examples = [each for each in _EXAMPLES.finditer(text) if int(each[1]) and ucum(each[3])]
     ratios = {fraction(each[2]) / int(each[1]) for each in examples} - {Fraction(0)}
     if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
@@ -261,7 +261,7 @@ def flags_of(text: str) -> dict[int, str]:
     return flags if is_list and len(flags) == len(found) else {}
 
 
-def missing_of(text: str) -> int | None:
+def missing_sentinel_of(text: str) -> int | None:
     """Find the sentinel for a missing value, as in `0xFFFF = invalid`."""
     found = re.search(
         r"(0x[0-9a-f]{2,16})\W{0,5}(?:means |is )?"

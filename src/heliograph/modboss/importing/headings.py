@@ -119,10 +119,10 @@ def count_header_rows(row: list[str], below: list[str]) -> int:
     if any("crc" in each.lower() for each in row) and not found.keys() & _VALUE_ROLES:
         return 0  # this table describes a request frame
     continues = next_found and any(below) and not any(is_numeric(each) for each in below)
-    return 2 if continues and len(roles_of(joined(row, below))) >= len(found) else 1
+    return 2 if continues and len(roles_of(merge_header_rows(row, below))) >= len(found) else 1
 
 
-def joined(row: Sequence[str], below: Sequence[str]) -> list[str]:
+def merge_header_rows(row: Sequence[str], below: Sequence[str]) -> list[str]:
     """Merge a two-row header into one row."""
     return [
         top if top == bottom else f"{top} {bottom}".strip()

@@ -14,7 +14,7 @@ from heliograph.modboss.importing.headings import columns_of, scaling_of
 if TYPE_CHECKING:
     from heliograph.modboss.importing.cells import Scaling
     from heliograph.modboss.importing.headings import Columns, Role
-    from heliograph.modboss.importing.table_entries import FoundTable
+    from heliograph.modboss.importing.table_entries import ParsedTable
 
 # Numbers that vendors assign to the first object of a type.
 _FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})
@@ -36,7 +36,7 @@ class RegisterTable:
     """Whether `yes` in the access column means writable."""
     types_are_numbered: bool = False
     """Whether a numeric type is a vendor-specific code instead of a function code."""
-    shorts: bool = False
+    has_short_type: bool = False
     """Whether some types are called `short`."""
 
     def cells(self, row: list[str], role: Role) -> list[str]:
@@ -49,7 +49,7 @@ class RegisterTable:
         return next(iter(self.cells(row, role)), "")
 
 
-def table_of(headings: list[str], rows: list[list[str]], found: FoundTable) -> RegisterTable:
+def table_of(headings: list[str], rows: list[list[str]], found: ParsedTable) -> RegisterTable:
     """Infer a table's conventions from its columns, recording assumptions in `found`."""
     rows = [row for row in rows if len({*row} - {""}) > 1]  # others are text between tables
     below = [[row[at] for row in rows if at < len(row)] for at in range(len(headings))]
@@ -75,7 +75,7 @@ def table_of(headings: list[str], rows: list[list[str]], found: FoundTable) -> R
     table.yes_is_writable = "writ" in column("access")[0].lower()
     heading, types = column("type")
     table.types_are_numbered = "data" in heading.lower()
-    table.shorts = any("short" in each.lower() for each in types)
+    table.has_short_type = any("short" in each.lower() for each in types)
     _infer_address_format(table, headings, rows, found, *column("address"))
     table.registers = _registers_per_count(table, rows, *column("count"))
     return table
@@ -85,7 +85,7 @@ def _infer_address_format(
     table: RegisterTable,
     headings: list[str],
     rows: list[list[str]],
-    found: FoundTable,
+    found: ParsedTable,
     heading: str,
     cells: list[str],
 ) -> None:
@@ -99,11 +99,11 @@ def _infer_address_format(
     if table.hexadecimal and "hex" not in heading.lower():
         found.guess("addresses are hexadecimal, since some have letters")
     if re.search(r"physical|protocol|wire|pdu", heading, re.IGNORECASE):
-        found.on_wire = True
+        found.uses_protocol_addresses = True
 
 
 def _prefer_protocol_addresses(
-    table: RegisterTable, headings: list[str], rows: list[list[str]], found: FoundTable
+    table: RegisterTable, headings: list[str], rows: list[list[str]], found: ParsedTable
 ) -> None:
     """Given two address columns, such as `0` and `40001`, select the protocol addresses."""
     places = table.columns.get("address", [])
@@ -115,7 +115,7 @@ def _prefer_protocol_addresses(
         ahead = {two[0] - zero[0] for zero, two in zip(*numbers, strict=True) if zero and two}
         if len(ahead) == 1 and ahead <= _FIRST_ADDRESSES:
             table.columns["address"] = [one]
-            found.on_wire = True
+            found.uses_protocol_addresses = True
             return
 
 

@@ -17,14 +17,14 @@ from heliograph.modboss.importing.cells import (
     is_numeric,
     is_unit,
     mentions_bits,
-    missing_of,
+    missing_sentinel_of,
     protocol_addresses_in,
+    scale_in_prose,
     scale_of,
     states_of,
-    step_in,
     unit_of,
 )
-from heliograph.modboss.importing.headings import count_header_rows, joined
+from heliograph.modboss.importing.headings import count_header_rows, merge_header_rows
 from heliograph.modboss.importing.register_table import RegisterTable, table_of
 from heliograph.modboss.importing.register_types import (
     encoding_of,
@@ -35,7 +35,7 @@ from heliograph.modboss.importing.register_types import (
 )
 from heliograph.modboss.importing.sheets import MAX_ROWS
 from heliograph.modboss.importing.table_entries import (
-    FoundTable,
+    ParsedTable,
     TableEntry,
     fill_sizes,
     find_factors,
@@ -73,7 +73,7 @@ _SCALE_HINT: Final = re.compile(
 _OFFSET_HINT: Final = re.compile(r"represent|= ?\[|\boffset:? ?-?[0-9]", re.IGNORECASE)
 
 
-def rows_of(sheet: Sheet) -> FoundTable:
+def parse_rows(sheet: Sheet) -> ParsedTable:
     """Parse the rows under each header in a sheet."""
     return _RowParser(sheet).read()
 
@@ -88,7 +88,7 @@ class _RowParser:
         """The name and address on the last such line, because a row may start there."""
         # In plain text, a cell that spans several rows appears next to only one of them.
         self._scales_are_merged = False
-        self._found = FoundTable()
+        self._found = ParsedTable()
         self._table = RegisterTable()
         self._earlier_entries = 0
         """The number of entries from earlier tables."""
@@ -100,7 +100,7 @@ class _RowParser:
         self._example = ""
         """The first scale that was found in prose."""
 
-    def read(self) -> FoundTable:
+    def read(self) -> ParsedTable:
         rows, at = self._sheet.rows, 0
         headings = [count_header_rows(*each) for each in itertools.pairwise([*rows, []])]
         while at < len(rows):
@@ -109,7 +109,7 @@ class _RowParser:
                 at += used
                 end = next((each for each in range(at, len(rows)) if headings[each]), len(rows))
                 self._earlier_entries = len(self._found.entries)
-                titles = joined(row, rows[at - 1]) if used == 2 else row
+                titles = merge_header_rows(row, rows[at - 1]) if used == 2 else row
                 self._table = table_of(titles, rows[at:end], self._found)
                 continue
             if at in self._sheet.begins:
@@ -136,17 +136,19 @@ class _RowParser:
                 self._row(at, row)
         if len(rows) == MAX_ROWS and (last := " ".join(filter(None, rows[-1]))):
             self._skip(MAX_ROWS, last, "is the last row that is read")
-        fill_sizes(self._found, shorts=self._table.shorts, signed=self._signed)
+        fill_sizes(self._found, has_short_type=self._table.has_short_type, signed=self._signed)
         for entry in self._found.entries:
             self._parse_notes(entry)
-            if entry.beside:
-                entry.doubt(f"whether {', '.join(map(repr, entry.beside))} belongs to it")
+            if entry.adjacent_lines:
+                entry.add_review_note(
+                    f"whether {', '.join(map(repr, entry.adjacent_lines))} belongs to it"
+                )
         find_factors(self._found)
         return self._found
 
     def _attach_stray_line(self, text: str) -> None:
         """Attach a stray line of plain text to both the previous and the next entry."""
-        for lines in [self._pending, *(each.beside for each in self._found.entries[-1:])]:
+        for lines in [self._pending, *(each.adjacent_lines for each in self._found.entries[-1:])]:
             lines.append(text[:60])
 
     def _title(self, text: str) -> None:
@@ -167,7 +169,7 @@ class _RowParser:
         name, address, kind = self._reassemble(row)
         text = " ".join(dict.fromkeys(filter(None, row)))
         if (requested := protocol_addresses_in(address)) is not None:
-            address, self._found.on_wire = requested, True
+            address, self._found.uses_protocol_addresses = requested, True
         place = addresses_of(address, hexadecimal=self._table.hexadecimal)
         bit = _BIT.fullmatch(self._table.cell(row, "count"))
         if bit is None and self._is_continuation(name, kind, address, place):
@@ -181,8 +183,8 @@ class _RowParser:
             )
             return
         if not re.search(r"\w", name) or _RESERVED.match(name) or _RESERVED.match(kind):
-            self._found.others.append(place[0])
-            self._found.on_wire |= place[0] == 0 and self._sheet.text is None
+            self._found.skipped_addresses.append(place[0])
+            self._found.uses_protocol_addresses |= place[0] == 0 and self._sheet.text is None
             self._skip(number, name or text, "is reserved" if name else "has no name")
             return
         function = self._table.cell(row, "function")
@@ -192,9 +194,9 @@ class _RowParser:
         if entry.object_type is None:
             entry.object_type = parse_object_type(kind) if is_object_type(kind) else self._type
         self._found.entries.append(entry)
-        entry.beside, self._pending, entry.usual = self._pending, [], self._codec
+        entry.adjacent_lines, self._pending, entry.default_codec = self._pending, [], self._codec
         if number - 1 in self._text.shifted:
-            entry.doubt("whether its cells are in the right columns")
+            entry.add_review_note("whether its cells are in the right columns")
         if bit is not None:
             entry.codec, entry.options["bit"] = "uint16", int(bit[1])
             return
@@ -226,7 +228,7 @@ class _RowParser:
         # A second name column, such as `Meaning` next to a code, may contain the unit and scale.
         more = [self._table.cells(row, each) for each in ("description", "notes")]
         text = " ; ".join([*self._table.cells(row, "name")[1:], *itertools.chain(*more)])
-        self._scales_are_merged |= self._sheet.text is not None and step_in(text) is not None
+        self._scales_are_merged |= self._sheet.text is not None and scale_in_prose(text) is not None
         return text
 
     def _is_continuation(
@@ -252,15 +254,17 @@ class _RowParser:
         elif (size := re.fullmatch("[^0-9]*([0-9]+)[^0-9]*", count)) is not None:
             entry.count = -int(-int(size[1]) * table.registers // 1) or None
         elif re.search("[0-9]", count):
-            entry.doubt(f"the size {count!r}")
+            entry.add_review_note(f"the size {count!r}")
 
     def _parse_type(self, entry: TableEntry, text: str, row: list[str]) -> None:
         if not text or (text.isdecimal() and self._table.types_are_numbered):
             if "type" in self._table.columns:
-                entry.doubt(f"the type {text!r}" if text else "the type, which is missing")
+                entry.add_review_note(
+                    f"the type {text!r}" if text else "the type, which is missing"
+                )
             return
         found = encoding_of(text, entry.count)
-        entry.codec, entry.sized, entry.length = found.codec, found.sized, found.characters
+        entry.codec, entry.has_width, entry.length = found.codec, found.sized, found.characters
         for option in ("word_order", "byte_order"):
             if (order := getattr(found, option)) is not None:
                 entry.options[option] = order
@@ -269,7 +273,7 @@ class _RowParser:
             and text.lower() not in _NEUTRAL_FORMATS
             and not is_object_type(text)
         ):
-            entry.doubt(f"the type {text!r}")
+            entry.add_review_note(f"the type {text!r}")
         if entry.codec == "bcd":
             entry.count = entry.count or max(1, (entry.length or 16) // 16)
         if entry.codec == "boolean" and entry.object_type not in {"coil", "discrete_input"}:
@@ -277,13 +281,13 @@ class _RowParser:
         if "ascii" in {each.lower() for each in self._table.cells(row, "unit")}:
             entry.codec = "text"
         elif (entry.codec or "").endswith("int16") and (entry.count or 1) > 1:
-            entry.doubt(f"the {entry.count} registers, of which the type has one")
+            entry.add_review_note(f"the {entry.count} registers, of which the type has one")
             entry.codec = f"{entry.codec}[]"
         if (order := self._table.cell(row, "order")) and "word_order" not in entry.options:
             if (said := "little" if _YES.fullmatch(order) else order_of(order)) is not None:
                 entry.options["word_order"] = said
             elif entry.registers > 1 and order.lower() not in {"no", "false"}:
-                entry.doubt(f"the order {order!r}")
+                entry.add_review_note(f"the order {order!r}")
 
     def _parse_scale(self, entry: TableEntry, row: list[str]) -> None:
         """Parse the unit, scale and offset, whichever columns they are in."""
@@ -299,12 +303,12 @@ class _RowParser:
             if found is None or (found == (None, None) and text.lower() not in _NEUTRAL_FORMATS):
                 entry.notes += f" ; {text}"
                 if not (states_of(text) or flags_of(text)):
-                    entry.doubt(f"the unit {text!r}")
+                    entry.add_review_note(f"the unit {text!r}")
             else:
                 # An unknown unit may be `16 bits`, or a stray word from another plain-text column.
                 is_sure = is_unit(text) or not (self._table.units_have_steps or self._sheet.text)
                 if found[0] and not is_sure:
-                    entry.doubt(f"the unit {text!r}")
+                    entry.add_review_note(f"the unit {text!r}")
                 unit, step = unit or found[0], step or found[1]
         for text in self._table.cells(row, "scale") + self._table.cells(row, "formula"):
             factor = scale_of(text, self._table.scaling)
@@ -334,21 +338,21 @@ class _RowParser:
             if added is not None:
                 entry.options["offset"] = _to_number(added)
             elif offset.strip("0., -/"):
-                entry.doubt(f"the offset {offset!r}")
+                entry.add_review_note(f"the offset {offset!r}")
 
     # -- Notes ------------------------------------------------------------------------------------
 
     def _parse_notes(self, entry: TableEntry) -> None:
         """Extract enums, flags, scales and missing-value sentinels from an entry's notes."""
         codec, options = entry.codec or "", entry.options
-        if codec.startswith("float") and step_in(f"{entry.title} ; {entry.notes}"):
+        if codec.startswith("float") and scale_in_prose(f"{entry.title} ; {entry.notes}"):
             self._parse_prose_scale(entry)
-            entry.doubt("the scale, which floats seldom have")
+            entry.add_review_note("the scale, which floats seldom have")
         if not codec.startswith(("int", "uint")):
             return
-        if (missing := missing_of(entry.notes)) is not None and missing.bit_length() <= int(
-            codec.strip("uint[]")
-        ):
+        if (
+            missing := missing_sentinel_of(entry.notes)
+        ) is not None and missing.bit_length() <= int(codec.strip("uint[]")):
             options["missing"] = missing
         if codec[-2:] != "16" and (order := order_of(entry.notes)) is not None:
             options["word_order"] = order
@@ -358,14 +362,14 @@ class _RowParser:
         if flags := flags_of(entry.notes):
             options["flags"] = flags
         elif mentions_bits(entry.notes):
-            entry.doubt("what its bits mean")
+            entry.add_review_note("what its bits mean")
         elif states := states_of(f"{entry.notes} ; {entry.title}"):
             options |= {"enum": states, "unlisted": "number"}
 
     def _parse_prose_scale(self, entry: TableEntry) -> None:
         """Extract a scale from prose, and check the vendor's examples against the columns."""
         options, text = entry.options, f"{entry.title} ; {entry.notes}"
-        if (found := step_in(text)) is not None:
+        if (found := scale_in_prose(text)) is not None:
             words, scale, unit = found
             if options.setdefault("unit", unit) in {unit, None} or unit is None:
                 options.setdefault("scale", _to_number(scale))
@@ -382,16 +386,18 @@ class _RowParser:
             taken = options.setdefault("scale", _to_number(scale)) if fits else None
             if scale != 1 or taken != 1:
                 how = "comes from" if taken == _to_number(scale) else "contradicts"
-                entry.doubt(f"the scale, which {how} the text: {words!r}")
+                entry.add_review_note(f"the scale, which {how} the text: {words!r}")
         for option, pattern in (("scale", _SCALE_HINT), ("offset", _OFFSET_HINT)):
             hint = pattern.search(entry.notes)
             if hint is not None and option not in options and shown is None:
                 said = entry.notes[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
-                entry.doubt(f"the {option}, which the table lists as {said!r}")
-        if self._scales_are_merged and "scale" not in options and not entry.doubts:
-            entry.doubt("the scale, since a remark may belong to several rows")
+                entry.add_review_note(f"the {option}, which the table lists as {said!r}")
+        if self._scales_are_merged and "scale" not in options and not entry.review_notes:
+            entry.add_review_note("the scale, since a remark may belong to several rows")
         if options.get("unit") in FINE_RESOLUTION_UNITS and options.get("scale", 1) >= 10:
-            entry.doubt(f"the scale, as steps of {options['scale']} {options['unit']} are unusual")
+            entry.add_review_note(
+                f"the scale, as steps of {options['scale']} {options['unit']} are unusual"
+            )
         for option, plain in (("unit", None), ("scale", 1)):
             if options.get(option) == plain:
                 options.pop(option, None)

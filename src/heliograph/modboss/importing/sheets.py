@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.headings import count_header_rows
-from heliograph.modboss.importing.text_tables import aligned, divided
+from heliograph.modboss.importing.text_tables import find_aligned_columns, split_columns
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -92,8 +92,8 @@ def _table(name: str, lines: list[str]) -> Sheet:
     readings = [[*csv.reader(lines, delimiter=each)] for each in _DELIMITERS]
     # Prefer a split with a header, because sample code in a manual may be full of commas.
     rows = max(readings, key=lambda rows: (is_table(rows), cells(rows)))
-    is_text = cells(map(divided, lines)) > cells(rows) or not is_table(rows)
-    text = aligned(lines) if is_text else None
+    is_text = cells(map(split_columns, lines)) > cells(rows) or not is_table(rows)
+    text = find_aligned_columns(lines) if is_text else None
     rows = rows if text is None else text.rows
     return Sheet(name, [[_text(each) for each in row[:MAX_COLUMNS]] for row in rows], text)
 

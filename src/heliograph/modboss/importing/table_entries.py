@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.object_types import ObjectType
 
-UNTYPED: Final = "where the table has no type, numbers are unsigned"
+UNTYPED_ASSUMPTION: Final = "where the table has no type, numbers are unsigned"
 
 
 @dataclass(slots=True)
@@ -35,15 +35,15 @@ class TableEntry:
     codec: str | None
     options: dict[str, Any] = field(default_factory=dict)
     notes: str = ""
-    doubts: list[str] = field(default_factory=list)
+    review_notes: list[str] = field(default_factory=list)
     """Details that were not understood or were inferred from prose, for the user to review."""
-    beside: list[str] = field(default_factory=list)
+    adjacent_lines: list[str] = field(default_factory=list)
     """Adjacent lines of plain text that may belong to this entry."""
     length: int | None = None
     """The length in a string type, such as 16 in `STRING16`, in characters or in registers."""
-    sized: bool = True
+    has_width: bool = True
     """Whether the type specifies a bit width, which `INT` does not."""
-    usual: str | None = None
+    default_codec: str | None = None
     """The default codec, if the text above the table specifies one."""
     factor: str | None = None
     """Non-numeric content of the scale cell, such as the name of a scale factor register."""
@@ -54,27 +54,27 @@ class TableEntry:
         size = re.search("[0-9]+", self.codec or "")
         return self.count or (max(1, int(size[0]) // 16) if size else 1)
 
-    def doubt(self, text: str) -> None:
+    def add_review_note(self, text: str) -> None:
         """Add a note for the user to review, unless it is a duplicate."""
-        if text not in self.doubts:
-            self.doubts.append(text)
+        if text not in self.review_notes:
+            self.review_notes.append(text)
 
 
 @dataclass(slots=True)
-class FoundTable:
+class ParsedTable:
     """The entries and notes extracted from one sheet."""
 
     entries: list[TableEntry] = field(default_factory=list)
     guesses: dict[str, None] = field(default_factory=dict)
     """The assumptions made, as an ordered set."""
     left_out: list[str] = field(default_factory=list)
-    others: list[int] = field(default_factory=list)
+    skipped_addresses: list[int] = field(default_factory=list)
     """The addresses of rows that produced no entry."""
     unused: dict[str, None] = field(default_factory=dict)
     """The headings of unrecognized columns."""
     word_order: str | None = None
     """The word order, if the surrounding text specifies it."""
-    on_wire: bool = False
+    uses_protocol_addresses: bool = False
     """Whether the table is known to use protocol addresses."""
 
     def guess(self, text: str) -> None:
@@ -87,7 +87,7 @@ _HIGH: Final = re.compile(_HALF.format("h|hi|high|msb|msw"), re.IGNORECASE)
 _LOW: Final = re.compile(_HALF.format("l|lo|low|lsb|lsw"), re.IGNORECASE)
 
 
-def _join_halves(found: FoundTable) -> None:
+def _join_halves(found: ParsedTable) -> None:
     """Merge adjacent rows that hold the high and low words of one number."""
     joined: list[TableEntry] = []
     for entry in found.entries:
@@ -114,12 +114,14 @@ def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
             )
         ):
             signed = (last.codec or "uint16").startswith("int")
-            last.title, last.count, last.sized = one[1].strip(" [("), 2, True
+            last.title, last.count, last.has_width = one[1].strip(" [("), 2, True
             last.codec = "int32" if signed else "uint32"
             if re.search(r"\bfloat", f"{last.title} {last.notes}", re.IGNORECASE):
                 last.codec = "float32"
             last.options |= {**entry.options, "word_order": order}
-            last.doubts += [each for each in entry.doubts if each not in last.doubts]
+            last.review_notes += [
+                each for each in entry.review_notes if each not in last.review_notes
+            ]
             return True
     return False
 
@@ -127,38 +129,38 @@ def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
 _SCALE: Final = re.compile(r"(.+?)[ _-]*(?:s[ _]?f|scale factor) ?\d?", re.IGNORECASE)
 
 
-def find_factors(found: FoundTable) -> None:
+def find_factors(found: ParsedTable) -> None:
     """Link values to their scale factor registers, if the table specifies no other scales.
 
     For example, `I_AC_Current_SF` holds the scale factor of `I_AC_CurrentA`.
     """
-    held = {
+    factor_prefixes = {
         each.title: match[1].lower()
         for each in found.entries
         if (match := _SCALE.fullmatch(each.title)) is not None
     }
-    if not held or any(each.factor or "scale" in each.options for each in found.entries):
+    if not factor_prefixes or any(each.factor or "scale" in each.options for each in found.entries):
         return
     for entry in found.entries:
         codec, title = entry.codec or "", entry.title.lower()
         if (
             not codec.startswith(("int", "uint"))
             or "unit" not in entry.options
-            or entry.title in held
+            or entry.title in factor_prefixes
         ):
             continue
-        if stems := [each for each in held if title.startswith(held[each])]:
+        if stems := [each for each in factor_prefixes if title.startswith(factor_prefixes[each])]:
             entry.factor = max(stems, key=len)
             found.guesses["registers named SF hold the scale factors of other registers"] = None
         else:
-            entry.doubt("the scale, which another register may hold")
+            entry.add_review_note("the scale, which another register may hold")
 
 
-def fill_sizes(found: FoundTable, *, shorts: bool, signed: bool) -> None:
+def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> None:
     """Infer missing types and register counts, after merging high and low word rows.
 
-    `signed` means that the text above the table declares all values signed. `shorts` means that the
-    table calls 16-bit integers `SHORT`, in which case `INT` has 32 bits.
+    `signed` means that the text above the table declares all values signed. `has_short_type` means
+    that the table calls 16-bit integers `SHORT`, in which case `INT` has 32 bits.
     """
     _join_halves(found)
     entries = [each for each in found.entries if "bit" not in each.options]
@@ -175,18 +177,20 @@ def fill_sizes(found: FoundTable, *, shorts: bool, signed: bool) -> None:
         if entry.object_type in {"coil", "discrete_input"}:
             continue
         if entry.codec == "text":
-            _measure_text(entry, gap, 1 if registers > characters else 2)
+            _set_string_size(entry, gap, 1 if registers > characters else 2)
         elif entry.codec is None:
             codec = _guess_codec(entry, step, gap)
             has_sign = signed or re.search(r"\bsigned\b", entry.notes, re.IGNORECASE) is not None
             entry.codec = codec.removeprefix("u") if has_sign else codec
-            if codec == entry.usual:
+            if codec == entry.default_codec:
                 found.guesses[f"where the table has no type, it means {codec}"] = None
             elif not has_sign:
-                found.guesses[UNTYPED] = None
-        elif not entry.sized and (shorts or step in {2, 4}):
-            entry.codec = entry.codec.replace("16", "32" if shorts else str(16 * step))
-            found.guesses["an INT has 32 bits" if shorts else "an INT has all its registers"] = None
+                found.guesses[UNTYPED_ASSUMPTION] = None
+        elif not entry.has_width and (has_short_type or step in {2, 4}):
+            entry.codec = entry.codec.replace("16", "32" if has_short_type else str(16 * step))
+            found.guesses[
+                "an INT has 32 bits" if has_short_type else "an INT has all its registers"
+            ] = None
 
 
 def _address_step(entries: list[TableEntry]) -> int:
@@ -196,9 +200,9 @@ def _address_step(entries: list[TableEntry]) -> int:
     return 1 if any(each % step for each in steps) else step
 
 
-def _with_gaps(found: FoundTable) -> Iterator[tuple[TableEntry, int | None]]:
+def _with_gaps(found: ParsedTable) -> Iterator[tuple[TableEntry, int | None]]:
     """Yield each entry with the number of registers until the next row, or None if unknown."""
-    others = sorted(found.others)
+    others = sorted(found.skipped_addresses)
     for entry, after in itertools.zip_longest(found.entries, found.entries[1:]):
         at = bisect.bisect(others, entry.address)
         ahead = [*others[at : at + 1], *([after.address] if after is not None else [])]
@@ -208,13 +212,13 @@ def _with_gaps(found: FoundTable) -> Iterator[tuple[TableEntry, int | None]]:
         )
 
 
-def _measure_text(entry: TableEntry, gap: int | None, characters: int) -> None:
+def _set_string_size(entry: TableEntry, gap: int | None, characters: int) -> None:
     """Set a string's register count. `characters` is the number of length units per register."""
     if entry.count is None and entry.length is not None:
         entry.count = -(-entry.length // characters)
     if entry.count is None:
         entry.count = gap or 1
-        entry.doubt("the length of this string, which the table omits")
+        entry.add_review_note("the length of this string, which the table omits")
     elif gap is not None and entry.count > gap:
         entry.count = min(gap, (entry.count + 1) // 2)  # the count was in characters
 
@@ -222,14 +226,14 @@ def _measure_text(entry: TableEntry, gap: int | None, characters: int) -> None:
 def _guess_codec(entry: TableEntry, step: int, gap: int | None) -> str:
     """Guess a codec from the register count."""
     if entry.count is None:
-        entry.count = min(2, gap or 2) if entry.usual else step if step in {2, 4} else 1
-    sizes = {1: "uint16", 2: entry.usual or "uint32", 4: "uint64"}
+        entry.count = min(2, gap or 2) if entry.default_codec else step if step in {2, 4} else 1
+    sizes = {1: "uint16", 2: entry.default_codec or "uint32", 4: "uint64"}
     if entry.count not in sizes:
-        entry.doubt(f"what its {entry.count} registers hold")
+        entry.add_review_note(f"what its {entry.count} registers hold")
     return sizes.get(entry.count, "text" if entry.count > 4 else "bytes")
 
 
-def names_in(entries: Iterable[TableEntry]) -> list[str]:
+def unique_names(entries: Iterable[TableEntry]) -> list[str]:
     """Generate a unique name for each entry."""
     names: list[str] = []
     taken: set[str] = {"all"}

@@ -31,7 +31,7 @@ class _Cell(NamedTuple):
         return min(self.end, other.end) - max(self.begin, other.begin)
 
 
-def divided(line: str) -> list[str]:
+def split_columns(line: str) -> list[str]:
     """Split a line at runs of two or more spaces."""
     return [each.text for each in _cells(line)]
 
@@ -48,7 +48,7 @@ class Aligned(NamedTuple):
     """Indexes of rows on a page that has fewer columns than the preceding header."""
 
 
-def aligned(lines: Sequence[str]) -> Aligned:
+def find_aligned_columns(lines: Sequence[str]) -> Aligned:
     """Find the columns of tables in plain text."""
     line_cells = [_cells(line) for line in lines]
     rows = [[" ".join(each.text for each in row)] for row in line_cells]

@@ -33,27 +33,29 @@ _PLAUSIBLE_RANGES: Final[dict[str, tuple[float, float]]] = {
 }
 
 
-async def settle(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
+async def resolve_open_options(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
     """Read some values with each combination of open options, and choose the most plausible.
 
     The schema of `device` is ignored.
     """
-    doubts = dict(proposal.doubts)
-    if not doubts:
+    open_options = dict(proposal.open_options)
+    if not open_options:
         return proposal
     names = _probe_names(proposal)
     scores = {}
-    for choice in itertools.product(*doubts.values()):
-        options = dict(zip(doubts, choice, strict=True))
+    for choice in itertools.product(*open_options.values()):
+        options = dict(zip(open_options, choice, strict=True))
         scores[choice] = await _score(proposal, options, names, device)
     ranked = sorted(scores, key=lambda each: scores[each], reverse=True)
     best, second = ranked[:2]
     if scores[best] <= 0 or scores[best] == scores[second]:
         reason = "the device's values do not resolve the ambiguous settings"
-        return proposal.settled({}, [reason])
-    found = dict(zip(doubts, best, strict=True))
+        return proposal.with_resolved_options({}, [reason])
+    found = dict(zip(open_options, best, strict=True))
     summary = ", ".join(f"{option} is {value}" for option, value in found.items())
-    return proposal.settled(found, [f"{summary}, since that makes the device's values plausible"])
+    return proposal.with_resolved_options(
+        found, [f"{summary}, since that makes the device's values plausible"]
+    )
 
 
 def _probe_names(proposal: Proposal) -> list[str]:

@@ -17,9 +17,9 @@ from heliograph.modboss.plausibility.map_changes import (
     PERCENT,
     SCALES,
     SIGNED,
+    inverse_scale_change,
     is_stuck,
     number,
-    opposite,
     registers,
 )
 from heliograph.modboss.plausibility.roles import (
@@ -230,7 +230,7 @@ class Plausibility:
         self, name: str, change: Change, now: dict[str, float], changed: list[str], after: Verdict
     ) -> str:
         """Describe scale changes to other values that fit as well as this power's or voltage's."""
-        other, unit = opposite(change), self._roles[name].measured
+        other, unit = inverse_scale_change(change), self._roles[name].measured
         if other is None or unit not in {"W", "V"}:
             return ""
         if unit == "V":

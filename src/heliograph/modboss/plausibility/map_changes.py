@@ -130,7 +130,7 @@ PERCENT: Final = Change("a scale 100 times smaller", factor=1e-2)
 """Corrects a ratio that the device reports in percent."""
 
 
-def opposite(change: Change) -> Change | None:
+def inverse_scale_change(change: Change) -> Change | None:
     """Return the inverse of a scale change, or None if `SCALES` has none."""
     return next((each for each in SCALES if isclose(each.factor * change.factor, 1)), None)
 

@@ -31,7 +31,7 @@ from heliograph.modboss.object_types import (
 from heliograph.modboss.schemas.combined_values import Composer
 from heliograph.modboss.schemas.impossible_values import Ignore
 from heliograph.modboss.schemas.mapping import Mapping
-from heliograph.modboss.schemas.mapping_options import JOINING, LIMITS, OPTIONS, is_remark
+from heliograph.modboss.schemas.mapping_options import JOINING, LIMITS, OPTIONS, is_comment_key
 from heliograph.modboss.schemas.notation import address_fix
 
 if TYPE_CHECKING:
@@ -160,7 +160,7 @@ class _DefinitionCheck:
 
     def _check_options(self) -> None:
         for option, value in self.definition.options.items():
-            if is_remark(option):
+            if is_comment_key(option):
                 continue
             if option not in OPTIONS:
                 known = ("codec", *OPTIONS)

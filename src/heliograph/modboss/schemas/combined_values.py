@@ -62,7 +62,7 @@ class Term(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Joined(Codec[Any]):
+class CombinedCodec(Codec[Any]):
     """A codec that combines several values. The result is None if any part is missing."""
 
     name: str
@@ -144,7 +144,7 @@ def _exact(value: Any) -> Decimal:
 # -- Resolving references between definitions ------------------------------------------------------
 
 
-class Checked(Protocol):
+class ValidatedDefinition(Protocol):
     """A definition that passed validation."""
 
     @property
@@ -163,7 +163,7 @@ class Checked(Protocol):
         """Build the mapping for the definition's own registers."""
 
 
-def named(given: Any) -> list[Any]:
+def normalize_references(given: Any) -> list[Any]:
     """Normalize an option that holds names, addresses or fields to a list of names or addresses."""
     each = given if isinstance(given, list | tuple) else [given]
     return [one if isinstance(one, str | int) else getattr(one, "name", one) for one in each]
@@ -172,7 +172,9 @@ def named(given: Any) -> list[Any]:
 class Composer:
     """Builds mappings from individually valid definitions, resolving their references."""
 
-    def __init__(self, checks: Sequence[Checked], limits: MappingOf[ObjectType, int]) -> None:
+    def __init__(
+        self, checks: Sequence[ValidatedDefinition], limits: MappingOf[ObjectType, int]
+    ) -> None:
         self.faults: list[Fault] = []
         self._limits = limits
         self._checks = {check.definition.name: check for check in checks}
@@ -186,7 +188,7 @@ class Composer:
         self._resolving: list[str] = []
         self._depths: dict[str, int] = {}
 
-    def mapping(self, check: Checked) -> Mapping:
+    def mapping(self, check: ValidatedDefinition) -> Mapping:
         """Build the mapping for a definition, after building those that it references."""
         definition = check.definition
         name: str = definition.name
@@ -204,13 +206,15 @@ class Composer:
             self._built[name] = plain
         return self._built[name]
 
-    def _joined(self, check: Checked, plain: Mapping, options: Sequence[str]) -> Mapping:
+    def _joined(
+        self, check: ValidatedDefinition, plain: Mapping, options: Sequence[str]
+    ) -> Mapping:
         # The ignore rules apply to the computed result, not to the mapping's own part.
         own = (replace(plain, ignore=NOTHING), check.places) if check.places else None
         others = {
             option: [
                 found
-                for each in named(check.definition.options[option])[: MAX_PARTS + 1]
+                for each in normalize_references(check.definition.options[option])[: MAX_PARTS + 1]
                 if (found := self._resolve_reference(check, option, each)) is not None
             ]
             for option in options
@@ -241,7 +245,7 @@ class Composer:
         def term(part: tuple[Mapping, Sequence[int]]) -> Term:
             return Term(part[0], [address - first for address in part[1]])
 
-        codec = Joined(
+        codec = CombinedCodec(
             plain.codec_name if own else "sum",
             None if own is None else term(own),
             {option: [term(each) for each in group] for option, group in others.items()},
@@ -261,7 +265,7 @@ class Composer:
         )
 
     def _resolve_reference(
-        self, check: Checked, option: str, given: Any
+        self, check: ValidatedDefinition, option: str, given: Any
     ) -> tuple[Mapping, Sequence[int]] | None:
         """Resolve a reference to another mapping (by name) or to a register (by address)."""
         if type(given) is int and option in _CODECS and 0 <= given <= 0xFFFF:
@@ -302,7 +306,7 @@ class Composer:
         self._fault(check, "unknown_part", text, option=option)
         return None
 
-    def _fault(self, check: Checked, code: str, text: str, **parameters: Any) -> None:
+    def _fault(self, check: ValidatedDefinition, code: str, text: str, **parameters: Any) -> None:
         definition = check.definition
         parameters["name"] = definition.name
         self.faults.append(Fault(code, definition.name, text, parameters, definition.where))

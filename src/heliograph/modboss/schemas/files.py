@@ -20,8 +20,8 @@ from heliograph._util.files.yaml_tree import Table
 from heliograph.modboss.errors import Fault, SchemaError
 from heliograph.modboss.object_types import OBJECT_TYPES
 from heliograph.modboss.schemas.csv_files import read_table
-from heliograph.modboss.schemas.mapping_options import JOINING, REMARKS, Definition, is_remark
-from heliograph.modboss.schemas.notation import address, bits, by_number, references
+from heliograph.modboss.schemas.mapping_options import JOINING, REMARKS, Definition, is_comment_key
+from heliograph.modboss.schemas.notation import address, bits, names_by_number, references
 from heliograph.modboss.schemas.settings import OPTIONS, Settings
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ def _definition(name: str, object_type: ObjectType, cell: Cell, found: DeviceFil
         return Definition(name, object_type, address(cell.value), where=where)
     given = {}
     for key, each in cell.value.cells.items():
-        if is_remark(key):
+        if is_comment_key(key):
             continue
         try:
             given[key] = _option(key, each)
@@ -156,7 +156,9 @@ def _option(key: str, cell: Cell) -> Any:
     if isinstance(cell.value, Entry):
         if key in {"enum", "flags"}:
             # Use the source text, so that labels such as 1 or true remain strings.
-            return by_number((n, each.text or each.value) for n, each in cell.value.cells.items())
+            return names_by_number(
+                (n, each.text or each.value) for n, each in cell.value.cells.items()
+            )
         return {name: bits(each) for name, each in value.items()} if key == "bits" else value
     if key == "bit":
         return bits(value)

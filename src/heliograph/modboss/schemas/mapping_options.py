@@ -69,6 +69,6 @@ def _shift_down(address: Any, offset: int) -> Any:
     return address - offset if type(address) is int else address
 
 
-def is_remark(option: object) -> bool:
+def is_comment_key(option: object) -> bool:
     """Return whether an option or column is only a comment, such as `sources` or `_anything`."""
     return isinstance(option, str) and re.fullmatch(REMARKS, option) is not None

@@ -126,7 +126,7 @@ _ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|[0-9
 _NAMED_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=[^=;,|]+=)")
 
 
-def by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
+def names_by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
     """Return a dictionary of names by number. Raise ValueError if a number is repeated."""
     found: dict[Any, Any] = {}
     for text, name in pairs:
@@ -139,7 +139,7 @@ def by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
 
 def _names(text: str) -> Any:
     """Parse names by number, such as `0=off;1=on`."""
-    return by_number(_pairs(_ENTRY_SEPARATOR, text))
+    return names_by_number(_pairs(_ENTRY_SEPARATOR, text))
 
 
 def _parts(text: str) -> Any:
@@ -154,7 +154,7 @@ def _pairs(between: re.Pattern[str], text: str) -> Iterator[tuple[str, str]]:
             yield left.strip(), right.strip()
 
 
-def goes_on(column: str, text: str) -> bool:
+def is_list_continuation(column: str, text: str) -> bool:
     """Return whether `text` looks like the rest of a list that the CSV delimiter split."""
     if column in {"enum", "flags"}:
         return _NUMBERED.match(text) is not None

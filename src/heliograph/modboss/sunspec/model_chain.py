@@ -103,7 +103,7 @@ def is_refusal(error: Exception) -> bool:
     return isinstance(error, ModbossError)  # the response had the wrong register count
 
 
-async def is_about_registers(error: Exception, fetch: Fetch, base: int) -> bool:
+async def is_register_specific(error: Exception, fetch: Fetch, base: int) -> bool:
     """Return whether an error is specific to the requested registers, not to the whole device.
 
     For unmapped registers, some devices time out, close the connection or report a device failure.
@@ -129,7 +129,7 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
             number, length = await _header(fetch, address)
         except ModbossError as error:
             # The specification requires an end model (0xFFFF), but some devices reject that read.
-            if not (chain.models and await is_about_registers(error, fetch, chain.base)):
+            if not (chain.models and await is_register_specific(error, fetch, chain.base)):
                 raise
             chain.notes["end"] = f"the chain ends at {address} with an error: {error}"
             break
@@ -142,7 +142,7 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
             chain.notes[found.key] = reason
             chain.unready |= _STARTUP_VALUE in found.counts.values()
         if number == 1 and chain.maker is None:
-            chain.maker = await _maker(fetch, found, chain.base)
+            chain.maker = await _read_manufacturer(fetch, found, chain.base)
         address += 2 + length
     return chain
 
@@ -198,14 +198,14 @@ async def _header(fetch: Fetch, address: int) -> tuple[int, int]:
     return number, length
 
 
-async def _maker(fetch: Fetch, found: FoundModel, base: int) -> str | None:
+async def _read_manufacturer(fetch: Fetch, found: FoundModel, base: int) -> str | None:
     point = Point("Mn", "string", min(16, found.length))
     if not point.size:
         return None
     try:
         held = await fetch(found.address + 2, point.size)
     except ModbossError as error:
-        if not await is_about_registers(error, fetch, base):
+        if not await is_register_specific(error, fetch, base):
             raise
         return None
     if {*held} == {_STARTUP_VALUE}:  # the signs of some values depend on the maker
@@ -235,7 +235,7 @@ async def _validate_model(fetch: Fetch, found: FoundModel, base: int) -> str:
                 found.counts[point.name] = 0 if count == _END_MODEL_ID else count
             at += point.size
     except ModbossError as error:
-        if not await is_about_registers(error, fetch, base):
+        if not await is_register_specific(error, fetch, base):
             raise
         return f"the model's repeat counts could not be read: {error}"
     needed = group.size + sum(_span(each, found) for each in group.groups)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from heliograph.modboss.sunspec.maker_quirks import exports_positive
+from heliograph.modboss.sunspec.vendor_quirks import exports_positive
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -161,7 +161,7 @@ def names_of(models: Sequence[FoundModel], maker: str | None) -> dict[str, list[
     """Return the standard names that a device provides, each with its sources by preference.
 
     On an inverter, the first meter is assumed to measure the grid, and later meters are numbered.
-    `maker` selects the sign convention; see `maker_quirks`.
+    `maker` selects the sign convention; see `vendor_quirks`.
     """
     inverter = any(found.number in _INVERTERS for found in models)
     reversed_meter = exports_positive(maker)

@@ -17,8 +17,8 @@ from heliograph.modboss.schemas.device_values import Reading
 from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.sunspec.model_chain import (
     NotSunSpecError,
-    is_about_registers,
     is_refusal,
+    is_register_specific,
     walk,
 )
 from heliograph.modboss.sunspec.register_layout import MAX_REQUEST_REGISTERS, Layout, Window
@@ -273,7 +273,7 @@ class SunSpecReader:
         self._refused[model] = _Refused(str(error), self._port.now() + delay)
 
     async def _about_registers(self, layout: Layout, error: Exception) -> bool:
-        return await is_about_registers(error, self._port.fetch, layout.chain.base)
+        return await is_register_specific(error, self._port.fetch, layout.chain.base)
 
     async def _read_in_chunks(self, window: Window) -> _Registers:
         """Try to read a window with smaller requests. The result is empty if that doesn't help."""

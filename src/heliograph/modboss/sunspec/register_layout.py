@@ -11,9 +11,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.modboss.sunspec.maker_quirks import counts_down
 from heliograph.modboss.sunspec.models import BLANK, SETTINGS, decoded, factor_of, model, scaled
 from heliograph.modboss.sunspec.point_names import PointSource, names_of, units
+from heliograph.modboss.sunspec.vendor_quirks import counts_exports_down
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
@@ -65,7 +65,7 @@ class Layout:
 
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
-        self._counts_down = counts_down(chain.maker)
+        self._counts_down = counts_exports_down(chain.maker)
         readable = [each for each in chain.models if each.key not in chain.notes]
         self.models: dict[str, FoundModel] = {each.key: each for each in readable}
         self.places: dict[str, PointPlace] = {

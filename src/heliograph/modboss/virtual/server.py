@@ -231,7 +231,7 @@ class VirtualServer:
             raise RuntimeError(f"{self!r} is already running")
         network, framing = _TRANSPORTS[self._over]
         units = {each.unit: each for each in self.devices}
-        served = server_connections.Served(units, self.faults, network, framing)
+        served = server_connections.ServerState(units, self.faults, network, framing)
         path = self._path
         if network == "serial" and path is None:
             self._line = Line()

@@ -64,7 +64,7 @@ _DEVICE_FAILURE: Final = 4
 _GATEWAY_TARGET_FAILED: Final = 11
 
 
-class Served:
+class ServerState:
     """State shared by all connections of one server."""
 
     def __init__(
@@ -88,7 +88,7 @@ class Served:
 
 
 async def start(
-    served: Served,
+    served: ServerState,
     *,
     network: str,
     address: tuple[str, int],
@@ -110,7 +110,7 @@ async def start(
 class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     """One TCP connection, or the single endpoint of a UDP or serial server."""
 
-    def __init__(self, served: Served) -> None:
+    def __init__(self, served: ServerState) -> None:
         self._served = served
         self._transport: Any = None
         self._frames: Frames = frames(served.framing, _request_size)

@@ -15,7 +15,7 @@ from heliograph.metrics.points import (
     MetricPoints,
     NumberPoint,
 )
-from heliograph.metrics.series.values_without_events import counted, scalars
+from heliograph.metrics.series.values_without_events import as_number, scalars
 from heliograph.otel.libraries.providers import library_metrics
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def _point(point: Any, scope: Mapping[str, Any]) -> Point:
         ),
     }
     if hasattr(point, "value"):
-        return NumberPoint(value=counted(point.value), **common)
+        return NumberPoint(value=as_number(point.value), **common)
     common |= {"count": point.count, "sum": point.sum, "min": point.min, "max": point.max}
     if hasattr(point, "explicit_bounds"):
         bounds, counts = tuple(point.explicit_bounds), tuple(point.bucket_counts)

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.metrics.definitions import Definition, Scope
 from heliograph.metrics.points import WORKER, Exemplar, HistogramPoint, MetricPoints, NumberPoint
-from heliograph.metrics.series.values_without_events import VALUE, counted, scalars
+from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -296,7 +296,7 @@ def series_of(family: Any, sample: Any) -> tuple[tuple[str, Any], ...]:
 
 def value_of(value: Any) -> float:
     """Return a sample's value as a number. prometheus_client also accepts numeric strings."""
-    number = counted(float(value) if isinstance(value, str) else value)
+    number = as_number(float(value) if isinstance(value, str) else value)
     return nan if number is None else number
 
 

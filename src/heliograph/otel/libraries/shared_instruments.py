@@ -44,7 +44,7 @@ from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.catalog.units import same_family
 from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition, DefinitionError, Scope
-from heliograph.metrics.series.values_without_events import VALUE, counted, scalars
+from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
 from heliograph.otel.libraries.duplicate_exporters import is_second
 from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
 
@@ -173,7 +173,7 @@ def _numeric_only(name: str, callback: Any) -> Any:
 
     def observe(options: CallbackOptions) -> Iterable[Any]:
         for each in callback(options):
-            value = counted(each.value)
+            value = as_number(each.value)
             if value is None:
                 _warn_not_numeric(name, type(each.value).__name__)
             else:

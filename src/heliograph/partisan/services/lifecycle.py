@@ -127,7 +127,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, now: int)
 # -- Joining ---------------------------------------------------------------------------------------
 
 
-class Joining:
+class PendingJoins:
     """Tracks the joins in progress, so that concurrent joins of the same peer share its state."""
 
     def __init__(self) -> None:

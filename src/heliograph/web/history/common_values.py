@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.failure_overview import equal_failures
+from heliograph.web.history.failure_overview import requests_with_same_failure
 from heliograph.web.history.outcomes import FAILED
 from heliograph.web.history.packing import expand_outline, outline_spans
 
@@ -34,7 +34,9 @@ def in_common(connection: sqlite3.Connection, trace_id: str) -> list[dict[str, A
     failed requests, and in `others` out of `all_others` successful ones.
     """
     names = connection.execute("SELECT name FROM trace WHERE id = ?", (trace_id,)).fetchone() or ()
-    same_failure = [each for each, name, _ in equal_failures(connection, trace_id) if name in names]
+    same_failure = [
+        each for each, name, _ in requests_with_same_failure(connection, trace_id) if name in names
+    ]
     if len(same_failure) < _MIN_SAMPLE_SIZE:
         return []
     successful = connection.execute(

@@ -46,7 +46,7 @@ _ALL_HOURS: Final = 0
 _BUCKETS_PER_DOUBLING: Final = 8
 
 
-def is_gone(worker: str) -> bool:
+def has_exited(worker: str) -> bool:
     """Return whether a worker's process no longer exists, for example because it was killed."""
     process = worker.rpartition(":")[2]
     if os.name != "posix" or not (process.isascii() and process.isdigit()):
@@ -122,7 +122,7 @@ def _deploy_of(connection: sqlite3.Connection, worker: Worker, now: int) -> int:
         " WHERE service = ? AND version = ? AND NOT ended AND seen > ? ORDER BY deploy.id DESC",
         (service, worker.version, now - _WORKER_TIMEOUT_MS),
     )
-    found = next((deploy for deploy, name in others if not is_gone(name)), None)
+    found = next((deploy for deploy, name in others if not has_exited(name)), None)
     if found is None:
         inserted = connection.execute(
             "INSERT INTO deploy (service, version, at) VALUES (?, ?, ?)",

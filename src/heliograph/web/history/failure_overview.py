@@ -77,7 +77,9 @@ def _group_key(name: str, failure: str, outcome: int, reason: str | None) -> tup
     )
 
 
-def equal_failures(connection: sqlite3.Connection, trace_id: str) -> list[tuple[str, str, int]]:
+def requests_with_same_failure(
+    connection: sqlite3.Connection, trace_id: str
+) -> list[tuple[str, str, int]]:
     """Return the ID, name and time of stored requests with the same failure, newest first."""
     own = connection.execute(
         f"SELECT name, failure, {_OUTCOME}, reason FROM trace LEFT JOIN cause ON cause.trace = id"

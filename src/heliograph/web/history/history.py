@@ -24,8 +24,8 @@ from heliograph.web.history.deploys import changes, count_requests
 from heliograph.web.history.failure_overview import (
     cause_in,
     cause_of,
-    equal_failures,
     overview,
+    requests_with_same_failure,
     routes,
 )
 from heliograph.web.history.mounted_routes import MountedRoutes
@@ -363,7 +363,7 @@ class History:
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            equal = equal_failures(connection, trace_id)
+            equal = requests_with_same_failure(connection, trace_id)
         ids = [None, *(each for each, _, _ in equal), None]
         if trace_id not in ids:
             return None

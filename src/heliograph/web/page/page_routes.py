@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.metrics.shared.folder import FolderError
-from heliograph.web.history.deploys import is_gone
+from heliograph.web.history.deploys import has_exited
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.routes import HEADERS, Response
@@ -166,7 +166,7 @@ def _with_state(worker: Mapping[str, Any], now: int, *, received: bool) -> dict[
     idle_ms = now - worker["seen"]
     if received:
         return {**worker, "ended": idle_ms > _REMOTE_TIMEOUT_MS, "silent": False}
-    ended = worker["ended"] or is_gone(worker["name"])
+    ended = worker["ended"] or has_exited(worker["name"])
     return {**worker, "ended": ended, "silent": not ended and idle_ms > _UNRESPONSIVE_AFTER_MS}
 
 

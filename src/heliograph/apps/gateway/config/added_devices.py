@@ -29,7 +29,7 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
         result = _inserted(text, at, [" " * column + line[2:] for line in lines], end)
     elif section.value or root.flow_style:
         comma = "" if text[: after - 1].rstrip().endswith((",", "{")) else ", "
-        result = f"{text[: after - 1]}{comma}{_flow(lines)}{text[after - 1 :]}"
+        result = f"{text[: after - 1]}{comma}{_flow_style(lines)}{text[after - 1 :]}"
     else:  # `devices: {}`, which `gateway init` writes if no device responds
         head = text[:start].rstrip(" ")
         result = _inserted(head + text[after:], len(head), lines, end)
@@ -39,7 +39,7 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
     return result
 
 
-def _flow(lines: Sequence[str]) -> str:
+def _flow_style(lines: Sequence[str]) -> str:
     import yaml
 
     return json.dumps(yaml.safe_load("\n".join(lines)), ensure_ascii=False)[1:-1]

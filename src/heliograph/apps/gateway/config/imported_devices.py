@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from heliograph.apps.gateway.config.new_file import Entries
-from heliograph.modboss.importing.proposed_device_file import in_line
+from heliograph.modboss.importing.proposed_device_file import inline_yaml
 from heliograph.modboss.transports import transport_from_url, unit_problem
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ def imported_entries(devices: Iterable[ConfiguredDevice]) -> Entries:
     return found
 
 
-def read_sooner(device: ConfiguredDevice) -> list[str]:
+def names_with_capped_interval(device: ConfiguredDevice) -> list[str]:
     """Return the names of the values whose interval exceeds the maximum and is shortened."""
     return [name for name, every in device.intervals.items() if every > _MAX_INTERVAL_S]
 
@@ -68,7 +68,7 @@ def _entry(device: ConfiguredDevice) -> Iterator[str]:
         if every is not None:
             yield f"        every: {every:g}"
         if len(by_interval) > 1:
-            yield from _wrapped("        names: [", [*map(in_line, names)])
+            yield from _wrapped("        names: [", [*map(inline_yaml, names)])
 
 
 def _wrapped(line: str, names: list[str]) -> Iterator[str]:

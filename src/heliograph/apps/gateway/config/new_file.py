@@ -102,13 +102,13 @@ async def _probe(
         return transport, error
 
 
-def _likely(found: Identification) -> list[Profile]:
+def _likely_profiles(found: Identification) -> list[Profile]:
     return [each.profile for each in found.candidates if each.likely]
 
 
 def _name(found: Identification, taken: set[str]) -> str:
     """Name a device after its model, appending a number if the name is taken."""
-    schema = "" if found.sunspec is not None else _likely(found)[0].name
+    schema = "" if found.sunspec is not None else _likely_profiles(found)[0].name
     model = str(found.sunspec.get("model") or "device") if found.sunspec else schema
     name = re.sub(r"[^a-z0-9]+", "-", model.rpartition("/")[2].lower()).strip("-") or "device"
     names = (name if number == 1 else f"{name}-{number}" for number in count(1))
@@ -116,7 +116,7 @@ def _name(found: Identification, taken: set[str]) -> str:
 
 
 def _device(transport: Transport, found: Identification, name: str) -> Iterator[str]:
-    likely = _likely(found)
+    likely = _likely_profiles(found)
     schema = "sunspec" if found.sunspec is not None else likely[0].name
     about = (
         " ".join(str(found.sunspec.get(key) or "") for key in ("manufacturer", "model"))
@@ -137,7 +137,7 @@ async def _plausibility_comments(transport: Transport, found: Identification) ->
     if found.sunspec is not None:
         return []
     try:
-        async with AsyncDevice(_likely(found)[0].schema, transport, found.unit) as device:
+        async with AsyncDevice(_likely_profiles(found)[0].schema, transport, found.unit) as device:
             doubts = await inspect(device)
     except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
         return []

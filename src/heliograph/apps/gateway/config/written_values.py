@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.apps.gateway.exception_codes import ILLEGAL_VALUE, RefusedError
 from heliograph.modboss import ModbossError
-from heliograph.modboss.schemas.typed_values import fitting
+from heliograph.modboss.schemas.value_parsing import parse_for_mapping
 from heliograph.plain import digits
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ _MAX_VALUE_CHARS: Final = 250
 """The maximum length of a value in an event, which fits the longest string a device can hold."""
 
 
-def checked(
+def validate_written_value(
     schema: type[Schema], name: str, value: Any, rule: WriteRule, text: str | None = None
 ) -> Any:
     """Validate a value, and return it as the device would read it back.
@@ -36,7 +36,7 @@ def checked(
     mapping = schema.mappings[name]
     try:
         if text is not None:
-            value = fitting(mapping, text)
+            value = parse_for_mapping(mapping, text)
         if isinstance(value, float) and value.is_integer():
             value = int(value)  # integer codecs reject 3000.0
         encoded = mapping.encode(value)
@@ -56,7 +56,7 @@ def checked(
     return found
 
 
-def has_parts(mapping: Mapping) -> bool:
+def is_composite(mapping: Mapping) -> bool:
     """Return whether a mapping holds lists, flags or bit fields, which can't be written."""
     try:
         found = mapping.decode([0] * mapping.address_count)

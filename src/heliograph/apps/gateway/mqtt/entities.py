@@ -272,6 +272,6 @@ def _number_entity(
     }
 
 
-def counted(part: dict[str, Any]) -> bool:
+def has_running_sum(part: dict[str, Any]) -> bool:
     """Return whether Home Assistant keeps a running sum for an entity."""
     return part.get("state_class") in {"total", "total_increasing"}

@@ -34,7 +34,7 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:6]
 
 
-def place(name: str) -> str:
+def discovery_topic(name: str) -> str:
     """Return the discovery topic for a device ID."""
     return DISCOVERY_TOPICS.replace("+", name)
 

@@ -63,7 +63,7 @@ class Row(NamedTuple):
     sum: float
 
 
-def missing(rows: Sequence[Row], noted: Mapping[int, float]) -> list[Row]:
+def backfill_rows(rows: Sequence[Row], noted: Mapping[int, float]) -> list[Row]:
     """Return the rows that fill the gaps in Home Assistant's statistics.
 
     Args:
@@ -188,7 +188,7 @@ class MissedHours:
         noted = {
             hour: each.value * _UNIT_FACTORS[each.unit] / factor for hour, each in hours.items()
         }
-        found = missing(rows, noted)
+        found = backfill_rows(rows, noted)
         if not found:
             return 0
         metadata = {

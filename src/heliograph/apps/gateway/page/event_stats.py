@@ -251,7 +251,7 @@ class EventStats:
         self.writes.appendleft(found)
 
 
-def latest(writes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def latest_writes(writes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """Return the most recent writes, newest first."""
     return sorted(writes, key=lambda each: -_write_order(each))[:MAX_WRITES]
 

@@ -10,7 +10,7 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.apps.gateway.page.event_stats import latest
+from heliograph.apps.gateway.page.event_stats import latest_writes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -67,7 +67,7 @@ class Traffic:
         if len(lists["gateway"]) != 1:
             raise ValueError("expected exactly one `gateway` row")
         known = {tuple(each.items()): each for each in (*lists.pop("writes"), *self.writes)}
-        self.writes = latest(known.values())
+        self.writes = latest_writes(known.values())
         self.present()
         self._reports[gateway] = time.monotonic(), lists
 

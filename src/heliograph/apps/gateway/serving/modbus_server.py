@@ -16,7 +16,11 @@ from heliograph.apps.gateway.events import (
     CLIENT_REFUSED,
     CLIENT_SERVED,
 )
-from heliograph.apps.gateway.exception_codes import DEVICE_FAILURE, NO_ANSWER, RefusedError
+from heliograph.apps.gateway.exception_codes import (
+    DEVICE_FAILURE,
+    GATEWAY_TARGET_NO_RESPONSE,
+    RefusedError,
+)
 from heliograph.apps.gateway.fault_isolation import FaultIsolator
 from heliograph.modboss.links.request_pdus import exception_response
 from heliograph.modboss.links.served_requests import serve_span
@@ -185,7 +189,7 @@ class ModbusServer:
     async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:
         target, began = self.targets.get(unit, self.targets.get(None)), time.monotonic_ns()
         if target is None:
-            return exception_response(pdu, NO_ANSWER)
+            return exception_response(pdu, GATEWAY_TARGET_NO_RESPONSE)
         source: Source | Literal["refused"]
         try:
             source, answer = await target.answer(pdu, client)

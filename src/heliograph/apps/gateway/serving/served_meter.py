@@ -7,11 +7,11 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from heliograph.apps.gateway.exception_codes import (
+    GATEWAY_PATH_UNAVAILABLE,
+    GATEWAY_TARGET_NO_RESPONSE,
     ILLEGAL_ADDRESS,
     ILLEGAL_FUNCTION,
     ILLEGAL_VALUE,
-    NO_ANSWER,
-    NO_PATH,
     RefusedError,
 )
 from heliograph.modboss import ModbossError
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
 class ServedMeter:
     """Responds with the values from the gateway's latest readings.
 
-    Stale values are never served, because a battery that regulates on a frozen meter would export
-    to the grid.
+    Stale values are never served, because a battery that controls its output based on an outdated
+    reading would export power to the grid.
 
     Args:
         name: The device's name.
         meter: The meter to emulate.
-        fresh: The maximum age of a reading, in seconds.
+        max_age: The maximum age of a reading, in seconds.
         groups: Returns a device's poll groups by its name, or none if another gateway polls it.
     """
 
@@ -42,12 +42,12 @@ class ServedMeter:
         self,
         name: str,
         meter: Meter,
-        fresh: float,
+        max_age: float,
         groups: Callable[[str], Sequence[PollGroup]],
     ) -> None:
         self.device = name
         self._meter = meter
-        self._fresh = fresh
+        self._max_age = max_age
         self._groups = groups
 
     async def answer(self, pdu: bytes, client: str) -> tuple[Source, bytes]:  # noqa: ARG002 - any client may read
@@ -63,19 +63,19 @@ class ServedMeter:
         try:
             found = self._meter.read(request.address, request.size, self._fresh_values())
         except ModbossError:  # one of the values is currently missing
-            raise RefusedError(NO_ANSWER) from None
+            raise RefusedError(GATEWAY_TARGET_NO_RESPONSE) from None
         return "memory", read_response(pdu[0], found)
 
     def _fresh_values(self) -> dict[str, Any]:
         groups = self._groups(self.device)
         if not groups:
-            raise RefusedError(NO_PATH)
+            raise RefusedError(GATEWAY_PATH_UNAVAILABLE)
         now, known = time.time(), dict[str, Any]()
         for group in groups:
             if self._meter.uses(group.names):
                 read_at = min(group.times.values(), default=group.at)
                 # The lower bound keeps stale values from looking fresh if the clock is set back.
-                if group.failure is not None or not -1 < now - read_at <= self._fresh:
-                    raise RefusedError(NO_ANSWER)
+                if group.failure is not None or not -1 < now - read_at <= self._max_age:
+                    raise RefusedError(GATEWAY_TARGET_NO_RESPONSE)
                 known |= group.values
         return known

@@ -16,7 +16,7 @@ import asyncio
 import time
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from heliograph.apps.gateway.exception_codes import BUSY, RefusedError, refusal
+from heliograph.apps.gateway.exception_codes import BUSY, RefusedError, to_client_exception
 from heliograph.modboss import DeviceError, ExceptionReplyError, Link, LinkError
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ class SharedLink(Link):
         return found
 
 
-def share(device: AsyncDevice[Any]) -> SharedDevice | None:
+def shared_device_of(device: AsyncDevice[Any]) -> SharedDevice | None:
     """Return the shared view of a device, or None if its link has no cache."""
     return device.link.share(device.unit) if isinstance(device.link, SharedLink) else None
 
@@ -108,10 +108,10 @@ class SharedDevice:
             # Each request to an offline device costs a timeout. Rejecting clients for equally long
             # leaves half of the link's time for the polls.
             now = time.monotonic()
-            self._failed, self._reject_until = refusal(found), now + (now - started_at)
+            self._failed, self._reject_until = to_client_exception(found), now + (now - started_at)
         elif isinstance(found, ExceptionReplyError):
             if found.refusal:
-                self._store((function, address, argument), refusal(found), started_at)
+                self._store((function, address, argument), to_client_exception(found), started_at)
         elif not isinstance(found, BaseException):
             self._reject_until = 0.0
             self._store((function, address, argument), found, started_at)
@@ -178,6 +178,6 @@ class SharedDevice:
             async with self._link.client_lock:
                 return await request
         except DeviceError as error:
-            raise refusal(error) from None
+            raise to_client_exception(error) from None
         finally:
             request.close()  # in case it was canceled before it started

@@ -23,7 +23,7 @@ _MIN_ESTIMATE_WINDOW_S: Final = 60.0
 _UNITS: Final = ((86400.0, "day"), (3600.0, "hour"), (60.0, "minute"))
 
 
-class Sending:
+class ExportStatusReporter:
     """Reports the status of the collector and the MQTT broker.
 
     Args:

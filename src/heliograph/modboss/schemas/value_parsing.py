@@ -31,7 +31,7 @@ def parse_value(text: str) -> Any:
         return text
 
 
-def fitting(mapping: Mapping, text: str) -> Any:
+def parse_for_mapping(mapping: Mapping, text: str) -> Any:
     """Parse `text` into a value that the mapping's codec accepts.
 
     The same text may denote a number, a boolean, a string, an ISO 8601 time or hexadecimal bytes.

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 
-def counts_down(maker: str | None) -> bool:
+def counts_exports_down(maker: str | None) -> bool:
     """Return whether this vendor's meters count exported energy down from 0."""
     return maker is not None and maker.lower().startswith("kostal")
 

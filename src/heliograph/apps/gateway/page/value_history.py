@@ -17,7 +17,7 @@ _MAX_STEP_S: Final = 300.0
 _INITIAL_STEP_S: Final = _MAX_STEP_S / 256
 
 
-class Curves:
+class ValueHistory:
     """Stores a downsampled time series for each value.
 
     The sampling interval starts short, so that charts appear soon after startup. Whenever the

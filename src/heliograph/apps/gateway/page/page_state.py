@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
 from heliograph.apps.gateway.config.written_values import format_value
 from heliograph.apps.gateway.devices.states import to_text_value
-from heliograph.apps.gateway.page.curves import Curves
-from heliograph.apps.gateway.page.event_stats import EventStats, address_of, latest
+from heliograph.apps.gateway.page.event_stats import EventStats, address_of, latest_writes
 from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.traffic import STALE_AFTER_S, Traffic, rows
+from heliograph.apps.gateway.page.value_history import ValueHistory
 from heliograph.modboss.faults import ExceptionReplyError
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from heliograph.apps.gateway.config.gateway_config import DeviceConfig, GatewayConfig
     from heliograph.apps.gateway.devices.polls import Polls, Status
     from heliograph.apps.gateway.fleet import Fleet
-    from heliograph.apps.gateway.page.sending import Sending
+    from heliograph.apps.gateway.page.export_status import ExportStatusReporter
     from heliograph.apps.gateway.set_points import SetPoint
 
 _log: Final = logging.getLogger("heliograph.gateway")
@@ -65,7 +65,7 @@ _PRIORITY_VALUES: Final = (
 """The standard value names that are shown first, in order of importance."""
 
 
-class Plant:
+class PageState:
     """Combines the state of a gateway's components into the data for its page.
 
     Args:
@@ -79,7 +79,7 @@ class Plant:
         polls: Polls,
         watch: AlarmWatch,
         health: ComponentHealth,
-        sending: Sending,
+        sending: ExportStatusReporter,
         set_points: Iterable[SetPoint],
     ) -> None:
         self._config = config
@@ -90,7 +90,7 @@ class Plant:
         self._sending = sending
         self._set_points = set_points
         self._started = time.time()
-        self._curves = Curves()
+        self._curves = ValueHistory()
         self._curves_started = time.monotonic()
         self._curve_due = 0.0
         self._collecting = self._error_logged = False
@@ -124,7 +124,7 @@ class Plant:
         """Start collecting chart history and request statistics, unless already started."""
         if not self._collecting:
             self._collecting = True
-            self._curves, self._curves_started = Curves(), time.monotonic()
+            self._curves, self._curves_started = ValueHistory(), time.monotonic()
             self._observed.attach_frequent()
 
     def end(self) -> None:
@@ -538,7 +538,7 @@ class Plant:
         }
         own = [{**each, "gateway": self._config().name} for each in self._observed.writes]
         found = []
-        for each in latest([*own, *self._traffic.writes]):
+        for each in latest_writes([*own, *self._traffic.writes]):
             lease = None if "refused" in each else leases.pop((each["device"], each["value"]), None)
             more = (
                 {}

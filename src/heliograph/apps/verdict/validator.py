@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
 from heliograph.apps.verdict.expected import TYPES, nearest
-from heliograph.apps.verdict.findings import LIMIT, Findings
+from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings
 from heliograph.catalog import semconv
 from heliograph.catalog.exported import ORPHAN, TRUNCATED
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
@@ -327,7 +327,7 @@ class Validator:
             lambda: (problem, fix),
             service=self._service,
             trace=trace,
-            declared=place(expected),
+            declared=declaration_location(expected),
         )
 
     def _check_attributes(
@@ -405,7 +405,7 @@ class Validator:
             describe,
             service=self._service,
             trace=trace,
-            declared=place(expected),
+            declared=declaration_location(expected),
         )
 
     def _report_undeclared(
@@ -419,7 +419,7 @@ class Validator:
         # Names that differ only in embedded numbers or IDs are reported as one finding.
         shape = _NUMBER.sub("*", name)
         first = self._shapes.get((signal, shape), name)
-        if len(self._shapes) < LIMIT:
+        if len(self._shapes) < MAX_FINDINGS:
             self._shapes[signal, shape] = first
 
         def describe() -> tuple[str, str]:
@@ -460,7 +460,7 @@ class Validator:
                     partial(_sensitive, key),
                     service=self._service,
                     trace=trace,
-                    declared="" if isinstance(of, tuple) else place(of),
+                    declared="" if isinstance(of, tuple) else declaration_location(of),
                 )
 
     def _is_secret(self, name: str) -> bool:
@@ -478,7 +478,7 @@ def _sensitive(name: str) -> tuple[str, str]:
     return f"attribute `{name}` is sensitive", "remove it: it must not be exported"
 
 
-def place(expected: Expected) -> str:
+def declaration_location(expected: Expected) -> str:
     """Return where a signal is declared, such as `shop.yaml:12`, or an empty string."""
     where = expected.where
     return f"{where.file}:{where.line}" if where is not None else ""
