@@ -357,7 +357,7 @@ class Plausibility:
                 continue
             # Swapping words and shifting the address by one yield the same leading register.
             same = best.swap_words and all(
-                isclose(value, values.get(name, value), rel_tol=0.01)
+                isclose(value, values.get(name, value), rel_tol=_SAME_VALUE_TOLERANCE)
                 for name, value in then.items()
             )
             if same or movable:
@@ -502,5 +502,7 @@ _NOISE_FLOOR: Final = 1e-3
 _ALL_NEED_SCALE: Final = "all values need that scale"
 _MAX_LISTED: Final = 3
 """Maximum number of additional values named in a summary."""
+_SAME_VALUE_TOLERANCE: Final = 0.01
+"""The relative difference up to which two corrections count as yielding the same value."""
 _MIN_EVIDENCE: Final = 2
 """Minimum score increase for a change to be suggested."""

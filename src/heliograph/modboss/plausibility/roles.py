@@ -116,12 +116,15 @@ def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
     return {name: role for name, role in roles.items() if role is not None}
 
 
+_MIN_NAMES_FOR_PREFIX: Final = 3
+
+
 def _device_prefix(names: Collection[str]) -> str:
     """Return the prefix shared by all names, limited to words that can only name the device."""
     columns = zip(*(name.split("_") for name in names), strict=False)
     words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
     own = takewhile(lambda word: word not in PARTS and word not in _NON_MEASUREMENT_WORDS, words)
-    return "" if len(names) < 3 else "_".join(own)
+    return "" if len(names) < _MIN_NAMES_FOR_PREFIX else "_".join(own)
 
 
 def _guess(name: str) -> Meaning | None:

@@ -43,6 +43,25 @@ _FAR_BELOW_RATIO: Final = 0.2
 """A power under this fraction of its expected value is implausible."""
 _UNITY_POWER_FACTOR: Final = 0.98
 """A power factor of at least this value may be a constant 1 instead of a measurement."""
+_NOMINAL_GRID_RANGES_HZ: Final = ((49, 51), (59, 61))
+_MIN_GRID_HZ, _MAX_GRID_HZ = 15, 70
+"""The range of possible grid frequencies, which includes the 16.7 Hz of railways."""
+_MIN_ONBOARD_GRID_HZ, _MAX_ONBOARD_GRID_HZ = 380, 420
+"""The range around the 400 Hz of ships and aircraft."""
+_ABSURD_GRID_HZ: Final = 1000
+_MIN_NOMINAL_VOLTAGE_RATIO, _MAX_NOMINAL_VOLTAGE_RATIO = 0.9, 1.1
+_MAX_TYPICAL_COUNTS: Final = 1 << 26
+"""A raw integer below this limit is weak evidence that the word and byte order are correct."""
+_MIN_TYPICAL_POWER_RATIO, _MAX_TYPICAL_POWER_RATIO = 0.3, 1.05
+"""The typical ratio of active to apparent power, for use if the power factor is unknown."""
+_MIN_THREE_PHASE_POWER_RATIO, _MAX_THREE_PHASE_POWER_RATIO = 2.4, 3.1
+"""The typical ratio of the total active power to the apparent power of a single phase."""
+_MIN_MATCHING_SUM_RATIO, _MAX_MATCHING_SUM_RATIO = 0.97, 1.03
+"""A total within these ratios to the sum of its phases confirms them."""
+_MIN_PLAUSIBLE_SUM_RATIO, _MAX_PLAUSIBLE_SUM_RATIO = 0.2, 5
+"""A total outside these ratios to the sum of its phases is implausible."""
+_DEAD_PHASE_POWER_W: Final = 1
+"""A phase with less power than this reads as zero."""
 
 
 @dataclass(slots=True)
@@ -104,9 +123,8 @@ def evaluate_rules(
                 _REGISTER_MODULUS - 1,
             }:
                 shifted[name] = counts
-            elif (
-                counts < _REGISTER_MODULUS << 10 and counts % 256
-            ):  # swapped bytes leave the last byte empty
+            # Swapped bytes leave the last byte empty.
+            elif counts < _MAX_TYPICAL_COUNTS and counts % 256:
                 verdict.signs += 1
     for name in shifted:
         # A counter may rest at such a number by chance, but a power fluctuates.
@@ -156,34 +174,44 @@ MAGNITUDES: Final[dict[str, tuple[float, float, tuple[float, float]]]] = {
 
 
 def _check_value(verdict: Verdict, name: str, role: Role, value: float) -> None:
-    minimum, most, usual = MAGNITUDES[role.measured]
-    if abs(value) > most:
+    minimum, maximum, typical = MAGNITUDES[role.measured]
+    if abs(value) > maximum:
         verdict.refuse(name, "it is implausibly large", absurd=True)
     elif abs(value) < minimum:  # not absurd, because it may be a rounding residue of a sum
         verdict.refuse(name, "it is implausibly close to 0")
-    elif usual[0] <= abs(value) <= usual[1]:
+    elif typical[0] <= abs(value) <= typical[1]:
         verdict.signs += 1
     if role.quantity in _RULES:
         _RULES[role.quantity](verdict, name, role, value)
 
 
+def _is_nominal_frequency(hertz: float) -> bool:
+    return any(low <= hertz <= high for low, high in _NOMINAL_GRID_RANGES_HZ)
+
+
 def _check_grid_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
-    if 49 <= value <= 51 or 59 <= value <= 61:
+    if _is_nominal_frequency(value):
         verdict.proofs += 3
-    elif not (15 <= value <= 70 or 380 <= value <= 420):  # railways, and ships and aircraft
+    elif not (
+        _MIN_GRID_HZ <= value <= _MAX_GRID_HZ
+        or _MIN_ONBOARD_GRID_HZ <= value <= _MAX_ONBOARD_GRID_HZ
+    ):
         reason = "a grid has 50 or 60 Hz"
-        verdict.refuse(name, reason, absurd=value < 0 or value > 1000)
+        verdict.refuse(name, reason, absurd=value < 0 or value > _ABSURD_GRID_HZ)
 
 
 def _check_any_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
     """Check a frequency that may not be the grid's. A motor drive can have any low frequency."""
-    if 49 <= value <= 51 or 59 <= value <= 61:
+    if _is_nominal_frequency(value):
         verdict.proofs += 3
-    elif abs(value) > 420 and not _PILOT_SIGNAL_HZ[0] <= value <= _PILOT_SIGNAL_HZ[1]:
+    elif (
+        abs(value) > _MAX_ONBOARD_GRID_HZ
+        and not _PILOT_SIGNAL_HZ[0] <= value <= _PILOT_SIGNAL_HZ[1]
+    ):
         verdict.refuse(name, "a grid has 50 or 60 Hz")
 
 
-def _misnamed(verdict: Verdict, name: str, _role: Role, _check_value: float) -> None:
+def _misnamed(verdict: Verdict, name: str, _role: Role, _value: float) -> None:
     reason = "its `meaning` is not a standard name; use one such as voltage_l1, or other"
     verdict.refuse(name, reason, absurd=True)
 
@@ -199,7 +227,10 @@ def _check_voltage(verdict: Verdict, name: str, role: Role, value: float) -> Non
 
 
 def _is_nominal(voltage: float) -> bool:
-    return any(0.9 * each <= voltage <= 1.1 * each for each in _NOMINAL_VOLTAGES)
+    return any(
+        _MIN_NOMINAL_VOLTAGE_RATIO * each <= voltage <= _MAX_NOMINAL_VOLTAGE_RATIO * each
+        for each in _NOMINAL_VOLTAGES
+    )
 
 
 def _check_power_factor(verdict: Verdict, name: str, _role: Role, value: float) -> None:
@@ -265,7 +296,10 @@ def _compare_power(
     elif power_factor > 1:  # the power factor is unknown
         # The device may report only one of its three phases.
         three = circuit.most == MAX_RATIO_ALL_PHASES and len(circuit.pairs) == 1
-        verdict.proofs += 2 * (0.3 <= ratio <= 1.05 or (three and 2.4 <= ratio <= 3.1))
+        verdict.proofs += 2 * (
+            _MIN_TYPICAL_POWER_RATIO <= ratio <= _MAX_TYPICAL_POWER_RATIO
+            or (three and _MIN_THREE_PHASE_POWER_RATIO <= ratio <= _MAX_THREE_PHASE_POWER_RATIO)
+        )
     # Some inverters always report a power factor of 1, even when they mostly draw reactive power.
     elif (
         power >= _MAX_STANDBY_POWER_W
@@ -296,11 +330,14 @@ def _compare_sum(verdict: Verdict, given: Sum, read: MappingOf[str, float], unit
     added = abs(sum(phases))
     if max(total, added) < _NOISE_FLOOR_W or not added:
         return
-    if 0.97 <= total / added <= 1.03:
+    if _MIN_MATCHING_SUM_RATIO <= total / added <= _MAX_MATCHING_SUM_RATIO:
         verdict.proofs += 2
-    elif sum(abs(each) < 1 for each in phases) == 1:
+    elif sum(abs(each) < _DEAD_PHASE_POWER_W for each in phases) == 1:
         return  # that phase's sensor may be broken, which no change to the map would fix
-    elif max(total, added) >= _MAX_STANDBY_POWER_W and not 0.2 <= total / added <= 5:
+    elif (
+        max(total, added) >= _MAX_STANDBY_POWER_W
+        and not _MIN_PLAUSIBLE_SUM_RATIO <= total / added <= _MAX_PLAUSIBLE_SUM_RATIO
+    ):
         verdict.refuse(given.total, "the phases do not add up to it")
 
 
