@@ -117,7 +117,7 @@ def test_the_index_names_all_that_is_there() -> None:
 class TestOwnLibrary:
     FOLDER = EXAMPLES / "own_library"
 
-    def test_it_takes_twenty_lines_and_ten(self) -> None:
+    def test_example_stays_within_its_line_budget(self) -> None:
         catalog = (self.FOLDER / "squeeze.yaml").read_text("utf-8").splitlines()
         source = (self.FOLDER / "squeeze.py").read_text("utf-8")
         tree = ast.parse(source)
@@ -145,7 +145,7 @@ class TestOwnLibrary:
         assert "no problems found" in run("-m", "heliograph", *scanning, cwd=self.FOLDER)
 
     @pytest.mark.thorough
-    def test_it_is_printed_and_exported(self) -> None:
+    def test_example_events_are_printed_and_exported(self) -> None:
         with FarSide() as far:
             endpoint = {"OTEL_EXPORTER_OTLP_ENDPOINT": far.http}
             lines = run("use_squeeze.py", cwd=self.FOLDER, **endpoint).splitlines()

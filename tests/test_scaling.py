@@ -140,7 +140,7 @@ def test_sampling_thins_spans_out_and_not_what_is_counted(tmp_path: Path) -> Non
     assert 40 <= len(far.spans) <= 200
 
 
-def test_what_goes_to_clickhouse_are_inserts_into_its_tables(tmp_path: Path) -> None:
+def test_clickhouse_export_inserts_into_its_tables(tmp_path: Path) -> None:
     with (
         sink() as (asked, address),
         tier(
@@ -205,7 +205,7 @@ def sink() -> Iterator[tuple[Asked, str]]:
             thread.join()
 
 
-def test_what_goes_to_kafka_waits_for_a_broker(tmp_path: Path) -> None:
+def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
     settings = variables("gateway", "gateway-kafka")
     nobody = {"ROTEL_KAFKA_EXPORTER_BROKERS": f"127.0.0.1:{free_port()}"}
     with tier(tmp_path / "gateway", settings, **nobody) as gateway:

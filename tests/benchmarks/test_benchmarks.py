@@ -94,7 +94,7 @@ def test_a_table_is_printed_for_reading() -> None:
     ],
     ids=" ".join,
 )
-def test_what_makes_no_sense_is_refused(arguments: list[str]) -> None:
+def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     done = bench(*arguments)
 
     assert done.returncode == 2
@@ -142,7 +142,7 @@ class TestHarness:
         assert row.middle == [1.0, 2.0]
         assert not row.met
 
-    def test_all_sides_take_turns_and_do_the_same_number(self, harness: ModuleType) -> None:
+    def test_implementations_alternate_with_equal_repetitions(self, harness: ModuleType) -> None:
         calls: list[tuple[str, int]] = []
         case = harness.Case(
             "case",

@@ -123,7 +123,7 @@ def test_the_soak_finds_a_fleet_that_loses_nothing(tmp_path: Path) -> None:
 
 
 class TestMessages:
-    def test_one_that_never_came_is_lost(self, judging: ModuleType) -> None:
+    def test_undelivered_message_counts_as_lost(self, judging: ModuleType) -> None:
         runs = [judging.Run("a", "1", 0.0), judging.Run("b", "2", 0.0)]
 
         found = judging.messages(
@@ -179,14 +179,14 @@ class TestValues:
         assert found.missed == {"unexplained": 2}
         assert found.unexplained == [judging.Gap("d", 6.0, 9.0, 2, 0)]
 
-    def test_what_comes_late_is_not_missed(self, judging: ModuleType) -> None:
+    def test_late_reading_is_not_missed(self, judging: ModuleType) -> None:
         late = judging.Reading(7.0, 7.9, "d", "1", ok=True)
 
         found = self.judged(judging, [*self.readings(judging, 7), late])
 
         assert (found.read, found.late, found.missed) == (19, 1, {})
 
-    def test_what_was_tried_and_failed_is_missed(self, judging: ModuleType) -> None:
+    def test_failed_reading_is_missed(self, judging: ModuleType) -> None:
         failed = judging.Reading(7.0, 7.5, "d", "1", ok=False)
 
         found = self.judged(judging, [*self.readings(judging, 7, 8), failed])
@@ -239,7 +239,7 @@ class TestValues:
 
 
 class TestAlarms:
-    def test_those_that_live_should_hear(self, judging: ModuleType) -> None:
+    def test_running_gateways_are_expected_to_receive_an_alarm(self, judging: ModuleType) -> None:
         runs = [judging.Run(name, name, 0.0, 1.0) for name in ("a", "b", "c")]
         runs += [judging.Run("d", "d", 95.0, 99.5), judging.Run("e", "e", 90.0)]
         key = ("boiler", "temperature", "above")
@@ -251,7 +251,7 @@ class TestAlarms:
         # The last two have just met the others, and never; the third has heard nothing.
         assert judging.alarms(seen, runs, 200.0) == (2, 1)
 
-    def test_one_that_knew_it_already_need_not_hear_again(self, judging: ModuleType) -> None:
+    def test_gateway_that_knows_an_alarm_needs_no_repeat(self, judging: ModuleType) -> None:
         runs = [judging.Run(name, name, 0.0, 1.0) for name in ("a", "b")]
         key = ("boiler", "temperature", "above")
         seen = [judging.Alarm(50.0, "b", "b", key, True), judging.Alarm(100.0, "a", "a", key, True)]

@@ -39,7 +39,7 @@ def test_wrong_old_and_missing_values_are_told_apart() -> None:
 
 
 @pytest.mark.slow
-def test_what_arrives_is_what_the_devices_held() -> None:
+def test_received_values_match_the_devices() -> None:
     found = manners.run(8.0, patience=30.0, say=lambda _: None)
 
     assert found.wrong == []

@@ -21,7 +21,7 @@ def others(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     return importlib.import_module("benchmarks.others")
 
 
-def test_what_others_had_is_what_was_busy_less_ours(
+def test_other_processes_cpu_is_total_minus_ours(
     others: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = {"clock": 100.0, "busy": 50.0, "ours": 7.0}
@@ -37,7 +37,7 @@ def test_what_others_had_is_what_was_busy_less_ours(
     assert began.share() == 0.0
 
 
-def test_where_nobody_says_it_is_unknown(
+def test_other_processes_cpu_is_unknown_without_system_statistics(
     others: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     began = others.Others()

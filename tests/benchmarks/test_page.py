@@ -94,7 +94,7 @@ def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
     assert "## A gateway\n" in text
 
 
-def test_what_was_missed_comes_first(page: ModuleType) -> None:
+def test_missed_thresholds_come_first(page: ModuleType) -> None:
     rows = (row(), alone(case="idle", ours=2e9, bar=1e9), row(ratio=1.0))
     text = page.markdown(results(part("The core", *rows)))
 
@@ -106,7 +106,7 @@ def test_what_was_missed_comes_first(page: ModuleType) -> None:
     ]
 
 
-def test_nothing_is_missed_if_all_are_met(page: ModuleType) -> None:
+def test_page_lists_no_misses_if_all_thresholds_are_met(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", row(ratio=1.0))))
 
     assert "Thresholds met: 1 of 1.\n" in text
@@ -132,7 +132,7 @@ def test_parts_that_others_disturbed_are_named(page: ModuleType) -> None:
     assert "CPU used by other processes | 5.8 %, peak 6.0 %" in lines(text)
 
 
-def test_how_busy_others_were_may_be_unknown(page: ModuleType) -> None:
+def test_cpu_use_of_other_processes_may_be_unknown(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", row()), part("A gateway", others=None)))
 
     assert "CPU used by other processes | unknown" in lines(text)

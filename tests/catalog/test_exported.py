@@ -199,7 +199,7 @@ def test_a_field_of_high_cardinality_is_no_tag(modboss: Document) -> None:
         ("all.rest.overall", "histogram", "double"),
     ],
 )
-def test_what_a_metric_becomes(
+def test_metric_maps_to_instrument_and_value_type(
     everything: Document, metric: str, instrument: str, kind: str
 ) -> None:
     assert otel_instrument(everything.metrics[metric]) == instrument
@@ -228,7 +228,9 @@ events:
     }
 
 
-def test_what_cannot_be_cut_bears_no_mark_of_it(modboss: Document, everything: Document) -> None:
+def test_event_without_truncatable_fields_has_no_truncation_marker(
+    modboss: Document, everything: Document
+) -> None:
     assert log_attributes(everything.events["all.old"]) == ()
     numbers = replace(modboss.events["modboss.read.stop"], metadata=())
     assert "heliograph.truncated" not in brief(log_attributes(numbers))

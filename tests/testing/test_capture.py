@@ -456,7 +456,7 @@ class TestSpans:
             ("a.c", "stop"),
         ]
 
-    def test_one_context_used_again_is_another_span(self, telemetry: Telemetry) -> None:
+    def test_reused_span_context_starts_a_new_span(self, telemetry: Telemetry) -> None:
         shared = {"telemetry_span_context": 7}
         with capture(telemetry=telemetry) as events:
             for _ in range(2):

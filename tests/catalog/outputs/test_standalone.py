@@ -83,7 +83,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return found
 
 
-def test_it_has_the_licence_of_the_library_and_no_other(folder: Path) -> None:
+def test_module_has_only_the_library_license(folder: Path) -> None:
     text = (folder / "everything.py").read_text("utf-8")
 
     assert text.startswith('# SPDX-License-Identifier: MIT\nr"""Everything: ')
@@ -107,13 +107,13 @@ def test_black_has_nothing_to_add_either(folder: Path) -> None:
     assert '"""\n\n# fmt: off\n' in (folder / "everything.py").read_text("utf-8")
 
 
-def test_its_lines_are_as_short_as_most_linters_want_them() -> None:
+def test_module_lines_fit_in_88_columns() -> None:
     text = standalone.render(load_text(starter.render("shop")))
 
     assert [line for line in text.splitlines() if len(line) > 88] == []
 
 
-def test_it_loads_nothing_but_the_standard_library(folder: Path) -> None:
+def test_module_imports_only_the_standard_library(folder: Path) -> None:
     code = (
         "import sys; sys.path.insert(0, ''); import everything; "
         "print(sorted({name.partition('.')[0] for name in sys.modules} - sys.stdlib_module_names))"
@@ -170,14 +170,14 @@ spans:
         ("counter, event: jobs.run.stop, tags: [tenant]", "'tenant' of .*pass it in the call"),
     ],
 )
-def test_it_refuses_a_metric_for_which_it_has_no_values(metric: str, said: str) -> None:
+def test_render_rejects_a_metric_without_values(metric: str, said: str) -> None:
     document = load_text(f"{JOBS}metrics:\n  jobs.all: {{brief: All, instrument: {metric}}}")
 
     with pytest.raises(ValueError, match=f"metric 'jobs.all' needs {said}"):
         standalone.render(document)
 
 
-def test_it_refuses_a_catalog_whose_data_heliograph_could_not_read() -> None:
+def test_render_rejects_a_catalog_with_unloadable_module_data() -> None:
     stages = "stop: {measurements: [done]}, exception: {measurements: [left]}"
     document = load_text(f"{JOBS}  jobs.end: {{brief: A job ends, {stages}}}")
 
@@ -185,7 +185,7 @@ def test_it_refuses_a_catalog_whose_data_heliograph_could_not_read() -> None:
         standalone.render(document)
 
 
-def test_it_exports_nothing_that_a_shared_catalog_calls_sensitive(tmp_path: Path) -> None:
+def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> None:
     field = "type: string, brief: Name, attribute: buyer.name"
     (tmp_path / "common.yaml").write_text(
         "{catalog: common, version: 1.0.0, brief: Shared,"
@@ -201,7 +201,7 @@ def test_it_exports_nothing_that_a_shared_catalog_calls_sensitive(tmp_path: Path
     assert "buyer.name" not in standalone.render(load_one(str(tmp_path / "shop.yaml")))
 
 
-def test_what_was_renamed_keeps_its_old_name() -> None:
+def test_renamed_events_keep_their_old_names() -> None:
     made = {}
     exec(standalone.render(load_text(EVERYTHING)), made)
 
