@@ -40,14 +40,16 @@ def read_cached(path: Path) -> Document | None:
     return None
 
 
-def write_cache(folder: Path) -> None:
+def write_cache(directory: Path) -> None:
     """Write a cache file next to each catalog in a directory."""
     from heliograph.catalog.loading.loader import load_document  # rarely needed at run time
 
-    for path in folder.glob("*.yaml"):
+    for path in directory.glob("*.yaml"):
         document = load_document(path)
-        places = [field.where for field in document.fields.values() if field.where is not None]
-        sources = "/".join(sorted({Path(place.file).name for place in places} - {path.name}))
+        locations = [field.where for field in document.fields.values() if field.where is not None]
+        sources = "/".join(
+            sorted({Path(location.file).name for location in locations} - {path.name})
+        )
         with path.with_suffix(".pickle").open("wb") as file:
             file.write(sources.encode() + b"\n" + _cache_key(path, sources.encode()))
             _CatalogPickler(file, path.parent).dump(document)
@@ -71,9 +73,9 @@ def _cache_key(path: Path, sources: bytes) -> bytes:
 class _CatalogPickler(pickle.Pickler):
     """Pickles catalog paths without their directory, which changes on installation."""
 
-    def __init__(self, file: Any, folder: Path) -> None:
+    def __init__(self, file: Any, directory: Path) -> None:
         super().__init__(file, pickle.HIGHEST_PROTOCOL)
-        self._names = {str(each): each.name for each in folder.glob("*.yaml")}
+        self._names = {str(each): each.name for each in directory.glob("*.yaml")}
         self.dispatch_table = {**copyreg.dispatch_table, MappingProxyType: _reduce_mapping_proxy}
 
     def persistent_id(self, value: Any) -> str | None:
@@ -81,12 +83,12 @@ class _CatalogPickler(pickle.Pickler):
 
 
 class _CatalogUnpickler(pickle.Unpickler):  # noqa: S301 - only reads the package's own files
-    def __init__(self, file: Any, folder: Path) -> None:
+    def __init__(self, file: Any, directory: Path) -> None:
         super().__init__(file)
-        self._folder = folder
+        self._directory = directory
 
     def persistent_load(self, name: str) -> str:
-        return str(self._folder / name)
+        return str(self._directory / name)
 
 
 def _reduce_mapping_proxy(mapping: Mapping[Any, Any]) -> tuple[Any, ...]:

@@ -171,7 +171,7 @@ def attach_from_config(
 
 def plan_handlers(
     section: Entry,
-    folder: Path,
+    directory: Path,
     problems: FileProblems,
     *,
     catalog: Catalog | None = None,
@@ -180,14 +180,14 @@ def plan_handlers(
 
     Args:
         section: A validated mapping, which may have more keys than `HANDLERS` defines.
-        folder: The base directory for relative catalog paths.
+        directory: The base directory for relative catalog paths.
         problems: Collects the errors.
         catalog: Overrides the catalogs listed in the section.
     """
     if catalog is None:
-        catalog = _load_catalogs(section, folder, problems)
+        catalog = _load_catalogs(section, directory, problems)
     lacking = FileProblems()
-    return Handlers(tuple(_plans(section, catalog, problems, lacking)), tuple(lacking))
+    return Handlers(tuple(_parse_plans(section, catalog, problems, lacking)), tuple(lacking))
 
 
 class Handlers:
@@ -253,10 +253,11 @@ class _Plan:
         self.catalog.govern(telemetry)
 
 
-def _load_catalogs(top: Entry, folder: Path, problems: FileProblems) -> Catalog:
+def _load_catalogs(top: Entry, directory: Path, problems: FileProblems) -> Catalog:
     """Load the catalogs listed in the file. On failure, report it and return an empty catalog."""
     given: list[str | os.PathLike[str]] = [
-        folder / cell.value if is_path(cell.value) else cell.value for cell in top.items("catalogs")
+        directory / cell.value if is_path(cell.value) else cell.value
+        for cell in top.items("catalogs")
     ]
     try:
         return load(*given)
@@ -267,14 +268,14 @@ def _load_catalogs(top: Entry, folder: Path, problems: FileProblems) -> Catalog:
     return Catalog(())
 
 
-def _plans(
+def _parse_plans(
     top: Entry, catalog: Catalog, problems: FileProblems, lacking: FileProblems
 ) -> list[_Plan]:
     plans: dict[str, _Plan] = {}
     for cell in top.items("handlers"):
         entry: Entry = cell.value
-        events = _events(entry, catalog, problems)
-        handler = _handler(entry, problems)
+        events = _parse_events(entry, catalog, problems)
+        handler = _import_handler(entry, problems)
         _check_config(handler, entry, problems, lacking)
         handler_id = entry.get("id")
         if handler_id in plans:
@@ -312,7 +313,7 @@ def _check_config(
         problems.add(str(failure) or type(failure).__name__, where)
 
 
-def _events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str, ...]:
+def _parse_events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str, ...]:
     given = entry.get("events", ())
     cells = given if isinstance(given, tuple) else (Cell(given, entry.where_of("events")),)
     names: list[str] = []
@@ -327,7 +328,7 @@ def _events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str
     return tuple(dict.fromkeys(names))
 
 
-def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
+def _import_handler(entry: Entry, problems: FileProblems) -> Handler | None:
     """Import the function that an entry names, or report the error and return None."""
     path: str | None = entry.get("handler")
     if path is None:
@@ -353,9 +354,9 @@ def _handler(entry: Entry, problems: FileProblems) -> Handler | None:
             return None
         found = getattr(found, attribute)
     if not callable(found) or is_callable_class(found):
-        what = "a class" if callable(found) else f"of type {type(found).__name__}"
+        description = "a class" if callable(found) else f"of type {type(found).__name__}"
         fix = "name a function, such as heliograph.handlers:json_line"
-        problems.add(f"{path!r} is {what}", where, fix)
+        problems.add(f"{path!r} is {description}", where, fix)
         return None
     # Coroutine functions are rejected later, when they are attached.
     if not code_flags(found) & COROUTINE and not accepts_arguments(found, 4):

@@ -52,10 +52,10 @@ def suggest(pattern: str, names: Collection[str]) -> str:
     # Find the first segment that no name matches.
     while depth < len(segments) and segments[depth] != "**":
         prefix_regex = compile_pattern(".".join([*segments[: depth + 1], "**"]))
-        further = [name for name in candidates if prefix_regex.fullmatch(f"{name}.")]
-        if not further:
+        longer_names = [name for name in candidates if prefix_regex.fullmatch(f"{name}.")]
+        if not longer_names:
             break
-        candidates = further
+        candidates = longer_names
         depth += 1
     if depth == len(segments):
         return f"did you mean {f'{pattern}.**'!r}?"

@@ -86,7 +86,7 @@ class Declared:
             self._reports, self._class_only = REPORTS, class_only
             self._traits[FAILURE] = _HANDLER_FAILURE_TRAITS
             if FAILURE in self._specs:
-                self._traits[FAILURE] = _traits(self._specs[FAILURE])
+                self._traits[FAILURE] = _build_traits(self._specs[FAILURE])
 
     def prepare_metadata(
         self, metadata: Mapping[str, Any], others: Iterable[Declared] = ()
@@ -127,11 +127,11 @@ class Declared:
             if spec is None:
                 # Not cached, because the number of undeclared names is unbounded.
                 return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
-            traits = self._traits[event] = _traits(spec)
+            traits = self._traits[event] = _build_traits(spec)
         return traits
 
 
-def _traits(spec: EventSpec) -> Traits:
+def _build_traits(spec: EventSpec) -> Traits:
     from heliograph.catalog.exported import unexported_keys
 
     hidden_measurements, hidden_metadata = unexported_keys(spec)

@@ -31,11 +31,11 @@ class HandlerCache:
         without: Constructor arguments that can't be set in a configuration.
     """
 
-    __slots__ = ("_cache", "_make", "_options", "_required")
+    __slots__ = ("_cache", "_factory", "_options", "_required")
 
-    def __init__(self, make: Callable[..., Handler], without: Iterable[str] = ()) -> None:
-        parameters = signature(make).parameters
-        self._make = make
+    def __init__(self, factory: Callable[..., Handler], without: Iterable[str] = ()) -> None:
+        parameters = signature(factory).parameters
+        self._factory = factory
         self._options = [name for name in parameters if name not in without]
         self._required = [
             name for name in parameters if parameters[name].default is Parameter.empty
@@ -66,7 +66,7 @@ class HandlerCache:
                 self._cache.clear()
             options = self._parse_options(config)
             equal = [cached for _, given, cached in [*self._cache.values()] if given == options]
-            handler = equal[0] if equal else self._make(**options)
+            handler = equal[0] if equal else self._factory(**options)
             known = self._cache.setdefault(id(config), (config, options, handler))
         return known[2]
 

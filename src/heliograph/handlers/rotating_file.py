@@ -52,7 +52,7 @@ class RotatingFile:
 
     def append(self, line: bytes) -> None:
         """Write a line, or raise `OSError` if it could not be written completely."""
-        file = self._open_for(len(line))
+        file = self._get_descriptor(len(line))
         # Terminate a partial line, left by a full disk or a crash, before starting the next.
         rest = memoryview(b"\n" + line if self._torn else line)
         while rest:
@@ -86,10 +86,14 @@ class RotatingFile:
             return f"can't write {self._path}: directory {directory} does not exist; create it"
         return f"can't write {self._path}: {error.strerror}"
 
-    def _open_for(self, length: int) -> int:
+    def _get_descriptor(self, length: int) -> int:
         """Return the descriptor for a line of `length` bytes, reopening or rotating if needed."""
         current = _stat_or_none(self._path)
-        if current is None or _identity(current) != self._identity or not self._is_same_file():
+        if (
+            current is None
+            or _get_file_identity(current) != self._identity
+            or not self._is_same_file()
+        ):
             self.close()
             current = self._open()
         if (
@@ -106,7 +110,7 @@ class RotatingFile:
         self._target, descriptor = _resolve(self._path)
         self.descriptor = file = _open_descriptor(self._target, descriptor, create=True)
         status = os.fstat(file)
-        self._identity = _identity(status)
+        self._identity = _get_file_identity(status)
         self._torn = False
         if stat.S_ISREG(status.st_mode) and status.st_size:
             # The file may be writable but not readable.
@@ -125,7 +129,7 @@ class RotatingFile:
         if self.descriptor is None:
             return False
         try:
-            return _identity(os.fstat(self.descriptor)) == self._identity
+            return _get_file_identity(os.fstat(self.descriptor)) == self._identity
         except OSError:
             return False
 
@@ -137,7 +141,7 @@ class RotatingFile:
         except OSError:
             pass  # the file system has no locks, so two processes may rotate concurrently
         current = _stat_or_none(self._target)
-        if current is not None and _identity(current) == self._identity:
+        if current is not None and _get_file_identity(current) == self._identity:
             try:
                 self._shift_backups()
             except FileNotFoundError:
@@ -196,6 +200,6 @@ def _stat_or_none(path: str) -> os.stat_result | None:
         return None
 
 
-def _identity(status: os.stat_result) -> tuple[int, int]:
+def _get_file_identity(status: os.stat_result) -> tuple[int, int]:
     # Wine changes an open file's device number on rename, so the handler would never close it.
     return 0 if sys.platform == "win32" else status.st_dev, status.st_ino

@@ -119,11 +119,11 @@ class Row:
         copied.observed, copied.exemplars = self.observed, self.exemplars.copy()
         return copied
 
-    def mark_reported(self, place: int) -> None:
+    def mark_reported(self, position: int) -> None:
         """Mark one metric's exemplar as reported, keeping those of the row's other metrics."""
         assert self.observed is not None, "the caller has just read the exemplar"
         values, *others = self.observed
-        remaining = [None if n == place else value for n, value in enumerate(values)]
+        remaining = [None if n == position else value for n, value in enumerate(values)]
         self.observed, self.offered = (remaining, *others), 0  # the next observation replaces it
 
     def reset_exemplars(self) -> None:
@@ -138,22 +138,22 @@ class NumberAccessors:
         self._aggregator = aggregator
         self._shared = shared
 
-    def __getitem__(self, place: int | str) -> str:
-        return f"numbers[{_index(self._aggregator.at, place)}]"
+    def __getitem__(self, index: int | str) -> str:
+        return f"numbers[{_offset_index(self._aggregator.at, index)}]"
 
-    def set(self, place: int | str, value: str) -> str:
+    def set(self, index: int | str, value: str) -> str:
         """Return a statement that assigns `value` to a number, and to its cell if shared."""
-        cell = f"cells[{_index(self._aggregator.cell, place)}] = " if self._shared else ""
-        return f"{cell}{self[place]} = {value}"
+        cell = f"cells[{_offset_index(self._aggregator.cell, index)}] = " if self._shared else ""
+        return f"{cell}{self[index]} = {value}"
 
-    def add(self, place: int | str, value: str) -> str:
-        return self.set(place, f"{self[place]} + {value}")
+    def add(self, index: int | str, value: str) -> str:
+        return self.set(index, f"{self[index]} + {value}")
 
 
-def _index(begin: int, place: int | str) -> int | str:
-    if isinstance(place, int):
-        return begin + place
-    return f"{begin} + {place}" if begin else place
+def _offset_index(offset: int, index: int | str) -> int | str:
+    if isinstance(index, int):
+        return offset + index
+    return f"{offset} + {index}" if offset else index
 
 
 def restore_integers(values: Iterable[Any]) -> list[Any]:
@@ -223,18 +223,18 @@ class Aggregator:
             raise SkipObservation(NEGATIVE)
         return 1 if self.definition.instrument == "counter" else number
 
-    def usable(self, value: str) -> str:
+    def generate_validity_check(self, value: str) -> str:
         """Return an expression that is true if `checked` would return the value unchanged."""
         minimum = 0 if self.nonnegative else -MAX_OTLP_INT
         # CPython compares single-digit integers much faster than larger ones.
         within = (
             f"(0 <= {value} <= {_MAX_SINGLE_DIGIT_INT} or {minimum} <= {value} <= {MAX_OTLP_INT})"
         )
-        whole = f"{value}.__class__ is int and {within}"
+        int_check = f"{value}.__class__ is int and {within}"
         if self.definition.whole:
-            return whole
+            return int_check
         low = f"{value} >= 0" if self.nonnegative else f"{value} > {-self.limit!r}"
-        return f"{whole} or {value}.__class__ is float and {low} and {value} < {self.limit!r}"
+        return f"{int_check} or {value}.__class__ is float and {low} and {value} < {self.limit!r}"
 
     def export(self, value: Number) -> Number:
         """Convert a stored value to the metric's unit."""
@@ -263,17 +263,17 @@ class Aggregator:
         """Overwrite this metric's cells."""
         cells[self.cell : self.cell + len(numbers)] = memoryview(array("d", numbers))
 
-    def numbers_in(self, cells: Sequence[float]) -> list[Any]:
+    def read_numbers(self, cells: Sequence[float]) -> list[Any]:
         """Read this metric's numbers from a row's cells."""
         return list(cells[self.cell : self.cell + self.own.stop - self.own.start])
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
         """Return the source lines that record an observation in a row.
 
         They run under the lock, so they must not call user code. `value` is the expression for the
         observed value, and `name` registers other objects that the lines use.
         """
-        return [places.add(0, "1")]
+        return [accessors.add(0, "1")]
 
     def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
         """Return additional source lines that only update the shared cells."""
@@ -333,8 +333,8 @@ class _Sum(Aggregator):
     def blank_cells(self) -> Sequence[float]:
         return [0.0 if self.lasting else nan]
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        return [places.add(0, value)]
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+        return [accessors.add(0, value)]
 
     def has_observations(self, numbers: Sequence[Any]) -> bool:
         return numbers[0] is not NO_VALUE
@@ -353,11 +353,11 @@ class LastValue(_Sum):
     def blank_cells(self) -> Sequence[float]:
         return [nan, 0.0]
 
-    def numbers_in(self, cells: Sequence[float]) -> list[Any]:  # noqa: ARG002
+    def read_numbers(self, cells: Sequence[float]) -> list[Any]:  # noqa: ARG002
         return self.blank()  # the next event supplies a new value
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002
-        return [places.set(0, value)]
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002
+        return [accessors.set(0, value)]
 
     def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002
         return [f"cells[{self.cell + 1}] = {name('clock', spans.wall_clock)}()"]
@@ -379,15 +379,15 @@ class Distribution(Aggregator):
         super().__init__(definition, place)
         self.nonnegative = True
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
         minimum, maximum = self.total + 1, self.total + 2
         return [
-            places.add(self.total, value),
-            f"if {value} < {places[minimum]}: {places.set(minimum, value)}",
-            f"if {value} > {places[maximum]}: {places.set(maximum, value)}",
+            accessors.add(self.total, value),
+            f"if {value} < {accessors[minimum]}: {accessors.set(minimum, value)}",
+            f"if {value} > {accessors[maximum]}: {accessors.set(maximum, value)}",
         ]
 
-    def _summary(self, numbers: Sequence[Any]) -> tuple[Number, Number, Number]:
+    def _summarize_numbers(self, numbers: Sequence[Any]) -> tuple[Number, Number, Number]:
         """Return the sum, minimum and maximum in the metric's unit."""
         total, minimum, maximum = numbers[self.total : self.total + 3]
         return self.export(total), self.export(minimum), self.export(maximum)
@@ -401,11 +401,11 @@ class Distribution(Aggregator):
 
         This is the specification's simple fixed-size reservoir, which samples uniformly.
         """
-        place = row.offered - 1
-        if place >= _RESERVOIR_SIZE:
-            place = int(random() * row.offered)  # noqa: S311 - a sample
-        if place < _RESERVOIR_SIZE:
-            row.exemplars[self.place, place] = observation
+        slot = row.offered - 1
+        if slot >= _RESERVOIR_SIZE:
+            slot = int(random() * row.offered)  # noqa: S311 - a sample
+        if slot < _RESERVOIR_SIZE:
+            row.exemplars[self.place, slot] = observation
 
 
 class _Histogram(Distribution):
@@ -427,13 +427,13 @@ class _Histogram(Distribution):
     def _integer_bound(self, bound: float) -> Number:
         if self.definition.factor == 1:
             return bound
-        whole = Fraction(bound) // self.definition.factor
-        if abs(whole) > MAX_OTLP_INT:
-            return whole
+        int_bound = Fraction(bound) // self.definition.factor
+        if abs(int_bound) > MAX_OTLP_INT:
+            return int_bound
         # Because conversion rounds, slightly larger integers may still map to the bound.
-        while self.export(whole + 1) <= bound:
-            whole += 1
-        return whole
+        while self.export(int_bound + 1) <= bound:
+            int_bound += 1
+        return int_bound
 
     def bucket(self, value: Number) -> int:
         if value.__class__ is int:
@@ -443,11 +443,11 @@ class _Histogram(Distribution):
     def blank(self) -> list[Any]:
         return [*[0] * self.total, 0, inf, -inf]
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:
         return [
             f"bucket = {name('bucket', self.bucket)}({value})",
-            places.add("bucket", "1"),
-            *super().statements(places, value, name),
+            accessors.add("bucket", "1"),
+            *super().statements(accessors, value, name),
         ]
 
     def has_observations(self, numbers: Sequence[Any]) -> bool:
@@ -462,7 +462,7 @@ class _Histogram(Distribution):
         return [*map(sum, sums), min(minimum), max(maximum)]
 
     def point(self, tags: Mapping[str, TagValue], start: int, time: int, numbers: Any) -> Point:
-        counts, summary = tuple(numbers[: self.total]), self._summary(numbers)
+        counts, summary = tuple(numbers[: self.total]), self._summarize_numbers(numbers)
         return HistogramPoint(tags, start, time, sum(counts), *summary, self.bounds, counts)
 
     def offer(self, row: Row, observation: Observation) -> None:
@@ -479,14 +479,14 @@ class _Exponential(Distribution):
     def blank_cells(self) -> Sequence[float]:
         return [0.0, inf, -inf, *BLANK_CELLS]
 
-    def numbers_in(self, cells: Sequence[float]) -> list[Any]:
+    def read_numbers(self, cells: Sequence[float]) -> list[Any]:
         buckets = read_cells(cells[self.cell + 3 :])
         # `buckets` is None only after a torn read, which can't happen in the cells' own worker.
         return [*cells[self.cell : self.cell + 3], buckets or ExponentialBuckets()]
 
-    def statements(self, places: NumberAccessors, value: str, name: Name) -> list[str]:
-        added = f"{places[3]}.add({name('export', self.export)}({value}))"
-        return [*super().statements(places, value, name), added]
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:
+        added = f"{accessors[3]}.add({name('export', self.export)}({value}))"
+        return [*super().statements(accessors, value, name), added]
 
     def cell_statements(self, value: str, name: Name) -> list[str]:
         return [f"{name('store', self._store)}(numbers, {value}, cells)"]
@@ -509,7 +509,7 @@ class _Exponential(Distribution):
         buckets: ExponentialBuckets = numbers[3]
         offset, counts = buckets.dense()
         scale, zeros = buckets.scale if counts else 0, buckets.zeros
-        summary = zeros + sum(counts), *self._summary(numbers)
+        summary = zeros + sum(counts), *self._summarize_numbers(numbers)
         return ExponentialPoint(tags, start, time, *summary, scale, zeros, offset, counts)
 
 

@@ -42,7 +42,7 @@ class DefinitionBuilder:
         if len(name) > 255:
             self.fail(f"name has {len(name)} characters", "the maximum is 255")
         self.last: str = segments[-1]
-        self.events: tuple[str, ...] = self._events(event, ".".join(segments[:-1]))
+        self.events: tuple[str, ...] = self._validate_events(event, ".".join(segments[:-1]))
 
     def definition(self, **given: Any) -> Definition:
         """Build the definition from arguments that the other methods have validated."""
@@ -67,7 +67,7 @@ class DefinitionBuilder:
             self.fail(f"cardinality_limit is {_short_repr(value)}", "expected a positive integer")
         return value
 
-    def _events(self, given: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
+    def _validate_events(self, given: str | Iterable[str] | None, default: str) -> tuple[str, ...]:
         if given is None:
             if not default:
                 self.fail("no event", "add event=..., or start the name with the event's name")
@@ -137,7 +137,7 @@ class DefinitionBuilder:
             if given != "exponential":
                 self.fail(f"buckets is {_short_repr(given)}", 'expected bounds or "exponential"')
             return {"exponential": True}
-        bounds = self._items(given, "buckets")
+        bounds = self._validate_items(given, "buckets")
         for bound in bounds:
             if isinstance(bound, bool) or not isinstance(bound, int | float):
                 self.fail(f"bucket {_short_repr(bound)}", "expected a number")
@@ -165,7 +165,7 @@ class DefinitionBuilder:
             return found
         if isinstance(given, str):
             self.fail(f"tags is the string {given!r}", f"write [{given!r}]")
-        keys = self._items(given, "tags")
+        keys = self._validate_items(given, "tags")
         names = tuple(given.values()) if isinstance(given, Mapping) else keys
         for name in (*keys, *names):
             if not self.text(name, "tag"):
@@ -194,8 +194,8 @@ class DefinitionBuilder:
                 f"{argument} is {_short_repr(given)}", "use {key: value or [values]} or a function"
             )
         tests = []
-        for key, wanted in given.items():
-            values = tuple(wanted) if isinstance(wanted, list | tuple | set) else (wanted,)
+        for key, expected in given.items():
+            values = tuple(expected) if isinstance(expected, list | tuple | set) else (expected,)
             if self.text(key, f"key of {argument}") == ERROR_TYPE:
                 self.fail(
                     f"{argument} compares {ERROR_TYPE!r}, which is not a metadata key",
@@ -211,7 +211,7 @@ class DefinitionBuilder:
             tests.append(Test(key, values))
         return {"keep": tuple(tests), "inverted": keep is None}
 
-    def _items(self, given: Iterable[Any], argument: str) -> tuple[Any, ...]:
+    def _validate_items(self, given: Iterable[Any], argument: str) -> tuple[Any, ...]:
         try:
             return tuple(given)
         except TypeError as failure:
@@ -232,19 +232,19 @@ class DefinitionBuilder:
             for p in parameters
             if p.kind is Parameter.KEYWORD_ONLY and p.default is Parameter.empty
         ]
-        takes = len(positional)
+        arity = len(positional)
         if any(p.kind is Parameter.VAR_POSITIONAL for p in parameters):
-            takes = max(takes, len(names))
-        if required_keywords or not needed <= len(names) or not takes:
-            wanted = " or ".join(f"({', '.join(names[: i + 1])})" for i in range(len(names)))
-            problem = f"{argument} is a function that cannot be called with {wanted}"
+            arity = max(arity, len(names))
+        if required_keywords or not needed <= len(names) or not arity:
+            signatures = " or ".join(f"({', '.join(names[: i + 1])})" for i in range(len(names)))
+            problem = f"{argument} is a function that cannot be called with {signatures}"
             self.fail(problem, "change its signature")
-        takes = min(takes, len(names))
-        return function if takes == len(names) else _first_only(function, len(names))
+        arity = min(arity, len(names))
+        return function if arity == len(names) else _first_only(function, len(names))
 
 
-def _first_only(function: Callable[..., Any], takes: int) -> Callable[..., Any]:
-    return function if takes == 1 else lambda first, _: function(first)
+def _first_only(function: Callable[..., Any], arity: int) -> Callable[..., Any]:
+    return function if arity == 1 else lambda first, _: function(first)
 
 
 def _short_repr(value: object) -> str:

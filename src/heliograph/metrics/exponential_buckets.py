@@ -89,7 +89,7 @@ class ExponentialBuckets:
             while (high >> change) - (low >> change) >= self.max_size:
                 change += 1
             if change:
-                counts = self.counts = self._downscaled(change)
+                counts = self.counts = self._downscale_counts(change)
                 self.scale -= change
                 # Shift the index instead of recomputing it. Because of rounding, a recomputed index
                 # could disagree with those of neighboring values that were recorded earlier.
@@ -103,8 +103,8 @@ class ExponentialBuckets:
         if not other.counts:
             return
         scale = min(self.scale, other.scale)
-        counts = self._downscaled(self.scale - scale)
-        for index, count in other._downscaled(other.scale - scale).items():
+        counts = self._downscale_counts(self.scale - scale)
+        for index, count in other._downscale_counts(other.scale - scale).items():
             counts[index] = counts.get(index, 0) + count
         low, high = min(counts), max(counts)
         change = 0
@@ -112,11 +112,11 @@ class ExponentialBuckets:
             change += 1
         self.counts, self.scale = counts, scale
         if change:
-            self.counts = self._downscaled(change)
+            self.counts = self._downscale_counts(change)
             self.scale -= change
         self.low, self.high = low >> change, high >> change
 
-    def _downscaled(self, change: int) -> dict[int, int]:
+    def _downscale_counts(self, change: int) -> dict[int, int]:
         merged: dict[int, int] = {}
         for index, count in self.counts.items():
             merged[index >> change] = merged.get(index >> change, 0) + count

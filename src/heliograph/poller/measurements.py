@@ -194,7 +194,7 @@ def start_call(measurement: Measurement, returned: ResultFuture, session: Sessio
 
         def work() -> None:
             try:
-                result = _call(measurement.measure)
+                result = _call_measure(measurement.measure)
             finally:
                 busy.clear()
             session.call_in_loop(returned.set_result, result)
@@ -212,7 +212,7 @@ def start_call(measurement: Measurement, returned: ResultFuture, session: Sessio
     return call
 
 
-def _call(measure: Callable[[], Any]) -> _Result:
+def _call_measure(measure: Callable[[], Any]) -> _Result:
     try:
         return measure(), None
     except BaseException as failure:  # noqa: BLE001 - even SystemExit only fails this run
@@ -229,7 +229,7 @@ async def _call_async(measure: Callable[[], Coroutine[Any, Any, Any]]) -> _Resul
 def emit_result(measurement: Measurement, result: object) -> TypeError | None:
     """Emit the events for a measurement's result. If it is invalid, return the error instead."""
     try:
-        pairs = list(_pairs(measurement.name, result))
+        pairs = list(_iter_event_data(measurement.name, result))
     except TypeError as failure:
         return failure
     for measurements, metadata in pairs:
@@ -238,7 +238,7 @@ def emit_result(measurement: Measurement, result: object) -> TypeError | None:
     return None
 
 
-def _pairs(name: str, result: object) -> Iterable[_Pair]:
+def _iter_event_data(name: str, result: object) -> Iterable[_Pair]:
     """Yield `(measurements, metadata)` for each event in a result."""
     for item in result if isinstance(result, list) else () if result is None else (result,):
         match item:

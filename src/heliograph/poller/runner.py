@@ -294,11 +294,13 @@ class Poller:
         loop = asyncio.get_running_loop()
         session = Session(loop)
         try:
-            taken = list(self._measurements.values())
-            outcomes = await asyncio.gather(*[self._run_once(each, session) for each in taken])
+            measurements = list(self._measurements.values())
+            outcomes = await asyncio.gather(
+                *[self._run_once(each, session) for each in measurements]
+            )
             return {
                 measurement.name: outcome
-                for measurement, outcome in zip(taken, outcomes, strict=True)
+                for measurement, outcome in zip(measurements, outcomes, strict=True)
                 if outcome is not None
             }
         finally:

@@ -171,7 +171,7 @@ def _shift(
     data: bytearray, at: int, end: int, fields: _Fields, offset_ns: int, now_ns: int | None
 ) -> None:
     while at < end:
-        key, at = _varint(data, at)
+        key, at = _read_varint(data, at)
         wire_type, subfields = key & 7, fields.get(key >> 3)
         if wire_type == 1:
             if subfields is not None:
@@ -183,14 +183,14 @@ def _shift(
         elif wire_type == 5:
             at += 4
         else:
-            size, at = _varint(data, at)
+            size, at = _read_varint(data, at)
             if wire_type == 2:
                 if subfields:
                     _shift(data, at, at + size, subfields, offset_ns, now_ns)
                 at += size
 
 
-def _varint(data: bytearray, at: int) -> tuple[int, int]:
+def _read_varint(data: bytearray, at: int) -> tuple[int, int]:
     number = shift = 0
     while True:
         byte = data[at]

@@ -69,11 +69,11 @@ class Claim:
 
     def end(self) -> None:
         """Remove the empty directories and release the locks."""
-        for folder in self.directories:
+        for directory in self.directories:
             with suppress(OSError):
-                if [each.name for each in folder.iterdir()] == [_LOCK_FILE]:
-                    (folder / _LOCK_FILE).unlink()
-                    folder.rmdir()
+                if [each.name for each in directory.iterdir()] == [_LOCK_FILE]:
+                    (directory / _LOCK_FILE).unlink()
+                    directory.rmdir()
         self.release()
 
     def release(self) -> None:
@@ -84,22 +84,22 @@ class Claim:
         self._locks = ()
 
 
-def _lock(folder: Path, *, create: bool) -> int | None:
+def _lock(directory: Path, *, create: bool) -> int | None:
     """Lock a directory and return the lock's descriptor, or None if another process holds it."""
     while True:
         if create:
-            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         flags = os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         try:
-            lock = os.open(folder / _LOCK_FILE, flags, 0o600)
+            lock = os.open(directory / _LOCK_FILE, flags, 0o600)
         except OSError as failure:
             if failure.errno != errno.EROFS:
                 raise
             # The data on a disk that has become read-only can still be sent.
-            lock = os.open(folder / _LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC)
+            lock = os.open(directory / _LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if os.path.samestat(os.fstat(lock), (folder / _LOCK_FILE).stat()):
+            if os.path.samestat(os.fstat(lock), (directory / _LOCK_FILE).stat()):
                 return lock
         except BlockingIOError:
             os.close(lock)
@@ -117,16 +117,16 @@ def _claim(number: int, shared: Sequence[Path], *, create: bool) -> Claim | None
     locks: list[int] = []
     errors: list[OSError] = []
     for each in shared:
-        folder = each / str(number)
+        directory = each / str(number)
         try:
-            lock = _lock(folder, create=create)
+            lock = _lock(directory, create=create)
         except OSError as failure:
             errors.append(failure)
             continue
         if lock is None:
             Claim(number, directories, locks).release()
             return None
-        directories.append(folder)
+        directories.append(directory)
         locks.append(lock)
     return Claim(number, directories, locks, errors)
 
@@ -176,19 +176,19 @@ def claim_orphaned(shared: Sequence[Path], own: int) -> Iterator[Claim]:
                     yield found
 
 
-def staging_directory(folder: Path, chosen: str | os.PathLike[str] | None) -> Path:
+def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) -> Path:
     """Return the shared in-memory directory that belongs to a disk buffer.
 
-    It has to outlive the process. If no in-memory location does, a subdirectory of `folder` is
+    It has to outlive the process. If no in-memory location does, a subdirectory of `directory` is
     used. The name includes the UID, because all users share `/dev/shm`.
     """
-    user, name = _owner_and_name(folder)
+    user, name = _owner_and_name(directory)
     if chosen is not None:
         return Path(chosen) / name
-    deleted = _find_deleted_target(folder / MEMORY_LINK_NAME)
+    deleted = _find_deleted_target(directory / MEMORY_LINK_NAME)
     if deleted is not None:
         text = "%s was deleted and may have held unsaved data. Data is now staged in %s."
-        _log.warning(text, deleted, folder)
+        _log.warning(text, deleted, directory)
     for each in () if deleted else _persistent_memory_directories():
         path = Path(each) / name
         if os.access(each, os.W_OK | os.X_OK):
@@ -196,25 +196,25 @@ def staging_directory(folder: Path, chosen: str | os.PathLike[str] | None) -> Pa
                 path.mkdir(mode=0o700)
             if _is_safe(path, user):
                 return path
-    return folder / "journal"
+    return directory / "journal"
 
 
-def existing_staging_directories(folder: Path) -> list[Path]:
+def existing_staging_directories(directory: Path) -> list[Path]:
     """Return all of a disk buffer's staging directories, including those of earlier processes."""
-    user, name = _owner_and_name(folder)
-    places = (*_systemd_runtime_directory(), _SHM_PATH, os.environ.get("XDG_RUNTIME_DIR", ""))
-    found = [folder / "journal", *(Path(each) / name for each in places if each)]
+    user, name = _owner_and_name(directory)
+    candidates = (*_systemd_runtime_directory(), _SHM_PATH, os.environ.get("XDG_RUNTIME_DIR", ""))
+    found = [directory / "journal", *(Path(each) / name for each in candidates if each)]
     with suppress(OSError):
-        found.append((folder / MEMORY_LINK_NAME).readlink())
+        found.append((directory / MEMORY_LINK_NAME).readlink())
     return [each for each in dict.fromkeys(found) if _is_safe(each, user)]
 
 
-def _owner_and_name(folder: Path) -> tuple[int, str]:
+def _owner_and_name(directory: Path) -> tuple[int, str]:
     try:
-        user = folder.stat().st_uid
+        user = directory.stat().st_uid
     except OSError:
         user = os.getuid()
-    path = sha256(os.fsencode(os.path.realpath(folder))).hexdigest()
+    path = sha256(os.fsencode(os.path.realpath(directory))).hexdigest()
     return user, f"heliograph-{user}-{path[:16]}"
 
 

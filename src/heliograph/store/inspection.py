@@ -53,40 +53,40 @@ class Contents:
 
 
 def _root_directories(
-    folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None
+    directory: str | os.PathLike[str], journal: str | os.PathLike[str] | None
 ) -> list[Path]:
-    path = Path(os.path.realpath(folder))
+    path = Path(os.path.realpath(directory))
     chosen = [] if journal is None else [staging_directory(path, journal)]
     return [path, *dict.fromkeys([*chosen, *existing_staging_directories(path)])]
 
 
-def _files(shared: list[Path], number: int, suffix: str) -> list[Path]:
-    found = [each for folder in shared for each in (folder / str(number)).glob(f"*{suffix}")]
+def _list_files(shared: list[Path], number: int, suffix: str) -> list[Path]:
+    found = [each for directory in shared for each in (directory / str(number)).glob(f"*{suffix}")]
     return sorted(found, key=position)
 
 
 def _read_journaled(shared: list[Path], number: int) -> Iterator[Batch]:
     """Yield the readings that a killed process had not batched yet."""
     if not is_locked(shared, number):
-        for folder in shared:
+        for directory in shared:
             with suppress(OSError, LookupError, struct.error):
-                yield from read_journals(folder / str(number), remove=False)
+                yield from read_journals(directory / str(number), remove=False)
 
 
 def inspect_buffer(
-    folder: str | os.PathLike[str], journal: str | os.PathLike[str] | None = None
+    directory: str | os.PathLike[str], journal: str | os.PathLike[str] | None = None
 ) -> list[Contents]:
     """Summarize the pending data in a disk buffer, for each process that has used it.
 
-    `folder` and `journal` have the same meaning as in `Keep`.
+    `directory` and `journal` correspond to `Keep.folder` and `Keep.journal`.
     """
-    shared = _root_directories(folder, journal)
+    shared = _root_directories(directory, journal)
     os.listdir(shared[0])  # noqa: PTH208 - only to raise if the directory is unreadable
     found = []
     for number in subdirectory_numbers(shared):
         waiting: dict[Signal, list[Segment]] = {signal: [] for signal in SIGNALS}
         unreadable: dict[str, str] = {}
-        for path in _files(shared, number, SUFFIX):
+        for path in _list_files(shared, number, SUFFIX):
             signal, _ = parse_name(path)
             try:
                 segment = Segment(DiskFile(path, writable=False), 0)
@@ -111,7 +111,7 @@ def inspect_buffer(
             since = known.since or batch.time
             size = known.size + len(batch.request)
             summed["metrics"] = Waiting(known.items + batch.items, size, since)
-        refused = len(_files(shared, number, REJECTED_SUFFIX))
+        refused = len(_list_files(shared, number, REJECTED_SUFFIX))
         found.append(Contents(number, is_locked(shared, number), summed, refused, unreadable))
     return found
 
@@ -130,7 +130,7 @@ def requests(
     """
     shared = _root_directories(folder, journal)
     for number in subdirectory_numbers(shared):
-        for path in _files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
+        for path in _list_files(shared, number, REJECTED_SUFFIX if refused else SUFFIX):
             if parse_name(path)[0] != signal:
                 continue
             with suppress(OSError, UnsupportedVersionError):

@@ -66,10 +66,10 @@ class StoreLocations:
         self._unused: dict[Signal, list[PageCacheFile]] = {signal: [] for signal in SIGNALS}
         self.open()
         if keep.journal is None and memory.parent != self.folder:
-            self._link(memory)
+            self._create_symlink(memory)
         self.check()
 
-    def _link(self, memory: Path) -> None:
+    def _create_symlink(self, memory: Path) -> None:
         """Create a symlink through which tools such as `heliograph buffer` find `memory`."""
         link = self.folder / MEMORY_LINK_NAME
         with suppress(OSError):
@@ -79,11 +79,11 @@ class StoreLocations:
     def open(self) -> Sequence[Path]:
         """Claim any directories that were unavailable before, and return the newly claimed ones."""
         known = {each.parent for each in self.claim.directories}
-        wanted = [each for each in self.shared if each not in known]
-        if not wanted or time.monotonic() < self.retry_at:
+        missing = [each for each in self.shared if each not in known]
+        if not missing or time.monotonic() < self.retry_at:
             return ()
         try:
-            found = claim(wanted)
+            found = claim(missing)
         except OSError as failure:
             self.report(failure)
             return ()
@@ -127,57 +127,57 @@ class StoreLocations:
 
     def on_disk(self, signal: Signal, number: int) -> Segment:
         """Create a segment on disk, or raise `OSError` if the disk is full or failing."""
-        folder = self.disk
-        if folder is None or not self.is_disk_usable():
+        directory = self.disk
+        if directory is None or not self.is_disk_usable():
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(self.folder))
-        check_free_space(folder)
-        return self._create_segment(folder, signal, number)
+        check_free_space(directory)
+        return self._create_segment(directory, signal, number)
 
-    def in_memory(self, signal: Signal, number: int) -> Segment:
+    def create_staged_segment(self, signal: Signal, number: int) -> Segment:
         """Create a segment in the staging directory, or in process memory if that fails."""
-        folder = self.memory
-        if folder is not None and folder != self.disk:
+        directory = self.memory
+        if directory is not None and directory != self.disk:
             try:
                 if self.uses_page_cache():
-                    return self._create_page_cache_segment(folder, signal, number)
-                return self._create_segment(folder, signal, number, _MAX_STAGED_SEGMENT_BYTES)
+                    return self._create_page_cache_segment(directory, signal, number)
+                return self._create_segment(directory, signal, number, _MAX_STAGED_SEGMENT_BYTES)
             except OSError:
                 pass  # the directory is full
-        return self.in_process(number)
+        return self.create_heap_segment(number)
 
-    def in_process(self, number: int) -> Segment:
+    def create_heap_segment(self, number: int) -> Segment:
         """Create a segment in process memory, which is lost if the process is killed."""
         return Segment(MemoryBuffer(), number, min(self._segment_size, _MAX_STAGED_SEGMENT_BYTES))
 
     def _create_segment(
-        self, folder: Path, signal: Signal, number: int, max_size: int = MAX_SEGMENT_BYTES
+        self, directory: Path, signal: Signal, number: int, max_size: int = MAX_SEGMENT_BYTES
     ) -> Segment:
         max_size = min(self._segment_size, max_size)
-        path = folder / f"{signal}-{number:012}{SUFFIX}"
-        storage = DiskFile(path, new=True, max_size=max_size if folder == self.disk else 0)
+        path = directory / f"{signal}-{number:012}{SUFFIX}"
+        storage = DiskFile(path, new=True, max_size=max_size if directory == self.disk else 0)
         try:
             return Segment(storage, number, max_size)
         except OSError:
             storage.remove()
             raise
 
-    def _create_page_cache_segment(self, folder: Path, signal: Signal, number: int) -> Segment:
+    def _create_page_cache_segment(self, directory: Path, signal: Signal, number: int) -> Segment:
         unused, max_size = (
             self._unused[signal],
             min(self._segment_size, _MAX_PAGE_CACHE_SEGMENT_BYTES),
         )
         if unused:
             return Segment(unused.pop(), number, max_size)
-        check_free_space(folder)
+        check_free_space(directory)
         # The two alternate files use the next numbers, which are reserved for them.
-        paths = [folder / f"{signal}-{number + each:012}{SUFFIX}" for each in range(3)]
+        paths = [directory / f"{signal}-{number + each:012}{SUFFIX}" for each in range(3)]
         return Segment(PageCacheFile(paths, 2 * max_size, unused), number, max_size)
 
-    def renew(self, ahead: float) -> None:
+    def renew(self, ahead_s: float) -> None:
         """Rotate the unused page cache files, so that they are not written back either."""
         for unused in self._unused.values():
             for each in unused:
-                each.renew(0, ahead)
+                each.renew(0, ahead_s)
 
     def close(self) -> None:
         """Unlock the directories, and remove the empty ones."""
@@ -241,9 +241,9 @@ class StoreLocations:
         return exists
 
 
-def check_free_space(folder: Path) -> None:
+def check_free_space(directory: Path) -> None:
     """Raise `OSError` if a disk's free space is down to the reserve for other users."""
-    disk = os.statvfs(folder)
+    disk = os.statvfs(directory)
     reserve = min(_RESERVED_BYTES, disk.f_blocks * disk.f_frsize // _RESERVED_DIVISOR)
     if disk.f_bavail * disk.f_frsize <= reserve:
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(folder))
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(directory))

@@ -58,10 +58,10 @@ class Retention:
         self.dropped: dict[Signal, Counter[str]] = {signal: Counter() for signal in SIGNALS}
         self._lowest_number = self._next_number = _FIRST_SEGMENT_NUMBER
         directories = self.places.claim.directories
-        for folder in directories:
-            self.load_segments(folder)
-        for folder in directories:
-            self.load_journals(folder)
+        for directory in directories:
+            self.load_segments(directory)
+        for directory in directories:
+            self.load_journals(directory)
 
     def drop(self, signal: Signal, reason: str, items: int) -> None:
         """Record that `items` items will never be delivered."""
@@ -139,13 +139,13 @@ class Retention:
         queue = self.queues[signal]
         if segment is None:
             self._evict_from_memory(len(compressed))
-            segment = self.places.in_memory(signal, self.number())
+            segment = self.places.create_staged_segment(signal, self.number())
             queue.add(segment)
         try:
             return segment.append(compressed, items, time_ns)
         except OSError:  # the staging directory is full
             segment.close()
-        segment = self.places.in_process(self.number())
+        segment = self.places.create_heap_segment(self.number())
         queue.add(segment)
         return segment.append(compressed, items, time_ns)
 
@@ -183,12 +183,12 @@ class Retention:
             segment.append(gzip.compress(request, mtime=0), items, time.time_ns())
             segment.close()
 
-    def renew(self, ahead: float) -> None:
-        """Rotate the page cache files that would be written back within `ahead` seconds."""
+    def renew(self, ahead_s: float) -> None:
+        """Rotate the page cache files that would be written back within `ahead_s` seconds."""
         for _, segment in self.segments():
             if isinstance(segment.storage, PageCacheFile):
-                segment.storage.renew(segment.storage.size(), ahead)
-        self.places.renew(ahead)
+                segment.storage.renew(segment.storage.size(), ahead_s)
+        self.places.renew(ahead_s)
 
     def rescue(self) -> None:
         """Handle segment files that have been deleted externally.
@@ -242,9 +242,9 @@ class Retention:
 
     # -- Recovery ---------------------------------------------------------------------------------
 
-    def load_segments(self, folder: Path) -> None:
+    def load_segments(self, directory: Path) -> None:
         """Load the segments that the previous owner of a directory left in it."""
-        for path in folder.glob(f"*{SUFFIX}"):
+        for path in directory.glob(f"*{SUFFIX}"):
             signal, number = parse_name(path)
             if signal is not None:
                 self._next_number = max(self._next_number, number + 3)
@@ -278,25 +278,27 @@ class Retention:
             )
         self.queues[signal].add(segment)
 
-    def load_journals(self, folder: Path) -> None:
+    def load_journals(self, directory: Path) -> None:
         """Batch the readings that a killed process left in its journal."""
         try:
-            for batch in read_journals(folder):
+            for batch in read_journals(directory):
                 compressed = gzip.compress(batch.request, 1, mtime=0)
                 self.append("metrics", compressed, batch.items, batch.time)
             self.queues["metrics"].interrupt()  # they belong to the backlog
         except (OSError, LookupError, struct.error) as failure:
-            _log.warning("Readings in %s can't be read and are skipped: %s", folder, failure)
+            _log.warning("Readings in %s can't be read and are skipped: %s", directory, failure)
 
-    def take_over(self, folder: Path) -> None:
+    def take_over(self, directory: Path) -> None:
         """Move the pending data from another process's directory into ours."""
-        own = next(each for each in self.places.claim.directories if each.parent == folder.parent)
+        own = next(
+            each for each in self.places.claim.directories if each.parent == directory.parent
+        )
         # Process the newest first, because the numbers are assigned in descending order.
-        for path in sorted(folder.glob(f"*{SUFFIX}"), key=position)[::-1]:
+        for path in sorted(directory.glob(f"*{SUFFIX}"), key=position)[::-1]:
             signal, _ = parse_name(path)
             if signal is not None:
                 self._lowest_number -= 1
                 target = own / f"{signal}-{self._lowest_number:012}{SUFFIX}"
                 path.rename(target)
                 self._load_segment(signal, target, self._lowest_number, renumber=True)
-        self.load_journals(folder)
+        self.load_journals(directory)

@@ -90,7 +90,7 @@ class DiskFile:
         self.path = path
         self._flags = (os.O_RDWR if writable else os.O_RDONLY) | os.O_CLOEXEC | _NO_ATIME
         self._file: int | None = None
-        self._new = new
+        self._is_new = new
         self._max_size = max_size
         self._allocated = 0
         if new:
@@ -114,10 +114,10 @@ class DiskFile:
         file = self._open()
         found = os.pread(file, size, at)
         while 0 < len(found) < size:
-            more = os.pread(file, size - len(found), at + len(found))
-            if not more:
+            chunk = os.pread(file, size - len(found), at + len(found))
+            if not chunk:
                 break
-            found += more
+            found += chunk
         return found
 
     def write(self, at: int, data: bytes) -> None:
@@ -140,13 +140,13 @@ class DiskFile:
             getattr(os, "fdatasync", os.fsync)(copy)
         finally:
             os.close(copy)
-        if self._new:  # the directory entry of a new file has to be synced too
-            folder = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
+        if self._is_new:  # the directory entry of a new file has to be synced too
+            directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                os.fsync(folder)
+                os.fsync(directory)
             finally:
-                os.close(folder)
-            self._new = False
+                os.close(directory)
+            self._is_new = False
 
     def trim(self) -> None:
         if self._allocated:
@@ -220,11 +220,11 @@ class PageCacheFile(DiskFile):
             memory[at] = memory[at]
         self._dirty_since = time.monotonic()
 
-    def renew(self, used: int, ahead: float) -> None:
-        """Move the first `used` bytes to the next file if writeback is due in `ahead` seconds."""
+    def renew(self, used: int, ahead_s: float) -> None:
+        """Move the first `used` bytes to the next file if writeback is due in `ahead_s` seconds."""
         if (
             self._dirty_since is None
-            or time.monotonic() - self._dirty_since + ahead < MAX_DIRTY_AGE_S
+            or time.monotonic() - self._dirty_since + ahead_s < MAX_DIRTY_AGE_S
         ):
             return
         self._typical_growth = max(used - self._used, self._typical_growth * 31 // 32)

@@ -134,9 +134,9 @@ class Captured(Sequence[Snapshot]):
         __tracebackhide__ = True
         expected = Expectation(pattern)
         snapshots = self._copy()
-        found = [snapshot for snapshot in snapshots if expected.met_by(snapshot)]
+        found = [snapshot for snapshot in snapshots if expected.is_met_by(snapshot)]
         if not found:
-            raise AssertionError(expected.unmet(snapshots))
+            raise AssertionError(expected.describe_unmet(snapshots))
         if len(found) > 1:
             raise AssertionError(
                 f"expected one {pattern!r}, but there are {len(found)}\n{listing(found)}"
@@ -180,9 +180,11 @@ class Captured(Sequence[Snapshot]):
 
     def __repr__(self) -> str:
         names = self.names
-        shown = ", ".join(names[:LISTED_NAMES])
-        more = ", ..." if len(names) > LISTED_NAMES else ""
-        return f"<{len(names)} captured: {shown}{more}>" if names else "<nothing captured>"
+        listed_names = ", ".join(names[:LISTED_NAMES])
+        ellipsis = ", ..." if len(names) > LISTED_NAMES else ""
+        return (
+            f"<{len(names)} captured: {listed_names}{ellipsis}>" if names else "<nothing captured>"
+        )
 
     # -- Asserting --------------------------------------------------------------------------------
 
@@ -202,9 +204,9 @@ class Captured(Sequence[Snapshot]):
         expected = Expectation(pattern, measurements, metadata)
         snapshots = self._copy()
         for snapshot in snapshots:
-            if expected.met_by(snapshot):
+            if expected.is_met_by(snapshot):
                 return snapshot
-        raise AssertionError(expected.unmet(snapshots))
+        raise AssertionError(expected.describe_unmet(snapshots))
 
     def assert_sequence(self, *patterns: str) -> list[Snapshot]:
         """Return events that match the patterns in order. Other events may occur in between.
@@ -225,7 +227,7 @@ class Captured(Sequence[Snapshot]):
                     break
             else:
                 if not found:
-                    raise AssertionError(Expectation(pattern).unmet(snapshots))
+                    raise AssertionError(Expectation(pattern).describe_unmet(snapshots))
                 progress = ", then ".join(f"{snapshots[index].event} at {index}" for index in found)
                 raise AssertionError(
                     f"{progress}, but no {pattern!r} after that\n{listing(snapshots)}"
@@ -346,15 +348,15 @@ class Captured(Sequence[Snapshot]):
         if count < 1:
             raise ValueError(f"count is {count}; wait for at least 1 event")
         snapshots = self._copy()
-        met = list(islice(filter(expected.met_by, snapshots), count))
-        if len(met) == count:
-            return met[-1], str
+        matches = list(islice(filter(expected.is_met_by, snapshots), count))
+        if len(matches) == count:
+            return matches[-1], str
 
         def failure() -> str:
             within = f" within {timeout:g} s"
-            if not met:
-                return expected.unmet(snapshots, within)
-            summary = f"{len(met)} of {count} {expected.pattern!r} arrived{within}"
+            if not matches:
+                return expected.describe_unmet(snapshots, within)
+            summary = f"{len(matches)} of {count} {expected.pattern!r} arrived{within}"
             return f"{summary}\n{listing(snapshots)}"
 
         return None, failure

@@ -74,9 +74,9 @@ class Coverage:
         width = max([7, *(len(each.document.name) for each in self.counted)])
         yield f"{'catalog':{width}}  events  emitted  cover"
         for each in self.counted:
-            yield _row(each.document.name, width, each.events, len(each.emitted))
+            yield _format_row(each.document.name, width, each.events, len(each.emitted))
         if len(self.counted) != 1:
-            yield _row("total", width, self.events, self.emitted)
+            yield _format_row("total", width, self.events, self.emitted)
         missing = [event for each in self.counted for event in each.missing]
         if missing:
             yield ""
@@ -115,7 +115,7 @@ class Coverage:
         return json.dumps(report, indent=2) + "\n"
 
 
-def _row(name: str, width: int, events: int, emitted: int) -> str:
+def _format_row(name: str, width: int, events: int, emitted: int) -> str:
     # Rounded down, so that only complete coverage is 100 %.
     percent = 100 * emitted // events if events else 0
     return f"{name:{width}}  {events:6}  {emitted:7}  {percent:4}%"

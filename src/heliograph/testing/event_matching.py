@@ -28,11 +28,11 @@ def matcher(pattern: str) -> Callable[[str], bool]:
     """Return a predicate for event names. `*` matches one segment, and `**` any number."""
     if not isinstance(pattern, str):
         raise TypeError(f"pattern {pattern!r} is not a string; use a value like 'shop.order.*'")
-    return _matcher(pattern)
+    return _compile_matcher(pattern)
 
 
 @lru_cache(maxsize=256)
-def _matcher(pattern: str) -> Callable[[str], bool]:
+def _compile_matcher(pattern: str) -> Callable[[str], bool]:
     try:
         check_name(pattern.replace("*", "x"))  # validate everything except the wildcards
     except EventNameError:
@@ -61,25 +61,31 @@ class Expectation:
         self.named: Callable[[str], bool] = matcher(pattern)
         self._parts = {"measurements": measurements or {}, "metadata": metadata or {}}
 
-    def met_by(self, snapshot: Snapshot) -> bool:
-        return self.named(snapshot.event) and not self._differences(snapshot)
+    def is_met_by(self, snapshot: Snapshot) -> bool:
+        return self.named(snapshot.event) and not self._list_differences(snapshot)
 
-    def _differences(self, snapshot: Snapshot) -> list[str]:
+    def _list_differences(self, snapshot: Snapshot) -> list[str]:
         found = []
         for part, other in (("measurements", "metadata"), ("metadata", "measurements")):
             actual: Mapping[str, Any] = getattr(snapshot, part)
-            for key, wanted in self._parts[part].items():
+            for key, expected in self._parts[part].items():
                 if key not in actual and key in getattr(snapshot, other):
-                    found.append(f"{part}.{key}: expected {_show(wanted)}; it is in the {other}")
+                    found.append(
+                        f"{part}.{key}: expected {_format_expected(expected)}; it is in the {other}"
+                    )
                 elif key not in actual:
-                    has = ", ".join(map(str, actual)) or "nothing"
-                    found.append(f"{part}.{key}: expected {_show(wanted)}; it has {has}")
-                elif not _equal(wanted, actual[key]):
-                    got = _short.repr(actual[key])
-                    found.append(f"{part}.{key}: expected {_show(wanted)}, got {got}")
+                    actual_keys = ", ".join(map(str, actual)) or "nothing"
+                    found.append(
+                        f"{part}.{key}: expected {_format_expected(expected)}; it has {actual_keys}"
+                    )
+                elif not _values_match(expected, actual[key]):
+                    actual_repr = _short.repr(actual[key])
+                    found.append(
+                        f"{part}.{key}: expected {_format_expected(expected)}, got {actual_repr}"
+                    )
         return found
 
-    def unmet(self, snapshots: Sequence[Snapshot], within: str = "") -> str:
+    def describe_unmet(self, snapshots: Sequence[Snapshot], within: str = "") -> str:
         """Describe the unmet expectation, the nearest match and all captured events.
 
         `within` describes the timeout, such as ` within 5 s`.
@@ -90,9 +96,9 @@ class Expectation:
         else:
             lines = [f"no {self.pattern!r} with the expected values was captured{within}"]
             # The nearest match has the fewest differences. Ties go to the latest event.
-            differences = [self._differences(each) for _, each in named]
-            fewest = min(map(len, differences))
-            nearest = max(n for n, found in enumerate(differences) if len(found) == fewest)
+            differences = [self._list_differences(each) for _, each in named]
+            min_differences = min(map(len, differences))
+            nearest = max(n for n, found in enumerate(differences) if len(found) == min_differences)
             lines.append(f"the nearest is {named[nearest][0]}, {named[nearest][1].event}:")
             lines += [f"  {line}" for line in differences[nearest]]
         return "\n".join([*lines, listing(snapshots)])
@@ -113,20 +119,20 @@ def listing(snapshots: Sequence[Snapshot]) -> str:
     return "\n".join(lines)
 
 
-def _equal(wanted: Any, got: Any) -> bool:
-    if isinstance(wanted, type) and isinstance(got, wanted):
+def _values_match(expected: Any, actual: Any) -> bool:
+    if isinstance(expected, type) and isinstance(actual, expected):
         return True
     numpy = sys.modules.get("numpy")
-    if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (wanted, got)):
-        return bool(numpy.array_equal(wanted, got))  # == compares them item by item
-    is_nan = wanted != wanted and got != got  # noqa: PLR0124 - only NaN differs from itself
-    return bool(wanted == got or is_nan)
+    if numpy is not None and any(isinstance(each, numpy.ndarray) for each in (expected, actual)):
+        return bool(numpy.array_equal(expected, actual))  # == compares them item by item
+    is_nan = expected != expected and actual != actual  # noqa: PLR0124 - only NaN differs from itself
+    return bool(expected == actual or is_nan)
 
 
-def _show(wanted: Any) -> str:
-    if isinstance(wanted, type):
-        return f"an instance of {wanted.__qualname__}"
-    return _short.repr(wanted)
+def _format_expected(expected: Any) -> str:
+    if isinstance(expected, type):
+        return f"an instance of {expected.__qualname__}"
+    return _short.repr(expected)
 
 
 def _suggest(pattern: str, snapshots: Sequence[Snapshot]) -> str:

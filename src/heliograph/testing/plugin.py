@@ -66,14 +66,14 @@ def telemetry_clock() -> Iterator[FrozenClock]:
         yield clock
 
 
-def _percent(text: str) -> float:
+def _parse_percent(text: str) -> float:
     value = float(text)
     if not 0 <= value <= 100:
         raise ValueError  # argparse turns this into its error message
     return value
 
 
-_percent.__name__ = "percentage from 0 to 100"  # argparse uses the name in that message
+_parse_percent.__name__ = "percentage from 0 to 100"  # argparse uses the name in that message
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -98,7 +98,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption(
         "--telemetry-fail-under",
         metavar="PERCENT",
-        type=_percent,
+        type=_parse_percent,
         help="fail if fewer of the declared events were emitted; implies --telemetry-coverage",
     )
     parser.addini(
@@ -167,19 +167,19 @@ class _SessionPlugin:
 
     @_hook_wrapper
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
-        yield from self._phase(item, "call")
+        yield from self._run_phase(item, "call")
 
     @_hook_wrapper
     def pytest_runtest_teardown(self, item: pytest.Item) -> Generator[None, None, None]:
-        yield from self._phase(item, "teardown")
+        yield from self._run_phase(item, "teardown")
 
-    def _phase(self, item: pytest.Item, when: str) -> Generator[None, None, None]:
+    def _run_phase(self, item: pytest.Item, when: str) -> Generator[None, None, None]:
         try:
             yield
         except BaseException:
             self._add_section(item, when)
             raise
-        if text := self._take(item):
+        if text := self._take_findings(item):
             pytest.fail(
                 f"{text}\n"
                 "fix the emitting code or the catalog; if this is intentional, mark the test with "
@@ -189,13 +189,13 @@ class _SessionPlugin:
 
     def _add_section(self, item: pytest.Item, when: str) -> None:
         """Attach the violations to the report of a test that failed for another reason."""
-        if text := self._take(item):
+        if text := self._take_findings(item):
             item.add_report_section(when, "telemetry", text)
 
-    def _take(self, item: pytest.Item) -> str:
+    def _take_findings(self, item: pytest.Item) -> str:
         assert self._observer.current is not None  # every phase runs inside pytest_runtest_protocol
         try:
-            lenient = _lenient(item)
+            lenient = _get_lenient_matchers(item)
         except (TypeError, ValueError) as failure:
             return f"telemetry_lenient: {failure}"
         return self._observer.current.take(lenient)
@@ -223,17 +223,19 @@ class _SessionPlugin:
             return
         if self._config.getoption("collectonly"):
             return
-        self._coverage = self._measure()
+        self._coverage = self._measure_coverage()
         if (path := self._config.getoption("telemetry_coverage_json")) is not None:
             self._write(self._config.invocation_params.dir / path, self._coverage.to_json())
-        wanted = self._config.getoption("telemetry_fail_under")
-        if wanted is not None and self._coverage.percent < wanted:
-            got = f"{self._coverage.percent:.2f} %"
-            self._errors.append(f"telemetry coverage is {got}, below the required {wanted:g} %")
+        threshold = self._config.getoption("telemetry_fail_under")
+        if threshold is not None and self._coverage.percent < threshold:
+            actual = f"{self._coverage.percent:.2f} %"
+            self._errors.append(
+                f"telemetry coverage is {actual}, below the required {threshold:g} %"
+            )
         if (self._errors or self._outside.found) and session.exitstatus == pytest.ExitCode.OK:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
-    def _measure(self) -> Coverage:
+    def _measure_coverage(self) -> Coverage:
         from heliograph.catalog.find import own_names
         from heliograph.testing.coverage import Coverage
 
@@ -277,14 +279,14 @@ def _load(config: pytest.Config, catalogs: Sequence[str]) -> Catalog:
             return load()
         # The code under test may use any part of heliograph, so load all built-in catalogs too.
         given = load(*map(resolve, catalogs)).documents
-        taken = {document.name for document in given}
-        others = [name for name in own_names() if name not in taken]
+        used_names = {document.name for document in given}
+        others = [name for name in own_names() if name not in used_names]
         return Catalog([*given, *(load(*others).documents if others else ())])
     except (CatalogError, ImportError) as failure:
         raise pytest.UsageError(f"telemetry_catalogs: {failure}") from failure
 
 
-def _lenient(item: pytest.Item) -> list[Callable[[str], bool]]:
+def _get_lenient_matchers(item: pytest.Item) -> list[Callable[[str], bool]]:
     """Return predicates for the events that the test's markers exempt from validation."""
     allowed: list[Callable[[str], bool]] = []
     for mark in item.iter_markers("telemetry_lenient"):

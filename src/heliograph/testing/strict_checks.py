@@ -114,9 +114,9 @@ class RunObserver:
                 f"declared at {self.shorten(declared.where.file)}:{declared.where.line}"
             )
         findings = self.outside if self.current is None else self.current
-        findings.add(event, problems, self._location())
+        findings.add(event, problems, self._format_location())
 
-    def _location(self) -> str:
+    def _format_location(self) -> str:
         frame = emitter()
         location = frame and f"{self.shorten(frame.f_code.co_filename)}:{frame.f_lineno}"
         return location or "an unknown location"

@@ -200,4 +200,4 @@ def test_code_stays_code() -> None:
     ],
 )
 def test_values_stand_as_code(value: object, code: str) -> None:
-    assert markdown._code(value) == code
+    assert markdown._code_span(value) == code

@@ -132,14 +132,14 @@ _Value: TypeAlias = (
 _ANYTHING: Final = frozenset({"*"})
 
 
-def _alternatives(value: _Value) -> frozenset[str]:
+def _get_alternatives(value: _Value) -> frozenset[str]:
     return value.alternatives if isinstance(value, _PossibleStrings) else _ANYTHING
 
 
-def _any_of(values: Sequence[_Value]) -> _Value:
+def _merge_alternatives(values: Sequence[_Value]) -> _Value:
     """Merge the possible values of a name or an expression into one abstract value."""
     if any(isinstance(value, _PossibleStrings) for value in values):
-        joined = frozenset[str]().union(*map(_alternatives, values))
+        joined = frozenset[str]().union(*map(_get_alternatives, values))
         return _PossibleStrings(joined if len(joined) <= _MAX_ALTERNATIVES else _ANYTHING)
     handles = [value for value in values if isinstance(value, _Handle)]
     if handles:
@@ -147,7 +147,7 @@ def _any_of(values: Sequence[_Value]) -> _Value:
     return next((value for value in reversed(values) if value is not None), None)
 
 
-def _concatenated(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
+def _concatenate_strings(parts: Sequence[frozenset[str]]) -> _PossibleStrings:
     count = 1
     for part in parts:
         count *= len(part)
@@ -179,15 +179,19 @@ class _Evaluator:
             case ast.Constant(value=str() as text):
                 return _PossibleStrings(frozenset({text}))
             case ast.JoinedStr(values=parts):
-                return _concatenated([_alternatives(self.evaluate(each, scope)) for each in parts])
+                return _concatenate_strings(
+                    [_get_alternatives(self.evaluate(each, scope)) for each in parts]
+                )
             case ast.FormattedValue(value=inner, format_spec=None, conversion=-1):
                 return self.evaluate(inner, scope)
             case ast.BinOp(left=left, op=ast.Add(), right=right):
                 sides = [self.evaluate(left, scope), self.evaluate(right, scope)]
                 known = any(isinstance(side, _PossibleStrings) for side in sides)
-                return _concatenated([*map(_alternatives, sides)]) if known else None
+                return _concatenate_strings([*map(_get_alternatives, sides)]) if known else None
             case ast.IfExp(body=body, orelse=orelse):
-                return _any_of([self.evaluate(body, scope), self.evaluate(orelse, scope)])
+                return _merge_alternatives(
+                    [self.evaluate(body, scope), self.evaluate(orelse, scope)]
+                )
             case ast.NamedExpr(value=inner):
                 return self.evaluate(inner, scope)
             case ast.Subscript(value=inner):
@@ -197,46 +201,46 @@ class _Evaluator:
             case ast.Name(id=name):
                 return self._lookup(name, scope)
             case ast.Attribute():
-                return self._attribute(node, scope)
+                return self._evaluate_attribute(node, scope)
             case ast.Call():
-                return self._called(node, scope)
+                return self._evaluate_call(node, scope)
             case _:
                 return None
 
     def first_argument(self, node: ast.Call, scope: Scope) -> frozenset[str]:
         """Return the possible values of a call's event name argument."""
-        given = _argument(node, 0, "name", "prefix", "event")
-        return _ANYTHING if given is None else _alternatives(self.evaluate(given, scope))
+        given = _find_argument(node, 0, "name", "prefix", "event")
+        return _ANYTHING if given is None else _get_alternatives(self.evaluate(given, scope))
 
     def attached(self, node: ast.Call, function: str, scope: Scope) -> frozenset[str]:
         """Return the possible names of the events that a handler is attached to."""
         given: ast.expr | None
         if function == "attach":
-            given = _argument(node, 1, "event")
-            return _ANYTHING if given is None else _alternatives(self.evaluate(given, scope))
+            given = _find_argument(node, 1, "event")
+            return _ANYTHING if given is None else _get_alternatives(self.evaluate(given, scope))
         if function == "attach_many":
-            given = _argument(node, 1, "events")
-            return _ANYTHING if given is None else self._listed(given, scope)
-        return self._listed(ast.Tuple(node.args, ast.Load()), scope)
+            given = _find_argument(node, 1, "events")
+            return _ANYTHING if given is None else self._evaluate_items(given, scope)
+        return self._evaluate_items(ast.Tuple(node.args, ast.Load()), scope)
 
-    def _listed(self, node: ast.expr, scope: Scope) -> frozenset[str]:
+    def _evaluate_items(self, node: ast.expr, scope: Scope) -> frozenset[str]:
         """Return the possible items of a collection literal, or of a variable bound to one."""
         match node:
             case ast.Tuple(elts=items) | ast.List(elts=items) | ast.Set(elts=items):
                 names = [
-                    self._listed(item.value, scope)
+                    self._evaluate_items(item.value, scope)
                     if isinstance(item, ast.Starred)
-                    else _alternatives(self.evaluate(item, scope))
+                    else _get_alternatives(self.evaluate(item, scope))
                     for item in items
                 ]
                 return frozenset[str]().union(*names)
             case ast.Name(id=name):
                 match [*scope.bindings.get(name, ()), *scope.module.scope.bindings.get(name, ())]:
                     case [ast.Tuple() | ast.List() | ast.Set() as literal, *_]:
-                        return self._listed(literal, scope)
+                        return self._evaluate_items(literal, scope)
         return _ANYTHING
 
-    def _called(self, node: ast.Call, scope: Scope) -> _Value:
+    def _evaluate_call(self, node: ast.Call, scope: Scope) -> _Value:
         if _is_cast(node):
             return self.evaluate(node.args[1], scope)
         match self.evaluate(node.func, scope):
@@ -251,7 +255,7 @@ class _Evaluator:
             case _:
                 return None
 
-    def _attribute(self, node: ast.Attribute, scope: Scope) -> _Value:
+    def _evaluate_attribute(self, node: ast.Attribute, scope: Scope) -> _Value:
         name = node.attr
         match self.evaluate(node.value, scope):
             case _Handle(kind="span", names=prefixes) if name in SPAN_EVENTS:
@@ -265,9 +269,9 @@ class _Evaluator:
             case _Unscanned(name=package, importer=importer):
                 return self._from_unscanned(package, name, importer)
             case Module() as module:
-                return self._member(module, name)
+                return self._resolve_member(module, name)
             case Scope() as owner if name in owner.bindings:
-                return self._bound(owner, name)
+                return self._resolve_bound_name(owner, name)
             case _:
                 return self._attribute_of_unknown(node, scope)
 
@@ -280,7 +284,7 @@ class _Evaluator:
                     return None
                 if any(map(_is_telemetry, enclosing.labels)) and node.attr in _METHODS:
                     return _method(node.attr)
-                return self._bound(enclosing, node.attr)
+                return self._resolve_bound_name(enclosing, node.attr)
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_telemetry(label):
                 return _method(node.attr)
             case ast.Name(id=label) | ast.Attribute(attr=label) if _is_poller(label):
@@ -294,7 +298,7 @@ class _Evaluator:
             # A class scope is not visible from its methods.
             if current is scope or not current.is_class:
                 if name in current.bindings or name in current.annotations:
-                    return self._bound(current, name)
+                    return self._resolve_bound_name(current, name)
                 value = self._from_star_imports(name, current)
                 if value is not None:
                     return value
@@ -307,29 +311,29 @@ class _Evaluator:
         if key not in self._cache:
             self._cache[key] = None  # stops recursion on circular star imports
             for star in scope.stars:
-                value = self._imported(Import(star.module, star.level, name), scope.module)
+                value = self._resolve_import(Import(star.module, star.level, name), scope.module)
                 if value is not None and not isinstance(value, _Unscanned):
                     self._cache[key] = value
         return self._cache[key]
 
-    def _bound(self, scope: Scope, name: str) -> _Value:
+    def _resolve_bound_name(self, scope: Scope, name: str) -> _Value:
         """Resolve a name that is bound in `scope`, and cache the result."""
         if name in {"Event", "Span"} and "_CATALOG" in scope.bindings:
             return _Api(name)  # a standalone module defines its own Event and Span
         key = (scope, name)
         if key not in self._cache:
             self._cache[key] = None  # stops recursion on self-references such as `x = x + ".a"`
-            values = [self._value(each, scope) for each in scope.bindings.get(name, ())]
-            value = _any_of(values)
+            values = [self._evaluate_binding(each, scope) for each in scope.bindings.get(name, ())]
+            value = _merge_alternatives(values)
             if value is None and name in scope.annotations:
-                value = self._annotated(scope.annotations[name], scope)
+                value = self._evaluate_annotation(scope.annotations[name], scope)
             self._cache[key] = value
         return self._cache[key]
 
-    def _value(self, binding: Binding, scope: Scope) -> _Value:
+    def _evaluate_binding(self, binding: Binding, scope: Scope) -> _Value:
         match binding:
             case Import():
-                return self._imported(binding, scope.module)
+                return self._resolve_import(binding, scope.module)
             case Local(value=value, scope=within):
                 return self.evaluate(value, within)
             case ast.expr():
@@ -337,7 +341,7 @@ class _Evaluator:
             case _:
                 return binding
 
-    def _annotated(self, annotation: ast.expr, scope: Scope) -> _Value:
+    def _evaluate_annotation(self, annotation: ast.expr, scope: Scope) -> _Value:
         """Return a dispatcher or a poller if the annotation mentions that type."""
         if isinstance(annotation, ast.Constant) and isinstance(annotation.value, str):
             try:
@@ -352,22 +356,22 @@ class _Evaluator:
             return _Dispatcher()
         return _Poller() if _Api("Poller") in mentioned else None
 
-    def _imported(self, imported: Import, importer: Module) -> _Value:
+    def _resolve_import(self, imported: Import, importer: Module) -> _Value:
         name = imported.name
         if name is None:
-            return self._module(imported.module, importer)
+            return self._find_module(imported.module, importer)
         if imported.level == 0:
-            package = self._module(imported.module, importer)
+            package = self._find_module(imported.module, importer)
             if isinstance(package, _Unscanned):
                 return self._from_unscanned(package.name, name, importer)
-            return self._member(package, name)
+            return self._resolve_member(package, name)
         found = self._project.find(imported.module, imported.level, importer)
-        value = self._member(found, name) if found is not None else None
+        value = self._resolve_member(found, name) if found is not None else None
         if value is not None:
             return value
         return self._project.find(f"{imported.module}.{name}", imported.level, importer)
 
-    def _module(self, name: str, importer: Module) -> Module | _Unscanned:
+    def _find_module(self, name: str, importer: Module) -> Module | _Unscanned:
         """Find a module by name. heliograph's API modules are recognized without being scanned."""
         known = name in _API_MODULES or name == _POLLER[0]
         found = None if known else self._project.find(name, 0, importer)
@@ -378,9 +382,9 @@ class _Evaluator:
             return _Api(name)
         if (package, name) == _STREAM:
             return _Api("stream")
-        return self._module(f"{package}.{name}", importer)
+        return self._find_module(f"{package}.{name}", importer)
 
-    def _member(self, module: Module, name: str) -> _Value:
+    def _resolve_member(self, module: Module, name: str) -> _Value:
         value = self._lookup(name, module.scope)
         return value if value is not None else self._project.submodule(module, name)
 
@@ -411,54 +415,56 @@ class _ModuleReader:
 
     def __init__(self, evaluator: _Evaluator, module: Module) -> None:
         self._evaluator = evaluator
-        self._module = module
+        self._find_module = module
 
     def run(self) -> Iterator[Execution]:
-        for statement in self._module.tree.body:
-            yield from self._visit(statement, self._module.scope, None)
+        for statement in self._find_module.tree.body:
+            yield from self._visit(statement, self._find_module.scope, None)
 
     def _visit(self, node: ast.AST, scope: Scope, parent: ast.AST | None) -> Iterator[Execution]:
         if isinstance(node, ast.Call):
-            yield from self._call(node, scope, parent)
+            yield from self._visit_call(node, scope, parent)
         elif isinstance(node, ast.Name | ast.Attribute) and isinstance(node.ctx, ast.Load):
             value = self._evaluator.evaluate(node, scope)
             if isinstance(value, _Handle):
                 # Assigning a handle to another name emits nothing. Uses of that name are resolved
                 # separately.
                 if not _uses_only_name(parent) and not isinstance(parent, _ASSIGNMENTS):
-                    yield from self._executions(node, value.kind, value.names)
+                    yield from self._build_executions(node, value.kind, value.names)
                 return
         inner = scope.children.get(node, scope)
-        for name, child in _children(node):
+        for name, child in _iter_children(node):
             # Decorators, defaults, bases and annotations belong to the enclosing scope.
             enclosing = inner if name == "body" else scope
             yield from self._visit(child, enclosing, parent if _is_cast(node) else node)
 
-    def _call(self, node: ast.Call, scope: Scope, parent: ast.AST | None) -> Iterator[Execution]:
+    def _visit_call(
+        self, node: ast.Call, scope: Scope, parent: ast.AST | None
+    ) -> Iterator[Execution]:
         match self._evaluator.evaluate(node.func, scope):
             case _Api(name="Event" | "Span" as class_name):
                 kind: _Kind = "event" if class_name == "Event" else "span"
                 used = not isinstance(parent, _ASSIGNMENTS)
                 names = self._evaluator.first_argument(node, scope)
-                yield from self._executions(node, kind, names, used=used)
+                yield from self._build_executions(node, kind, names, used=used)
             case _Api(name="execute"):
                 names = self._evaluator.first_argument(node, scope)
-                yield from self._executions(node, "event", names)
+                yield from self._build_executions(node, "event", names)
             case _Api(name="poll"):
                 named = [each for each in node.keywords if each.arg == "event"]
                 given = ast.Call(node.func, [], named) if named else node
                 names = self._evaluator.first_argument(given, scope)
-                yield from self._executions(node, "event", names, certain=bool(named))
+                yield from self._build_executions(node, "event", names, certain=bool(named))
             case _Api(name="span" | "traced"):
                 names = self._evaluator.first_argument(node, scope)
-                yield from self._executions(node, "span", names)
+                yield from self._build_executions(node, "span", names)
             case _Api(name="attach" | "attach_many" | "on" | "stream" as function):
                 names = self._evaluator.attached(node, function, scope)
-                yield from self._executions(node, "handler", names)
+                yield from self._build_executions(node, "handler", names)
             case _:
                 pass
 
-    def _executions(
+    def _build_executions(
         self,
         node: ast.expr,
         kind: _Kind,
@@ -467,12 +473,12 @@ class _ModuleReader:
         used: bool = True,
         certain: bool = True,
     ) -> Iterator[Execution]:
-        place = (self._module.file, node.lineno, node.col_offset + 1)
+        location = (self._find_module.file, node.lineno, node.col_offset + 1)
         for name in names:
-            yield Execution(name, kind, *place, used, certain)
+            yield Execution(name, kind, *location, used, certain)
 
 
-def _argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | None:
+def _find_argument(node: ast.Call, position: int, *keywords: str) -> ast.expr | None:
     """Return a call's argument by position or by any of the keywords."""
     if len(node.args) > position:
         return node.args[position]
@@ -484,7 +490,7 @@ def _uses_only_name(parent: ast.AST | None) -> bool:
     return isinstance(parent, ast.Attribute) and parent.attr in {"name", "prefix"}
 
 
-def _children(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
+def _iter_children(node: ast.AST) -> Iterator[tuple[str, ast.AST]]:
     for name, value in ast.iter_fields(node):
         for each in value if isinstance(value, list) else (value,):
             if isinstance(each, ast.AST):

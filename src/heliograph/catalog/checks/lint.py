@@ -64,11 +64,11 @@ class LintFinding:
     where: Where | None = None
 
 
-def _rules(*rules: Rule) -> Mapping[str, Rule]:
+def _collect_rules(*rules: Rule) -> Mapping[str, Rule]:
     return MappingProxyType({rule.name: rule for rule in rules})
 
 
-RULES: Final = _rules(
+RULES: Final = _collect_rules(
     Rule("alert-never", "error", "An alert can never fire"),
     Rule("alert-burst", "warning", "An alert misses a single burst"),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
@@ -187,7 +187,7 @@ def lint(
         ignore: Findings to suppress, each as a rule name or `rule:subject`.
         others: Other catalogs that may use this catalog's fields.
     """
-    return _findings(
+    return _collect_findings(
         ignore,
         *_lint_briefs(document),
         *_lint_attributes(document),
@@ -205,7 +205,7 @@ def lint_together(
     fields = [field for each in documents for field in each.fields.values()]
     metrics = [metric for each in documents for metric in each.metrics.values()]
     reported = {(each.rule, each.subject) for each in known}
-    found = _findings(
+    found = _collect_findings(
         ignore,
         *_attribute_collisions(fields),
         *_different_values(fields),
@@ -214,7 +214,7 @@ def lint_together(
     return tuple(each for each in found if (each.rule, each.subject) not in reported)
 
 
-def _findings(ignore: Iterable[str], *raw: _RawFinding) -> tuple[LintFinding, ...]:
+def _collect_findings(ignore: Iterable[str], *raw: _RawFinding) -> tuple[LintFinding, ...]:
     ignored = frozenset(ignore)
     check_rule_names(ignored, RULES)
     findings = [
@@ -241,7 +241,7 @@ def check_rule_names(ignored: Iterable[str], rules: Collection[str]) -> None:
             raise ValueError(msg)
 
 
-def _uses(document: Document) -> Iterator[tuple[EventSpec, Use]]:
+def _iter_field_uses(document: Document) -> Iterator[tuple[EventSpec, Use]]:
     for event in document.events.values():
         for use in (*event.measurements, *event.metadata):
             yield event, use
@@ -314,14 +314,14 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
         yield "attribute-foreign", name, message, where
 
 
-def _name_problem(what: str, name: str) -> str:
+def _name_problem(noun: str, name: str) -> str:
     fixed = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", name).lower()
     fixed = re.sub(r"[^a-z0-9._]+", "_", fixed)
     fixed = re.sub(r"[._]*\.[._]*", ".", fixed)
     fixed = re.sub(r"_+", "_", fixed).strip("._").lstrip("0123456789._")
     fix = f"; try {fixed!r}" if fixed and _NAME.fullmatch(fixed) else ""
     return (
-        f"{what} name {name!r} violates OpenTelemetry's naming rules: expected lowercase words "
+        f"{noun} name {name!r} violates OpenTelemetry's naming rules: expected lowercase words "
         f"joined by single dots or underscores, starting with a letter{fix}"
     )
 
@@ -338,7 +338,7 @@ def _attribute_collisions(fields: Collection[FieldSpec]) -> Iterator[_RawFinding
     for field in fields:
         if field.attribute is not None and attribute_type(field) is not None:
             names.setdefault(field.attribute, field)
-    namespaces = {prefix: name for name in sorted(names) for prefix in _prefixes(name)}
+    namespaces = {prefix: name for name in sorted(names) for prefix in _iter_prefixes(name)}
     flat: dict[str, str] = {}
     for name, field in sorted(names.items()):
         inner = namespaces.get(name)
@@ -369,7 +369,7 @@ def _different_values(fields: Iterable[FieldSpec]) -> Iterator[_RawFinding]:
             yield "attribute-values", str(field.attribute), message, field.where
 
 
-def _prefixes(name: str) -> Iterator[str]:
+def _iter_prefixes(name: str) -> Iterator[str]:
     segments = name.split(".")
     for length in range(1, len(segments)):
         yield ".".join(segments[:length])
@@ -397,7 +397,7 @@ def _used_field_names(documents: Iterable[Document], catalog: str) -> set[str]:
     """Return the names of the fields of `catalog` that any of the documents use."""
     fields: list[FieldSpec] = []
     for document in documents:
-        fields += [use.field for _, use in _uses(document)]
+        fields += [use.field for _, use in _iter_field_uses(document)]
         fields += [field for field in document.fields.values() if field.context]
         for metric in document.metrics.values():
             fields += [*metric.tags, *[each.field for each in (*metric.keep, *metric.drop)]]
@@ -442,15 +442,15 @@ def _lint_deprecated_fields(document: Document) -> Iterator[_RawFinding]:
     An event that carries both the old field and its replacement is accepted, because that lets
     consumers migrate.
     """
-    lacking: dict[str, list[EventSpec]] = {}
+    events_missing_field: dict[str, list[EventSpec]] = {}
     for event in document.events.values():
         uses = (*event.measurements, *event.metadata)
         names = {use.field.name for use in uses}
         for use in uses:
             old = use.field.deprecated
             if old is not None and old.renamed_to not in names and event.deprecated is None:
-                lacking.setdefault(use.field.name, []).append(event)
-    for name, events in lacking.items():
+                events_missing_field.setdefault(use.field.name, []).append(event)
+    for name, events in events_missing_field.items():
         old = document.fields[name].deprecated
         fix = f"add {old.renamed_to!r}" if old is not None and old.renamed_to else "remove it"
         of = listing(dict.fromkeys(event.span or event.name for event in events))
@@ -487,7 +487,7 @@ def _lint_events(document: Document) -> Iterator[_RawFinding]:
                     f"spans only emit measurements when they end; list it under 'stop'"
                 )
                 yield "span-start", span.name, message, span.where
-    for event, use in _uses(document):
+    for event, use in _iter_field_uses(document):
         if event.alias_of is None and _is_more_stable(event.stability, use.field):
             message = (
                 f"event {event.name!r} is {event.stability}, but its field {use.field.name!r} is "

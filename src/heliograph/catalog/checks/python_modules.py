@@ -128,7 +128,7 @@ class Project:
         if level:
             parents = importer.path.parents
             parent = parents[min(level, len(parents)) - 1]
-            return self._at(parent.joinpath(*filter(None, name.split("."))))
+            return self._find_module_at(parent.joinpath(*filter(None, name.split("."))))
         candidates = self._by_name.get(name, ())
         return max(
             candidates,
@@ -140,9 +140,9 @@ class Project:
         """Return a package's submodule, or None if it doesn't exist or wasn't scanned."""
         if package.path.stem != "__init__":
             return None
-        return self._at(package.path.parent / name)
+        return self._find_module_at(package.path.parent / name)
 
-    def _at(self, stem: Path) -> Module | None:
+    def _find_module_at(self, stem: Path) -> Module | None:
         module = self._by_path.get(stem.parent / f"{stem.name}.py")
         return module or self._by_path.get(stem / "__init__.py")
 
@@ -165,7 +165,7 @@ def read(paths: Iterable[str | Path]) -> tuple[list[Module], list[Unreadable]]:
     modules: list[Module] = []
     unreadable: list[Unreadable] = []
     seen: set[Path] = set()
-    for root, path in _files(paths):
+    for root, path in _iter_source_files(paths):
         resolved = path.resolve()
         if resolved in seen:
             continue
@@ -175,8 +175,8 @@ def read(paths: Iterable[str | Path]) -> tuple[list[Module], list[Unreadable]]:
             _check_depth(tree)
             modules.append(Module(str(path), resolved, root.resolve(), tree))
         except SyntaxError as error:
-            place = (error.lineno or 1, error.offset or 1)
-            unreadable.append(Unreadable(str(path), *place, error.msg))
+            position = (error.lineno or 1, error.offset or 1)
+            unreadable.append(Unreadable(str(path), *position, error.msg))
         except (ValueError, OSError) as error:  # a null byte, or an unreadable file
             unreadable.append(Unreadable(str(path), 1, 1, str(error)))
         except RecursionError:  # this message and the next vary by Python version
@@ -198,7 +198,7 @@ def _check_depth(tree: ast.AST) -> None:
     raise ValueError(msg)
 
 
-def _files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path]]:
+def _iter_source_files(paths: Iterable[str | Path]) -> Iterator[tuple[Path, Path]]:
     """Yield (root, file) pairs, where `root` is a possible base for the file's module name."""
     for path in map(Path, paths):
         if path.is_dir():

@@ -67,28 +67,30 @@ def scan(
     found = tuple(each for each in everything if each.kind != "handler")
     known = _DeclaredNames(documents)
     findings = [
-        _finding("unreadable-source", each.file, f"{each.file}: {each.reason}", _location(each))
+        _create_finding(
+            "unreadable-source", each.file, f"{each.file}: {each.reason}", _get_location(each)
+        )
         for each in unreadable
     ]
     for execution in found:
         findings.extend(known.check(execution))
-    findings.extend(known.unexecuted(found, complete))
+    findings.extend(known.find_unemitted(found, complete))
     findings.extend(known.unexecuted_handlers(everything))
-    kept = [
+    reported = [
         each for each in findings if ignored.isdisjoint((each.rule, f"{each.rule}:{each.subject}"))
     ]
     return Scan(
         files=tuple(module.file for module in modules),
         executions=found,
-        findings=tuple(sorted(kept, key=_sort_key)),
+        findings=tuple(sorted(reported, key=_sort_key)),
     )
 
 
-def _location(place: Execution | _sources.Unreadable) -> Where:
-    return Where(place.file, place.line, place.column, "")
+def _get_location(site: Execution | _sources.Unreadable) -> Where:
+    return Where(site.file, site.line, site.column, "")
 
 
-def _finding(rule: str, subject: str, message: str, where: Where | None) -> LintFinding:
+def _create_finding(rule: str, subject: str, message: str, where: Where | None) -> LintFinding:
     return LintFinding(SCAN_RULES[rule][0], rule, subject, message, where)
 
 
@@ -109,46 +111,49 @@ class _DeclaredNames:
 
     def check(self, execution: Execution) -> Iterator[LintFinding]:
         name = execution.name
-        what = execution.kind
-        declared = self._events if what == "event" else self._spans
+        noun = execution.kind
+        declared = self._events if noun == "event" else self._spans
         if execution.dynamic:
             if not execution.used:
                 return
-            if any(_matcher(name).fullmatch(each) for each in declared):
-                message = f"the {what} {name!r} is only known at run time"
-                yield _finding("dynamic-event", name, message, _location(execution))
+            if any(_compile_pattern(name).fullmatch(each) for each in declared):
+                message = f"the {noun} {name!r} is only known at run time"
+                yield _create_finding("dynamic-event", name, message, _get_location(execution))
                 return
         entry = declared.get(name)
         if entry is None:
             if not execution.certain:
                 return
-            yield _finding(
-                f"unknown-{what}", name, self._undeclared_message(execution), _location(execution)
+            yield _create_finding(
+                f"unknown-{noun}",
+                name,
+                self._undeclared_message(execution),
+                _get_location(execution),
             )
         elif entry.deprecated is not None:
-            message = f"the {what} {name!r} is deprecated{_deprecation_hint(entry.deprecated)}"
-            yield _finding("deprecated-event", name, message, _location(execution))
+            message = f"the {noun} {name!r} is deprecated{_deprecation_hint(entry.deprecated)}"
+            yield _create_finding("deprecated-event", name, message, _get_location(execution))
 
     def _undeclared_message(self, execution: Execution) -> str:
-        name, what = execution.name, execution.kind
+        name, noun = execution.name, execution.kind
         verb = "matches nothing in any" if execution.dynamic else "is not declared in any"
-        if what == "event" and name in self._spans:
+        if noun == "event" and name in self._spans:
             fix = "that name is a span: open it, or emit its start, stop or exception event"
-        elif what == "span" and name in self._events:
+        elif noun == "span" and name in self._events:
             fix = "that name is a point event: emit it, or declare it under 'spans'"
         else:
-            names = self._events if what == "event" else self._spans
+            names = self._events if noun == "event" else self._spans
             fix = did_you_mean(
                 name, names, otherwise="declare it, or specify the catalog that does"
             )
-        return f"the {what} {name!r} {verb} catalog; {fix}"
+        return f"the {noun} {name!r} {verb} catalog; {fix}"
 
-    def unexecuted(
+    def find_unemitted(
         self, found: Iterable[Execution], complete: Collection[str] | None
     ) -> Iterator[LintFinding]:
         """Yield a finding for each declared event or span that is never emitted."""
         used = [execution for execution in found if execution.used]
-        executed = set(self._executed(used))
+        executed = set(self._iter_emitted_names(used))
         for document in self._documents:
             expected = set(document.events)
             if complete is None:
@@ -162,19 +167,19 @@ class _DeclaredNames:
                 expected -= names
                 if names.isdisjoint(executed) and span.deprecated is None:
                     message = f"the span {span.name!r} is never opened"
-                    yield _finding("unexecuted-event", span.name, message, span.where)
+                    yield _create_finding("unexecuted-event", span.name, message, span.where)
             for name in expected - executed:
                 event = document.events[name]
                 if event.deprecated is None:
                     message = f"the event {name!r} is never emitted"
-                    yield _finding("unexecuted-event", name, message, event.where)
+                    yield _create_finding("unexecuted-event", name, message, event.where)
 
     def unexecuted_handlers(self, found: Iterable[Execution]) -> Iterator[LintFinding]:
         """Yield a finding for each handler whose event is neither declared nor emitted."""
         handlers = [each for each in found if each.kind == "handler" and not each.dynamic]
         used = [each for each in found if each.kind != "handler" and each.used]
         executed = {name for each in used for name in _event_names(each)}
-        patterns = [_matcher(name) for name in executed if "*" in name and name.strip("*.")]
+        patterns = [_compile_pattern(name) for name in executed if "*" in name and name.strip("*.")]
         has_wildcard = any(not name.strip("*.") for name in executed)
         for handler in handlers:
             name = handler.name
@@ -191,17 +196,17 @@ class _DeclaredNames:
             if has_wildcard and not fix:
                 continue  # the event may be emitted under a dynamic name
             message = f"a handler is attached to the event {name!r}, which is never emitted"
-            yield _finding(
-                "unexecuted-handler", name, f"{message}{fix and f'; {fix}'}", _location(handler)
+            yield _create_finding(
+                "unexecuted-handler", name, f"{message}{fix and f'; {fix}'}", _get_location(handler)
             )
 
-    def _executed(self, used: Iterable[Execution]) -> Iterator[str]:
+    def _iter_emitted_names(self, used: Iterable[Execution]) -> Iterator[str]:
         for execution in used:
             names = _event_names(execution)
             if execution.dynamic:
                 # A dynamic name counts as emitting every event that it could match.
                 known = bool(execution.name.strip("*."))
-                matchers = [_matcher(name) for name in names if known]
+                matchers = [_compile_pattern(name) for name in names if known]
                 yield from (
                     name
                     for name in self._events
@@ -218,7 +223,7 @@ def _event_names(execution: Execution) -> list[str]:
     return [f"{execution.name}.{last}" for last in ("start", "stop", "exception")]
 
 
-def _matcher(pattern: str) -> re.Pattern[str]:
+def _compile_pattern(pattern: str) -> re.Pattern[str]:
     return re.compile(".*".join(map(re.escape, pattern.split("*"))))
 
 

@@ -34,14 +34,15 @@ def load_module_data(data: Mapping[str, Any]) -> Document:
         },
         "events": {name: {**_event(event), **brief} for name, event in data["events"].items()},
         "spans": {
-            name: {**_span(span, data["fields"]), **brief} for name, span in data["spans"].items()
+            name: {**_serialize_span(span, data["fields"]), **brief}
+            for name, span in data["spans"].items()
         },
-        "metrics": {name: _metric(metric) for name, metric in data["metrics"].items()},
+        "metrics": {name: _serialize_metric(metric) for name, metric in data["metrics"].items()},
     }
     return load_values(found, f"module {data['catalog']}")
 
 
-def _optional(names: Iterable[str]) -> list[str]:
+def _mark_optional(names: Iterable[str]) -> list[str]:
     return [f"{name}?" for name in names]
 
 
@@ -54,13 +55,13 @@ def _event(event: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "log": severity is not None,
         "severity": (severity or "info").lower(),
-        "measurements": _optional(event.get("measurements", ())),
-        "metadata": _optional([*event.get("metadata", ()), *filter(standard.get, standard)]),
+        "measurements": _mark_optional(event.get("measurements", ())),
+        "metadata": _mark_optional([*event.get("metadata", ()), *filter(standard.get, standard)]),
         "exceptions": "class" if exceptions == "class" else "text",
     }
 
 
-def _span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
+def _serialize_span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
     # The exception event reserves the standard keys, so only the start event may redefine them.
     names = span.get("metadata", ())
     at_start = [name for name in names if fields[name].get("key") in STANDARD_METADATA]
@@ -71,9 +72,9 @@ def _span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
     found = {
         "kind": span["kind"].lower(),
         "span_name": span["span_name"],
-        "metadata": _optional(name for name in names if name not in {*at_start, *results}),
-        "start": {"metadata": _optional(at_start)},
-        "stop": {"measurements": _optional(measurements), "metadata": _optional(results)},
+        "metadata": _mark_optional(name for name in names if name not in {*at_start, *results}),
+        "start": {"metadata": _mark_optional(at_start)},
+        "stop": {"measurements": _mark_optional(measurements), "metadata": _mark_optional(results)},
         "exceptions": span["exceptions"],
     }
     if "expected" in span:
@@ -81,7 +82,7 @@ def _span(span: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
     return found
 
 
-def _metric(metric: Mapping[str, Any]) -> dict[str, Any]:
+def _serialize_metric(metric: Mapping[str, Any]) -> dict[str, Any]:
     found = {key: value for key, value in metric.items() if key not in {"scale", "exponential"}}
     kind = metric["instrument"]
     found["instrument"] = _INSTRUMENTS.get(kind, "sum" if "measurement" in metric else "counter")

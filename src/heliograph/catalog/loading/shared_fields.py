@@ -33,14 +33,14 @@ def import_fields(
 ) -> dict[str, FieldSpec]:
     """Return the imported fields. Paths are relative to the directory of the file `beside`."""
     own = state.top.entry("fields").cells
-    given = own.get(_FROM)
-    if given is None:
+    reference = own.get(_FROM)
+    if reference is None:
         return {}
-    state.incomplete = given.value is None  # `from` is invalid, which was already reported
+    state.incomplete = reference.value is None  # `from` is invalid, which was already reported
     imported: dict[str, FieldSpec] = {}
-    for cell in _names(given):
+    for cell in _parse_source_names(reference):
         try:
-            document = load(_find(cell.value, beside))
+            document = load(_find_source(cell.value, beside))
         except CatalogError as failure:
             state.incomplete = True
             for problem in failure.faults:
@@ -58,25 +58,25 @@ def import_fields(
     return {name: field for name, field in imported.items() if name not in state.ambiguous}
 
 
-def _names(given: Cell) -> tuple[Cell, ...]:
+def _parse_source_names(reference: Cell) -> tuple[Cell, ...]:
     """Return the catalog names and paths in `from`, or nothing if it declares a field `from`."""
-    if isinstance(given.value, tuple):
-        return given.value
-    return (given,) if isinstance(given.value, str) else ()
+    if isinstance(reference.value, tuple):
+        return reference.value
+    return (reference,) if isinstance(reference.value, str) else ()
 
 
-def _find(given: str, beside: str) -> Path | ZipPath:
-    if is_path(given):
+def _find_source(reference: str, base_directory: str) -> Path | ZipPath:
+    if is_path(reference):
         # Normalize `..` so that an error in a file that several catalogs import is deduplicated.
-        file = resolve_zip_path(Path(os.path.normpath(Path(beside).parent / given)))
+        file = resolve_zip_path(Path(os.path.normpath(Path(base_directory).parent / reference)))
         if not file.is_file():
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])
         return file
     known = installed()
-    found = known.get(given)
+    found = known.get(reference)
     if found is None:
-        raise CatalogError([not_installed_error(given, known)])
+        raise CatalogError([not_installed_error(reference, known)])
     if found.path is None or found.fault is not None:
         raise CatalogError([found.fault] if found.fault is not None else [])
     return found.path

@@ -24,14 +24,14 @@ NAME: Final = re.compile(r"[a-z][a-z0-9_]*")
 """The syntax of a field key, and of each segment of an event name."""
 
 
-def catalog_name(first: str, taken: Container[str] | None = None) -> str:
+def catalog_name(first: str, used_names: Container[str] | None = None) -> str:
     """Return the catalog name for events whose first name segment is `first`.
 
-    `taken` is as for `starter.validate_name`.
+    `used_names` is as for `starter.validate_name`.
     """
     name = clean(first)
     try:
-        starter.validate_name(name, taken)
+        starter.validate_name(name, used_names)
     except ValueError:  # the name is reserved or already in use
         return f"my_{name}"
     return name
@@ -57,6 +57,6 @@ def candidates(name: str) -> Iterator[str]:
     return chain([name], (f"{name}{number}" for number in count(2)))
 
 
-def unique_name(name: str, taken: Container[str]) -> str:
+def unique_name(name: str, used_names: Container[str]) -> str:
     """Return `name`, with a numeric suffix if necessary to make it unique."""
-    return next(each for each in candidates(name) if each not in taken)
+    return next(each for each in candidates(name) if each not in used_names)

@@ -130,9 +130,9 @@ def write(name: str, folder: str | os.PathLike[str] = ".") -> Path:
     return write_new(name, render(name), folder)
 
 
-def write_new(name: str, text: str, folder: str | os.PathLike[str] = ".") -> Path:
+def write_new(name: str, text: str, directory: str | os.PathLike[str] = ".") -> Path:
     """Write `text` to a new file `NAME.yaml`, raising `FileExistsError` if it exists."""
-    path = Path(folder) / f"{name}.yaml"
+    path = Path(directory) / f"{name}.yaml"
     path.parent.mkdir(parents=True, exist_ok=True)
     try:
         with path.open("x", encoding="utf-8") as file:
@@ -143,10 +143,10 @@ def write_new(name: str, text: str, folder: str | os.PathLike[str] = ".") -> Pat
     return path
 
 
-def validate_name(name: str, taken: Container[str] | None = None) -> None:
+def validate_name(name: str, used_names: Container[str] | None = None) -> None:
     """Raise `ValueError` if `name` can't be used for a new catalog.
 
-    `taken` holds the names of the installed catalogs. If it is None they are looked up, which
+    `used_names` holds the names of the installed catalogs. If it is None they are looked up, which
     takes about 40 ms.
     """
     if not _NAME.fullmatch(name):
@@ -166,7 +166,7 @@ def validate_name(name: str, taken: Container[str] | None = None) -> None:
             f"{name}.*; try 'my_{name}'"
         )
         raise ValueError(msg)
-    if name in (installed() if taken is None else taken):
+    if name in (installed() if used_names is None else used_names):
         msg = (
             f"invalid catalog name {name!r}: a catalog with that name is already installed; "
             f"try 'my_{name}'"

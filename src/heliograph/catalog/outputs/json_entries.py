@@ -15,30 +15,32 @@ if TYPE_CHECKING:
     from heliograph.catalog.model import Document, EventSpec, MetricSpec, SpanSpec, Use
 
 
-def _attributes(of: object, *names: str) -> dict[str, Any]:
+def _serialize_attributes(of: object, *names: str) -> dict[str, Any]:
     found = {}
     for name in names:
         value = getattr(of, name)
         if isinstance(value, tuple):
             value = list(value)
         elif isinstance(value, Deprecation):
-            value = _attributes(value, "renamed_to", "note")
+            value = _serialize_attributes(value, "renamed_to", "note")
         found[name] = value
     return found
 
 
 def catalog(document: Document) -> dict[str, Any]:
     """Serialize a catalog's header, without its entries."""
-    return _attributes(document, "name", "version", "brief", "file", "stability", "schema_url")
+    return _serialize_attributes(
+        document, "name", "version", "brief", "file", "stability", "schema_url"
+    )
 
 
 def event(spec: EventSpec) -> dict[str, Any]:
     """Serialize an event and its fields."""
     return {
-        **_attributes(spec, "name", "catalog", "kind", "span", "brief"),
+        **_serialize_attributes(spec, "name", "catalog", "kind", "span", "brief"),
         "measurements": [use(each) for each in spec.measurements],
         "metadata": [use(each) for each in spec.metadata],
-        **_attributes(spec, "severity", "log", "stability", "deprecated", "note"),
+        **_serialize_attributes(spec, "severity", "log", "stability", "deprecated", "note"),
     }
 
 
@@ -47,57 +49,71 @@ def use(spec: Use) -> dict[str, Any]:
     field = spec.field
     return {
         "key": spec.key,
-        **_attributes(field, "type", "unit"),
+        **_serialize_attributes(field, "type", "unit"),
         "required": spec.required,
-        **_attributes(field, "brief", "attribute"),
+        **_serialize_attributes(field, "brief", "attribute"),
         "cardinality": "high" if field.high_cardinality else "low",
         "sensitivity": "sensitive" if field.sensitive else "public",
-        **_attributes(field, "context", "values", "examples", "stability", "deprecated", "note"),
+        **_serialize_attributes(
+            field, "context", "values", "examples", "stability", "deprecated", "note"
+        ),
     }
 
 
 def span(spec: SpanSpec) -> dict[str, Any]:
     """Serialize a span, referring to its events by name."""
     return {
-        **_attributes(spec, "name", "catalog", "kind"),
+        **_serialize_attributes(spec, "name", "catalog", "kind"),
         "span_name": spec.span_name or spec.name,
-        **_attributes(spec, "expected", "brief"),
+        **_serialize_attributes(spec, "expected", "brief"),
         "events": [each.name for each in spec.events],
-        **_attributes(spec, "stability", "deprecated", "note"),
+        **_serialize_attributes(spec, "stability", "deprecated", "note"),
     }
 
 
 def metric(spec: MetricSpec) -> dict[str, Any]:
     """Serialize a metric, referring to its events, measurement and tags by name."""
     return {
-        **_attributes(spec, "name", "catalog", "brief", "instrument", "unit", "events"),
+        **_serialize_attributes(spec, "name", "catalog", "brief", "instrument", "unit", "events"),
         "measurement": None if spec.measurement is None else spec.measurement.key,
         "tags": [*(tag.key for tag in spec.tags), *(["error.type"] if spec.error_type else [])],
-        **_attributes(spec, "stability", "deprecated", "note"),
+        **_serialize_attributes(spec, "stability", "deprecated", "note"),
     }
 
 
 def fault(found: FileProblem) -> dict[str, Any]:
     """Serialize a validation error."""
-    return {**_where(found.where), **_attributes(found, "path", "message", "mend")}
+    return {
+        **_serialize_location(found.where),
+        **_serialize_attributes(found, "path", "message", "mend"),
+    }
 
 
 def finding(found: LintFinding) -> dict[str, Any]:
     """Serialize a lint or scan finding."""
-    return {**_attributes(found, "level", "rule", "subject", "message"), **_where(found.where)}
+    return {
+        **_serialize_attributes(found, "level", "rule", "subject", "message"),
+        **_serialize_location(found.where),
+    }
 
 
 def change(found: CatalogChange) -> dict[str, Any]:
     """Serialize a difference between two versions."""
-    return _attributes(found, "impact", "path", "reason")
+    return _serialize_attributes(found, "impact", "path", "reason")
 
 
 def execution(found: Execution) -> dict[str, Any]:
     """Serialize a call site that emits an event or opens a span."""
     location_keys = ("file", "line", "column")
-    return _attributes(found, "name", "kind", "dynamic", "used", "certain", *location_keys)
+    return _serialize_attributes(
+        found, "name", "kind", "dynamic", "used", "certain", *location_keys
+    )
 
 
-def _where(where: Where | None) -> dict[str, Any]:
+def _serialize_location(where: Where | None) -> dict[str, Any]:
     location_keys = ("file", "line", "column")
-    return dict.fromkeys(location_keys) if where is None else _attributes(where, *location_keys)
+    return (
+        dict.fromkeys(location_keys)
+        if where is None
+        else _serialize_attributes(where, *location_keys)
+    )

@@ -126,8 +126,8 @@ class _Registry:
     def _event(self, event: EventSpec) -> dict[str, Any]:
         return {
             "name": event.name,
-            **self._common(event, _deprecated(event.deprecated, event.alias_of)),
-            **self._refs(log_attributes(event)),
+            **self._build_common_keys(event, _build_deprecation(event.deprecated, event.alias_of)),
+            **self._build_attribute_refs(log_attributes(event)),
             "annotations": {"heliograph": {"severity": event.severity}},
         }
 
@@ -139,8 +139,8 @@ class _Registry:
             "type": span.name,
             "kind": span.kind,
             "name": {"note": span.span_name or span.name},
-            **self._common(span, _deprecated(span.deprecated, renamed_to)),
-            **self._refs(span_attributes(span), on_span=True),
+            **self._build_common_keys(span, _build_deprecation(span.deprecated, renamed_to)),
+            **self._build_attribute_refs(span_attributes(span), on_span=True),
             **notes,
         }
 
@@ -158,22 +158,22 @@ class _Registry:
         if metric.exponential:
             notes["buckets"] = "exponential"
         if metric.keep:
-            notes["keep"] = _conditions(metric.keep)
+            notes["keep"] = _convert_conditions(metric.keep)
         if metric.drop:
-            notes["drop"] = _conditions(metric.drop)
+            notes["drop"] = _convert_conditions(metric.drop)
         notes["cardinality_limit"] = metric.cardinality_limit
         notes |= own_settings(metric)
         return {
             "name": metric.name,
             "instrument": otel_instrument(metric),
             "unit": metric.unit,
-            **self._common(metric, _deprecated(metric.deprecated, renamed_to)),
-            **self._refs(metric_attributes(metric, self._document)),
+            **self._build_common_keys(metric, _build_deprecation(metric.deprecated, renamed_to)),
+            **self._build_attribute_refs(metric_attributes(metric, self._document)),
             "annotations": {"heliograph": notes},
         }
 
     @staticmethod
-    def _common(
+    def _build_common_keys(
         spec: EventSpec | SpanSpec | MetricSpec, deprecated: dict[str, Any] | None
     ) -> dict[str, Any]:
         entry: dict[str, Any] = {"brief": spec.brief, "stability": spec.stability}
@@ -185,7 +185,9 @@ class _Registry:
 
     # -- Attributes -------------------------------------------------------------------------------
 
-    def _refs(self, attributes: Iterable[Attribute], *, on_span: bool = False) -> dict[str, Any]:
+    def _build_attribute_refs(
+        self, attributes: Iterable[Attribute], *, on_span: bool = False
+    ) -> dict[str, Any]:
         refs = []
         for attribute in attributes:
             ref: dict[str, Any] = {"ref": attribute.name}
@@ -220,15 +222,20 @@ class _Registry:
             for field in self._document.own_fields.values():
                 kind = attribute_type(field)
                 if kind is not None and field.attribute is not None:
-                    self._refs([Attribute(field.attribute, kind, "recommended", field)])
-        own = [self._attribute(name, tuple(each.values())) for name, each in self._declared.items()]
+                    self._build_attribute_refs(
+                        [Attribute(field.attribute, kind, "recommended", field)]
+                    )
+        own = [
+            self._build_attribute(name, tuple(each.values()))
+            for name, each in self._declared.items()
+        ]
         marks = [
             {"key": name, **_BRIDGE_ATTRIBUTES[name], "stability": "development"}
             for name in self._bridge_attributes
         ]
         return sorted([*own, *marks], key=lambda entry: str(entry["key"]))
 
-    def _attribute(self, name: str, fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
+    def _build_attribute(self, name: str, fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
         """Build one attribute definition for all the fields that are exported under a name."""
         first = fields[0]
         kinds = {attribute_type(field) for field in fields}
@@ -236,14 +243,16 @@ class _Registry:
         kind = attribute_type(first) if len(kinds) == 1 else "any"
         entry: dict[str, Any] = {
             "key": name,
-            "type": _members(fields) if kind in _ENUMERABLE and _all_enumerated(fields) else kind,
+            "type": _build_enum(fields)
+            if kind in _ENUMERABLE and _all_enumerated(fields)
+            else kind,
             "brief": first.brief,
             "stability": first.stability,
         }
         if first.note is not None:
             entry["note"] = first.note
         examples = [
-            _example(value, kind)
+            _convert_example(value, kind)
             for field in fields
             for value in field.examples
             # The format doesn't allow examples that mix scalars and lists.
@@ -267,7 +276,7 @@ class _Registry:
         if field.deprecated is not None and field.deprecated.renamed_to is not None:
             target = self._document.fields.get(field.deprecated.renamed_to)
             replacement = target.attribute if target is not None else None
-        return _deprecated(
+        return _build_deprecation(
             field.deprecated, replacement if replacement != field.attribute else None
         )
 
@@ -298,7 +307,7 @@ def _all_enumerated(fields: tuple[FieldSpec, ...]) -> bool:
     return all(field.values for field in fields)
 
 
-def _members(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
+def _build_enum(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
     """Return an enum definition with the allowed values of all the fields."""
     members: dict[str, dict[str, Any]] = {}
     for field in fields:
@@ -316,11 +325,11 @@ def _members(fields: tuple[FieldSpec, ...]) -> dict[str, Any]:
     return {"members": list(members.values())}
 
 
-def _example(value: object, kind: str | None) -> object:
+def _convert_example(value: object, kind: str | None) -> object:
     """Convert an example to the type of the exported attribute."""
     if kind is not None and kind.endswith("[]"):
         items = value if isinstance(value, tuple) else (value,)
-        return [_example(item, kind.removesuffix("[]")) for item in items]
+        return [_convert_example(item, kind.removesuffix("[]")) for item in items]
     if kind == "double" and isinstance(value, int | float):
         return float(value)
     if kind == "string":
@@ -328,7 +337,9 @@ def _example(value: object, kind: str | None) -> object:
     return value
 
 
-def _deprecated(deprecation: Deprecation | None, renamed_to: str | None) -> dict[str, Any] | None:
+def _build_deprecation(
+    deprecation: Deprecation | None, renamed_to: str | None
+) -> dict[str, Any] | None:
     if deprecation is None:
         return None
     if renamed_to is not None:
@@ -340,5 +351,5 @@ def _deprecated(deprecation: Deprecation | None, renamed_to: str | None) -> dict
     }
 
 
-def _conditions(conditions: tuple[Condition, ...]) -> dict[str, list[Any]]:
+def _convert_conditions(conditions: tuple[Condition, ...]) -> dict[str, list[Any]]:
     return {condition.field.key: list(condition.values) for condition in conditions}

@@ -21,7 +21,7 @@ _LOW_64_BITS: Final = (1 << 64) - 1
 
 
 @lru_cache(maxsize=256)  # tables differ little in their number of metrics
-def _layout(metrics: int) -> struct.Struct:
+def _build_struct(metrics: int) -> struct.Struct:
     return struct.Struct(f"=dQQQ{metrics}dQ")
 
 
@@ -37,14 +37,14 @@ def write_exemplar(
     trace, span_id = span
     high, low, now = trace >> 64, trace & _LOW_64_BITS, float(time)
     checksum = high ^ low ^ span_id ^ int(now)
-    _layout(len(values)).pack_into(cells, at * 8, now, high, low, span_id, *values, checksum)
+    _build_struct(len(values)).pack_into(cells, at * 8, now, high, low, span_id, *values, checksum)
 
 
 def read_exemplar(
     cells: array[float], at: int, metrics: int
 ) -> tuple[int, int, int, Sequence[float]] | None:
     """Return the timestamp, trace ID, span ID and values, or None if the checksum is wrong."""
-    now, high, low, span_id, *values, checksum = _layout(metrics).unpack_from(cells, at * 8)
+    now, high, low, span_id, *values, checksum = _build_struct(metrics).unpack_from(cells, at * 8)
     if checksum != high ^ low ^ span_id ^ int(now):
         return None
     return int(now), high << 64 | low, span_id, values

@@ -57,7 +57,7 @@ class Folder:
         self.path: Path = path
         self.instance: str = instance
         self._file = file
-        self._identity = _identity(path / "locks")
+        self._identity = _get_file_identity(path / "locks")
         self._reset()
 
     def _reset(self) -> None:
@@ -67,7 +67,7 @@ class Folder:
 
     def exists(self) -> bool:
         try:
-            return _identity(self.path / "locks") == self._identity
+            return _get_file_identity(self.path / "locks") == self._identity
         except FileNotFoundError:
             return False
         except OSError:  # for example, revoked permissions; the open files still work
@@ -106,9 +106,9 @@ class Folder:
         return self.take(EXPORTER_LOCK) or EXPORTER_LOCK in self._held
 
 
-def _lock(file: int, place: int) -> bool:
+def _lock(file: int, offset: int) -> bool:
     try:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, place)
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, offset)
     except (BlockingIOError, PermissionError):  # the error depends on the platform
         return False
     return True
@@ -180,25 +180,25 @@ def _describe_wrong_owner(path: Path, owner: int, own: int) -> str:
 
 def _open(path: Path, service: str) -> Folder:
     locks = path / "locks"
-    known = _folders.get(_identity(locks)) if locks.exists() else None
+    known = _folders.get(_get_file_identity(locks)) if locks.exists() else None
     if known is None:
         file = os.open(locks, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         known = Folder(path, file, "")
-        _folders[_identity(locks)] = known
+        _folders[_get_file_identity(locks)] = known
     fcntl.lockf(known._file, fcntl.LOCK_EX, 1, _SERVICE_FILE_LOCK)
     try:
-        known.instance = _instance(path / "service.json", service)
+        known.instance = _load_instance_id(path / "service.json", service)
     finally:
         fcntl.lockf(known._file, fcntl.LOCK_UN, 1, _SERVICE_FILE_LOCK)
     return known
 
 
-def _identity(file: Path) -> tuple[int, int]:
+def _get_file_identity(file: Path) -> tuple[int, int]:
     found = file.stat()
     return found.st_dev, found.st_ino
 
 
-def _instance(file: Path, service: str) -> str:
+def _load_instance_id(file: Path, service: str) -> str:
     """Return the service instance ID from `service.json`, creating the file if necessary."""
     # Earlier versions left an empty file if the disk was full.
     written = file.read_text("utf-8") if file.exists() else ""

@@ -63,7 +63,11 @@ def add_points(one: Point, other: Point) -> Point:
     if isinstance(one, HistogramPoint):
         counts = tuple(map(sum, zip(one.counts, other.counts, strict=True)))
         return replace(one, counts=counts, **common)
-    return replace(one, **_exponential([*_values(one), *_values(other)]), **common)
+    return replace(
+        one,
+        **_build_exponential_buckets([*_list_bucket_counts(one), *_list_bucket_counts(other)]),
+        **common,
+    )
 
 
 def _rebucket(point: Point, definition: Definition) -> Point:
@@ -83,14 +87,14 @@ def _rebucket(point: Point, definition: Definition) -> Point:
         "max": point.max,
     }
     if bounds is None:
-        return ExponentialPoint(**common, **_exponential(_values(point)))
+        return ExponentialPoint(**common, **_build_exponential_buckets(_list_bucket_counts(point)))
     counts = [0] * (len(bounds) + 1)
-    for value, count in _values(point):
+    for value, count in _list_bucket_counts(point):
         counts[bisect_left(bounds, value)] += count
     return HistogramPoint(**common, bounds=bounds, counts=tuple(counts))
 
 
-def _values(point: HistogramPoint | ExponentialPoint) -> Sequence[tuple[float, int]]:
+def _list_bucket_counts(point: HistogramPoint | ExponentialPoint) -> Sequence[tuple[float, int]]:
     """Return the upper bound and the count of each non-empty bucket."""
     if isinstance(point, HistogramPoint):
         bounds: Sequence[float] = (*point.bounds, max(point.max, *point.bounds[-1:]))
@@ -103,7 +107,7 @@ def _values(point: HistogramPoint | ExponentialPoint) -> Sequence[tuple[float, i
     return [(0.0, point.zero_count), *((2.0**power, count) for power, count in powers)]
 
 
-def _exponential(values: Iterable[tuple[float, int]]) -> dict[str, Any]:
+def _build_exponential_buckets(values: Iterable[tuple[float, int]]) -> dict[str, Any]:
     buckets = ExponentialBuckets()
     for value, count in values:
         one = ExponentialBuckets()

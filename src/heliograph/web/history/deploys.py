@@ -71,13 +71,13 @@ def count_requests(
     for trace_id, spans in traces.items():
         if not any(map(is_request, spans)):
             continue
-        about, failure, cause = connection.execute(
+        description, failure, cause = connection.execute(
             "SELECT about, failure, reason FROM trace LEFT JOIN cause ON cause.trace = id"
             " WHERE id = ?",
             (trace_id,),
         ).fetchone()
         for each in filter(is_request, spans):
-            if not is_unmatched_route(each["name"], about):
+            if not is_unmatched_route(each["name"], description):
                 failed = each["status"] == "error"
                 reason = cause or without_numbers(failure) or "failed" if failed else ""
                 latencies, _ = counted.get((each["name"], reason), (Counter(), ""))
@@ -183,7 +183,7 @@ def changes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
             continue
         lines = (
             _new_failures(lifetime, known)
-            + _regressions(current, before)
+            + _find_regressions(current, before)
             + _resolved_failures(current, before[0])
         )
         found.append({"service": service, **since, "changes": lines[:_MAX_CHANGES]})
@@ -239,7 +239,7 @@ def _resolved_failures(current: _Outcomes, before: _Outcomes) -> list[dict[str, 
     ]
 
 
-def _regressions(current: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[str, Any]]:
+def _find_regressions(current: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[str, Any]]:
     found: list[dict[str, Any]] = []
     for name, route in current.items():
         earlier = next(
@@ -249,19 +249,22 @@ def _regressions(current: _Outcomes, before: Sequence[_Outcomes]) -> list[dict[s
         if earlier is None or _request_count(route) < _MIN_REQUESTS:
             continue
         trace_id = next(iter(route.values()))[1]
-        for kind, (then, now) in {
+        for kind, (baseline, now) in {
             "slower": (_p95_latency(earlier), _p95_latency(route)),
             "failing": (_error_rate(earlier), _error_rate(route)),
         }.items():
             if kind == "slower":
-                worse = now >= _MIN_SLOWDOWN_FACTOR * then and now - then >= _MIN_SLOWDOWN_NS
-            else:
-                worse = (
-                    now >= _MIN_ERROR_RATE_FACTOR * then and now - then >= _MIN_ERROR_RATE_INCREASE
+                has_regressed = (
+                    now >= _MIN_SLOWDOWN_FACTOR * baseline and now - baseline >= _MIN_SLOWDOWN_NS
                 )
-            if worse:
+            else:
+                has_regressed = (
+                    now >= _MIN_ERROR_RATE_FACTOR * baseline
+                    and now - baseline >= _MIN_ERROR_RATE_INCREASE
+                )
+            if has_regressed:
                 found.append(
-                    {"kind": kind, "name": name, "trace": trace_id, "before": then, "now": now}
+                    {"kind": kind, "name": name, "trace": trace_id, "before": baseline, "now": now}
                 )
     return found
 

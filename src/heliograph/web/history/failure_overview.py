@@ -109,16 +109,16 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
         (now - _MS_PER_HOUR,),
     ).fetchall()
     rows = connection.execute(_SELECT_RETAINED, (now - _MS_PER_HOUR,))
-    troubles: dict[tuple[object, ...], dict[str, Any]] = {}
+    problem_groups: dict[tuple[object, ...], dict[str, Any]] = {}
     names: dict[str, set[str]] = {}
-    for trace_id, name, failure, outcome, took, at, reason, place in rows:
-        known = troubles.setdefault(
+    for trace_id, name, failure, outcome, duration, at, reason, location in rows:
+        known = problem_groups.setdefault(
             _group_key(name, failure, outcome, reason),
             {
                 "trace": trace_id,
                 "name": name,
                 "failure": failure,
-                "place": place or "",
+                "place": location or "",
                 "failed": outcome == _OUTCOME_FAILED,
                 "handled": outcome == _OUTCOME_HANDLED,
                 "count": 0,
@@ -129,18 +129,18 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
         names.setdefault(known["trace"], set()).add(name)
         known["routes"] = len(names[known["trace"]])
         known["count"] += 1
-        known["took"] = max(known["took"], took)
-    ordered = sorted(troubles.values(), key=lambda each: (not each["failed"], -each["count"]))
+        known["took"] = max(known["took"], duration)
+    ordered = sorted(problem_groups.values(), key=lambda each: (not each["failed"], -each["count"]))
     return {"minutes": minutes, "troubles": ordered[:_MAX_ROWS]}
 
 
-def is_unmatched_route(name: str, about: str) -> bool:
+def is_unmatched_route(name: str, description: str) -> bool:
     """Return whether a request matched no route: a 404 named after just its method or raw path.
 
     A 307 without a route also counts. Starlette sends it when a URL, such as that of the live
     page, lacks its trailing slash.
     """
-    path, _, status = about.rpartition(" ")
+    path, _, status = description.rpartition(" ")
     method, _, route = name.partition(" ")
     return method.isupper() and (status, route) in {("404", ""), ("404", path), ("307", "")}
 
@@ -152,13 +152,13 @@ def routes(connection: sqlite3.Connection, now: int) -> list[dict[str, Any]]:
     """
     found: dict[str, list[tuple[int, int, str]]] = {}
     known: set[str] = set()
-    for name, about, took, failed, trace_id in connection.execute(
+    for name, description, duration, failed, trace_id in connection.execute(
         f"SELECT name, about, coalesce(took, end - start), {FAILED}, id"
         f" FROM trace LEFT JOIN verdict ON verdict.trace = id WHERE changed > ? AND {IS_REQUEST}",
         (now - _MS_PER_HOUR,),
     ):
-        found.setdefault(name, []).append((took, failed, trace_id))
-        if name not in known and not is_unmatched_route(name, about):
+        found.setdefault(name, []).append((duration, failed, trace_id))
+        if name not in known and not is_unmatched_route(name, description):
             known.add(name)
     ordered = sorted(((name, found[name]) for name in known), key=lambda each: -len(each[1]))
     return [

@@ -279,11 +279,11 @@ class History:
         """
         now = time.time_ns() // 1_000_000
         with connected(self.file, self.pages) as connection:
-            turn = connection.execute(
+            claim = connection.execute(
                 "UPDATE state SET pruned = ? WHERE pruned <= ? OR pruned > ?",
                 (now, now - 1000 * every, now),
             )
-            if turn.rowcount:
+            if claim.rowcount:
                 prune(connection, now, self.pages)
 
     # -- Queries ----------------------------------------------------------------------------------
@@ -329,19 +329,21 @@ class History:
     def trace(self, trace_id: str) -> dict[str, Any] | None:
         """Return a trace with its spans and log records, or None if it is not stored."""
         with connected(self.file) as connection:
-            shown = _load_for_display(connection, trace_id)
+            displayed = _load_for_display(connection, trace_id)
             logs = connection.execute(
                 "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
             ).fetchall()
             listed = connection.execute(
                 "SELECT name, about, failure FROM trace WHERE id = ?", (trace_id,)
             ).fetchone()
-        if shown is None:
+        if displayed is None:
             return None
         return {
-            **shown,
+            **displayed,
             **dict(
-                zip(("name", "about", "failure"), listed or (shown["name"], "", ""), strict=True)
+                zip(
+                    ("name", "about", "failure"), listed or (displayed["name"], "", ""), strict=True
+                )
             ),
             # Log records arrive in batches, one logger at a time, so they may be out of order.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),

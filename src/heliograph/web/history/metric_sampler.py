@@ -38,13 +38,13 @@ class MetricSampler:
         """Return a snapshot of every series in this process, up to the limit."""
         series: list[Series] = []
         last, self._last = self._last, {}
-        for sender, metric, point in _points():
+        for sender, metric, point in _iter_points():
             if len(series) == _MAX_SERIES_PER_WORKER:
                 break
-            series.append(self._series(sender, metric, point, last))
+            series.append(self._build_series(sender, metric, point, last))
         return series
 
-    def _series(
+    def _build_series(
         self, sender: str, metric: MetricPoints, point: Point, last: Mapping[str, tuple[int, Any]]
     ) -> Series:
         data: dict[str, Any] = {
@@ -59,7 +59,7 @@ class MetricSampler:
         key = shapes.series_key(data)
         time, before = last.get(key, (0, None))
         if not isinstance(point, NumberPoint):
-            buckets = _buckets(point)
+            buckets = _extract_buckets(point)
             self._last[key] = (point.time, buckets)
             data |= {"count": point.count, "max": shapes.finite(point.max)}
             for each, fraction in _QUANTILES.items():
@@ -75,7 +75,7 @@ class MetricSampler:
         return Series(data, rate)
 
 
-def _points() -> Iterator[tuple[str, MetricPoints, Point]]:
+def _iter_points() -> Iterator[tuple[str, MetricPoints, Point]]:
     """Yield the name of the reporting process, the metric and the data point for each series."""
     process = str(os.getpid())
     for aggregate in attached():
@@ -88,7 +88,7 @@ def _points() -> Iterator[tuple[str, MetricPoints, Point]]:
         yield from ((process, metric, point) for point in metric.points)
 
 
-def _buckets(point: HistogramPoint | ExponentialPoint) -> list[Bucket]:
+def _extract_buckets(point: HistogramPoint | ExponentialPoint) -> list[Bucket]:
     if isinstance(point, HistogramPoint):
         return list(explicit(point.bounds, point.counts))
     return list(exponential(point.scale, point.zero_count, (point.offset, point.counts)))

@@ -86,7 +86,7 @@ def _outcome_row(request: Mapping[str, Any]) -> tuple[object, ...]:
         (request["name"], describe_request(request["attributes"]), sender) if failed else _UNNAMED
     )
     service = sender.partition(":")[0]
-    return _weight(request), failed, request["start"], request["took"], service, *identity
+    return _get_weight(request), failed, request["start"], request["took"], service, *identity
 
 
 def describe_request(attributes: Mapping[str, Any]) -> str:
@@ -107,7 +107,7 @@ def _is_client_call(span: Mapping[str, Any]) -> bool:
     )
 
 
-def _weight(request: Mapping[str, Any]) -> int:
+def _get_weight(request: Mapping[str, Any]) -> int:
     if _is_client_call(request):
         return _WEIGHT_STANDALONE_CALL
     if request["kind"] == "consumer" and request["status"] == "error":

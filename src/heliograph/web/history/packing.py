@@ -48,7 +48,7 @@ def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
     An outline holds only strings and numbers, so the garbage collector does not track it. Thousands
     of complete spans would trigger a full collection, which pauses the application's threads.
     """
-    lines = map(_items, zlib.decompress(data).decode().split("\n"))
+    lines = map(_iter_json_items, zlib.decompress(data).decode().split("\n"))
     for (header, header_text), (content, content_text) in zip(*lines, strict=True):
         yield {
             "id": header[0],
@@ -64,13 +64,13 @@ def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
         }
 
 
-def _items(array: str) -> Iterator[tuple[Any, str]]:
+def _iter_json_items(array: str) -> Iterator[tuple[Any, str]]:
     """Yield each item of a compact JSON array together with its source text."""
-    begin, last = 1, len(array) - 1
-    while begin < last:
-        item, end = _decode(array, begin)
-        yield item, array[begin:end]
-        begin = end + 1
+    start, last = 1, len(array) - 1
+    while start < last:
+        item, end = _decode(array, start)
+        yield item, array[start:end]
+        start = end + 1
 
 
 def expand_outline(outline: Mapping[str, Any]) -> dict[str, Any]:

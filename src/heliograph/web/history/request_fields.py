@@ -76,17 +76,19 @@ def apply_filter(connection: sqlite3.Connection, only: Mapping[str, str]) -> Non
     """Restrict a connection to the requests that match all values in `only`, and their logs."""
     if not only:
         return
-    wanted = " AND ".join(_conditions(connection, only))
+    where_clause = " AND ".join(_build_sql_conditions(connection, only))
     connection.execute("PRAGMA temp_store = MEMORY")  # the disk may be full
     # Temporary views shadow the main tables of the same name.
-    connection.execute(f"CREATE TEMP VIEW trace AS SELECT * FROM main.trace AS one WHERE {wanted}")
+    connection.execute(
+        f"CREATE TEMP VIEW trace AS SELECT * FROM main.trace AS one WHERE {where_clause}"
+    )
     connection.execute(
         "CREATE TEMP VIEW log AS SELECT * FROM main.log AS line"
         " WHERE EXISTS (SELECT 1 FROM trace WHERE id = line.trace)"
     )
 
 
-def _conditions(connection: sqlite3.Connection, only: Mapping[str, str]) -> Iterator[str]:
+def _build_sql_conditions(connection: sqlite3.Connection, only: Mapping[str, str]) -> Iterator[str]:
     for each in only.items():
         # Views can't have bound parameters, so let SQLite quote the values.
         name, value = connection.execute("SELECT quote(?), quote(?)", each).fetchone()

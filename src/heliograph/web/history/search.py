@@ -70,8 +70,10 @@ def words(text: str) -> list[tuple[bytes, ...]]:
         name, _, value = word.partition("=")
         if name and value:
             # The value is either a JSON string, or a number followed by a comma or a brace.
-            ends = (f'"{value}"', f"{value},", f"{value}}}")
-            found.append(tuple(f'{_json_escape(name)}":{end}'.encode().lower() for end in ends))
+            value_patterns = (f'"{value}"', f"{value},", f"{value}}}")
+            found.append(
+                tuple(f'{_json_escape(name)}":{end}'.encode().lower() for end in value_patterns)
+            )
         else:
             found.append((_json_escape(word).encode().lower(),))
     return found
@@ -86,7 +88,7 @@ def _scan(
     connection: sqlite3.Connection,
     select: str,
     terms: Sequence[Sequence[bytes]],
-    most: int,
+    limit: int,
     deadline: float,
     last: int,
 ) -> tuple[list[Any], int]:
@@ -99,7 +101,7 @@ def _scan(
             text = searchable_text(data, ids=ids)
             if all(any(part in text for part in word) for word in terms):
                 found[key] = None
-                if len(found) >= most:
+                if len(found) >= limit:
                     return list(found), last
         if time.monotonic() >= deadline:
             return list(found), last

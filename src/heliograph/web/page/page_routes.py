@@ -68,48 +68,48 @@ def page_routes(
     def latest(request: WebRequest) -> Response:
         run, _, digits = request.query.get("since", "").partition("-")
         number = int(digits) if digits.isascii() and digits.isdigit() and len(digits) < 16 else 0
-        result = history.latest(number, _MAX_ITEMS, _filters(request))
+        result = history.latest(number, _MAX_ITEMS, _parse_filters(request))
         reset = run != result["run"]
         if reset and number:
-            result = history.latest(0, _MAX_ITEMS, _filters(request))
+            result = history.latest(0, _MAX_ITEMS, _parse_filters(request))
         diagnostics = {"missing_packages": missing_packages(), "trouble": history.trouble}
         diagnostics["observed"] = observed()
-        return _json(_build_update(result, diagnostics, reset=reset, received=received))
+        return _json_response(_build_update(result, diagnostics, reset=reset, received=received))
 
     def trace(request: WebRequest) -> Response:
         result = history.trace(request.query.get("id", ""))
         if result is None:
-            return _text(_EXPIRED_MESSAGE, 404)
+            return _text_response(_EXPIRED_MESSAGE, 404)
         if result["errors"]:
             result |= {"common": history.in_common(result["id"]), "code": failed_code(result)}
-            result["equal"] = history.among_equal(result["id"], _filters(request))
-        return _json(result)
+            result["equal"] = history.among_equal(result["id"], _parse_filters(request))
+        return _json_response(result)
 
     def search(request: WebRequest) -> Response:
         text = request.query.get("text", "")[:_MAX_QUERY_LENGTH].strip()
-        begin = request.query.get("rest", "")
+        cursor = request.query.get("rest", "")
         result = (
-            history.search(text, begin=begin, only=_filters(request))
+            history.search(text, begin=cursor, only=_parse_filters(request))
             if text
             else _EMPTY_SEARCH_RESULT
         )
-        return _json(result)
+        return _json_response(result)
 
     def metric(request: WebRequest) -> Response:
-        return _json(history.metric(request.query.get("name", "")))
+        return _json_response(history.metric(request.query.get("name", "")))
 
     routes["metric"] = metric
     routes["latest"] = latest
-    routes["routes"] = lambda request: _json(history.routes(_filters(request)))
-    routes["changes"] = lambda _: _json(history.changes())
-    routes["choices"] = lambda _: _json(history.choices())
+    routes["routes"] = lambda request: _json_response(history.routes(_parse_filters(request)))
+    routes["changes"] = lambda _: _json_response(history.changes())
+    routes["choices"] = lambda _: _json_response(history.choices())
     routes["search"] = search
     routes["trace"] = trace
-    routes["catalogs.json"] = lambda _: _json(catalogs())
-    return {name: _with_storage_errors(route, history) for name, route in routes.items()}
+    routes["catalogs.json"] = lambda _: _json_response(catalogs())
+    return {name: _handle_storage_errors(route, history) for name, route in routes.items()}
 
 
-def _with_storage_errors(route: Route, history: History) -> Route:
+def _handle_storage_errors(route: Route, history: History) -> Route:
     """Wrap a route so that storage errors become a 503 response, which browsers retry."""
 
     def serve(request: WebRequest) -> Response:
@@ -123,7 +123,7 @@ def _with_storage_errors(route: Route, history: History) -> Route:
     return serve
 
 
-def _filters(request: WebRequest) -> Mapping[str, str]:
+def _parse_filters(request: WebRequest) -> Mapping[str, str]:
     """Return the request filters from query parameters such as `?only.tenant=nordwind`."""
     parameters = request.query.items()
     return {
@@ -139,7 +139,7 @@ def _build_update(
     """Build an incremental update in the format of the client-side `Store`."""
     # Change numbers are timestamps, but they stay ahead of a clock that has been set back.
     now = min(result["number"], time.time_ns() // 1_000_000)
-    workers = [_with_state(each, now, received=received) for each in result["workers"]]
+    workers = [_add_worker_state(each, now, received=received) for each in result["workers"]]
     head = {
         "oldest": result["oldest"],
         "now": result["number"],
@@ -161,19 +161,19 @@ def _build_update(
     }
 
 
-def _with_state(worker: Mapping[str, Any], now: int, *, received: bool) -> dict[str, Any]:
+def _add_worker_state(worker: Mapping[str, Any], now: int, *, received: bool) -> dict[str, Any]:
     """Add to a worker whether it has exited (`ended`) or is alive but unresponsive (`silent`)."""
     idle_ms = now - worker["seen"]
     if received:
         return {**worker, "ended": idle_ms > _REMOTE_TIMEOUT_MS, "silent": False}
-    ended = worker["ended"] or has_exited(worker["name"])
-    return {**worker, "ended": ended, "silent": not ended and idle_ms > _UNRESPONSIVE_AFTER_MS}
+    exited = worker["ended"] or has_exited(worker["name"])
+    return {**worker, "ended": exited, "silent": not exited and idle_ms > _UNRESPONSIVE_AFTER_MS}
 
 
-def _json(data: object) -> Response:
+def _json_response(data: object) -> Response:
     text = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
     return Response(text.encode(), "application/json", 200, HEADERS)
 
 
-def _text(text: str, status: int) -> Response:
+def _text_response(text: str, status: int) -> Response:
     return Response(f"{text}\n".encode(), status=status, headers=HEADERS)

@@ -24,7 +24,7 @@ def declared(catalog: Catalog) -> dict[str, Any]:
         for entry in (
             *({"type": "event", **entries.event(each)} for each in document.events.values()),
             *({"type": "span", **entries.span(each)} for each in document.spans.values()),
-            *({"type": "metric", **_metric(each)} for each in document.metrics.values()),
+            *({"type": "metric", **_serialize_metric(each)} for each in document.metrics.values()),
         )
     ]
     return {
@@ -36,7 +36,7 @@ def declared(catalog: Catalog) -> dict[str, Any]:
     }
 
 
-def _metric(spec: MetricSpec) -> dict[str, Any]:
+def _serialize_metric(spec: MetricSpec) -> dict[str, Any]:
     return {
         **entries.metric(spec),
         "tags": [entries.use(Use(tag)) for tag in spec.tags],

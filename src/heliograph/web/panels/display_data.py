@@ -82,13 +82,13 @@ def trace(
         whole: Loads the complete span for a summary. Only called for the spans that are displayed.
     """
     ordered = sorted(spans, key=lambda each: (each["start"], -each["took"]))
-    begin = ordered[0]["start"]
+    trace_start = ordered[0]["start"]
     known = {each["id"] for each in ordered}
     first = next((each for each in ordered if each["parent"] not in known), ordered[0])
     return {
         "id": trace_id,
-        "at": begin // 1_000_000,
-        "took": max(each["start"] + each["took"] for each in ordered) - begin,
+        "at": trace_start // 1_000_000,
+        "took": max(each["start"] + each["took"] for each in ordered) - trace_start,
         "name": first["name"],
         "from": first["from"],
         "errors": sum(each["status"] == "error" for each in ordered),
@@ -97,8 +97,8 @@ def trace(
         "spans": [
             {
                 **each,
-                "start": each["start"] - begin,
-                "events": [{**event, "at": event["at"] - begin} for event in each["events"]],
+                "start": each["start"] - trace_start,
+                "events": [{**event, "at": event["at"] - trace_start} for event in each["events"]],
             }
             for each in _select_spans(ordered, whole)
         ],
@@ -106,7 +106,8 @@ def trace(
 
 
 def _select_spans(
-    ordered: Sequence[Mapping[str, Any]], whole: Callable[[Mapping[str, Any]], Mapping[str, Any]]
+    ordered: Sequence[Mapping[str, Any]],
+    load_full_span: Callable[[Mapping[str, Any]], Mapping[str, Any]],
 ) -> Sequence[Mapping[str, Any]]:
     """Select up to `_MAX_SPANS` spans: failed ones and their ancestors, then the earliest.
 
@@ -114,7 +115,7 @@ def _select_spans(
     gets a `more` entry with the count and total duration of the omitted ones.
     """
     if len(ordered) <= _MAX_SPANS:
-        return [whole(each) for each in ordered]
+        return [load_full_span(each) for each in ordered]
     by_id = {each["id"]: each for each in ordered}
     chosen: set[str] = set()
     for failed in (each for each in ordered if each["status"] == "error"):
@@ -137,13 +138,16 @@ def _select_spans(
         rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))
         run.append(each)
     chosen.update(sorted(rank, key=rank.__getitem__)[: _MAX_SPANS - len(chosen)])
-    found = {each["id"]: whole(each) for each in ordered if each["id"] in chosen}
+    found = {each["id"]: load_full_span(each) for each in ordered if each["id"] in chosen}
     for run in runs:
-        shown = sum(each["id"] in chosen for each in run)
-        if 0 < shown < len(run):
-            more = {"count": len(run) - shown, "took": sum(each["took"] for each in run[shown:])}
-            last = run[shown - 1]["id"]
-            found[last] = {**found[last], "more": more}
+        shown_count = sum(each["id"] in chosen for each in run)
+        if 0 < shown_count < len(run):
+            collapsed = {
+                "count": len(run) - shown_count,
+                "took": sum(each["took"] for each in run[shown_count:]),
+            }
+            last = run[shown_count - 1]["id"]
+            found[last] = {**found[last], "more": collapsed}
     return list(found.values())
 
 

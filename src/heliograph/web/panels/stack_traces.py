@@ -79,7 +79,9 @@ def failed_line_first(text: str) -> list[tuple[str, str]]:
 
 def has_own_frames(text: str) -> bool:
     """Return whether a stack trace has application frames. One from a library's span may not."""
-    return any(not _library(frame[1]) for frame in map(_FRAME.match, text.splitlines()) if frame)
+    return any(
+        not _get_library_name(frame[1]) for frame in map(_FRAME.match, text.splitlines()) if frame
+    )
 
 
 def failure_location(text: str) -> tuple[str, str, str] | None:
@@ -88,8 +90,10 @@ def failure_location(text: str) -> tuple[str, str, str] | None:
     The path keeps one directory, because names such as `views.py` are ambiguous on their own and
     the leading directories may change with each deployment.
     """
-    places = (_LOCATION.match(line) for kind, line in failed_line_first(text) if kind == "place")
-    found = next(filter(None, places), None)
+    frame_matches = (
+        _LOCATION.match(line) for kind, line in failed_line_first(text) if kind == "place"
+    )
+    found = next(filter(None, frame_matches), None)
     return found and ("/".join(re.split(r"[/\\]", found[1])[-2:]), found[2], found[3])
 
 
@@ -103,7 +107,7 @@ def _split_frames(lines: list[str]) -> list[tuple[str | None, list[str]]]:
     for line in lines:
         depth = len(line) - len(line.lstrip())
         if frame := _FRAME.match(line):
-            parts.append((_library(frame[1]), [line]))
+            parts.append((_get_library_name(frame[1]), [line]))
             indent = depth
         elif 0 <= indent < depth:
             parts[-1][1].append(line)
@@ -113,7 +117,7 @@ def _split_frames(lines: list[str]) -> list[tuple[str | None, list[str]]]:
     return parts
 
 
-def _library(file: str) -> str:
+def _get_library_name(file: str) -> str:
     if found := _LIBRARY.search(file):
         return found[1]
     return "Python" if _STDLIB.search(file) else ""
