@@ -36,7 +36,7 @@ def quick_silence(monkeypatch: pytest.MonkeyPatch) -> None:
     So a test can have a long time-out, which no other request misses on a busy machine.
     """
     waiting: list[Exchange] = []
-    send, carry_out = Exchange._send, server_connections._ClientConnection._carry_out
+    send, carry_out = Exchange._send, server_connections._ClientConnection._execute_on_device
 
     def noted(self: Exchange, frame: bytes) -> None:
         waiting[:] = [self]
@@ -49,7 +49,7 @@ def quick_silence(monkeypatch: pytest.MonkeyPatch) -> None:
         return response, faults
 
     monkeypatch.setattr(Exchange, "_send", noted)
-    monkeypatch.setattr(server_connections._ClientConnection, "_carry_out", carried_out)
+    monkeypatch.setattr(server_connections._ClientConnection, "_execute_on_device", carried_out)
 
 
 @pytest.fixture(scope="session")

@@ -80,8 +80,8 @@ def shown(value: object) -> str:
 def listed(names: Sequence[object]) -> str:
     """Format names for an error message: the first eight, then a count of the rest."""
     shown_names = [shown(name) for name in names[:8]]
-    more = f" and {len(names) - 8} more" if len(names) > 8 else ""
-    return ", ".join(shown_names) + more
+    suffix = f" and {len(names) - 8} more" if len(names) > 8 else ""
+    return ", ".join(shown_names) + suffix
 
 
 class ModbossError(Exception):
@@ -108,8 +108,8 @@ class Fault:
 
     def __str__(self) -> str:
         place = f"{self.where}: " if self.where is not None else ""
-        about = f"mapping {shown(self.mapping)}: " if self.mapping is not None else ""
-        return f"{place}{about}{self.text}"
+        prefix = f"mapping {shown(self.mapping)}: " if self.mapping is not None else ""
+        return f"{place}{prefix}{self.text}"
 
 
 class SchemaError(ModbossError, ValueError):
@@ -129,9 +129,9 @@ class SchemaError(ModbossError, ValueError):
         if len(self.faults) == 1:
             return f"schema {self.schema}: {self.faults[0]}"
         lines = "".join([f"\n  {fault}" for fault in self.faults[:_MAX_FAULTS_SHOWN]])
-        more = len(self.faults) - _MAX_FAULTS_SHOWN
-        rest = f"\n  and {more} more, in .faults" if more > 0 else ""
-        return f"schema {self.schema} has {len(self.faults)} errors:{lines}{rest}"
+        omitted_count = len(self.faults) - _MAX_FAULTS_SHOWN
+        suffix = f"\n  and {omitted_count} more, in .faults" if omitted_count > 0 else ""
+        return f"schema {self.schema} has {len(self.faults)} errors:{lines}{suffix}"
 
 
 # -- Calls ----------------------------------------------------------------------------------------
@@ -187,10 +187,10 @@ def unknown_names(unknown: Sequence[Any], schema: str, known: Iterable[str]) -> 
     """Create an `UnknownNamesError` that suggests similar names or lists some valid ones."""
     names = list(known)
     suggestions = [did_you_mean(str(name), names) for name in unknown[:3]]
-    more = ", ..." if len(names) > _MAX_KNOWN_NAMES_SHOWN else ""
+    suffix = ", ..." if len(names) > _MAX_KNOWN_NAMES_SHOWN else ""
     fix = (
         " ".join(dict.fromkeys(filter(None, suggestions)))
-        or f"it has {', '.join(names[:_MAX_KNOWN_NAMES_SHOWN])}{more}"
+        or f"it has {', '.join(names[:_MAX_KNOWN_NAMES_SHOWN])}{suffix}"
     )
     return UnknownNamesError(unknown, schema, fix)
 
@@ -252,8 +252,8 @@ class RefusedError(ModbossError, KeyError):
     def __str__(self) -> str:
         reason = self.reason if isinstance(self.reason, str) else shown(self.reason)
         if reason in NO_RESPONSE_REASONS:
-            what = "it closes the connection" if reason == "lost" else reason
-            return f"the device responds to other requests, but not for {self.name}: {what}"
+            description = "it closes the connection" if reason == "lost" else reason
+            return f"the device responds to other requests, but not for {self.name}: {description}"
         return f"the device refused to read {self.name}: {reason}"
 
 
@@ -410,9 +410,9 @@ class WrongCountError(ModbossError, ValueError):
         self.names: tuple[str, ...] = tuple(names)
 
     def __str__(self) -> str:
-        about = f" for {listed(self.names)}" if self.names else ""
+        mapping_note = f" for {listed(self.names)}" if self.names else ""
         return (
-            f"received {self.received} values{about} but requested {self.expected}, "
+            f"received {self.received} values{mapping_note} but requested {self.expected}, "
             f"{self.object_type} from address {self.address}"
         )
 
@@ -485,5 +485,5 @@ class DeviceError(ModbossError, OSError):
         text += f"; written before: {listed(self.written) or 'nothing'}"
         if self.unknown:
             text += f"; {self.doubt}: {listed(self.unknown)}"
-        rest = [name for name in self.not_written if name not in self.unknown]
-        return f"{text}; not written: {listed(rest)}" if rest else text
+        unwritten = [name for name in self.not_written if name not in self.unknown]
+        return f"{text}; not written: {listed(unwritten)}" if unwritten else text

@@ -138,12 +138,12 @@ def _wrap_server_send(send: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap `server_send` to record the response to the current request."""
 
     @wraps(send)
-    def sending(self: Any, response: Any, *args: Any, **options: Any) -> Any:
+    def send_and_record(self: Any, response: Any, *args: Any, **options: Any) -> Any:
         if (responses := _responses.get()) is not None:
             responses.append(response)
         return send(self, response, *args, **options)
 
-    return sending
+    return send_and_record
 
 
 def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
@@ -196,7 +196,7 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
     from heliograph.modboss.events import READ_CALLBACK, WRITE_CALLBACK
     from heliograph.modboss.links.pymodbus_client import reported
 
-    async def awaited(span: Any, client: Any, *args: Any, **options: Any) -> Any:
+    async def execute_async(span: Any, client: Any, *args: Any, **options: Any) -> Any:
         with _request_span(span, client, _find_request(args, options)) as responses:
             responses.append(await execute(client, *args, **options))
         return responses[0]
@@ -208,7 +208,7 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
         if not has_handlers(span) or function not in OBJECTS or reported.get():
             return execute(self, *args, **options)
         if is_async:
-            return awaited(span, self, *args, **options)
+            return execute_async(span, self, *args, **options)
         with _request_span(span, self, _find_request(args, options)) as responses:
             responses.append(execute(self, *args, **options))
         return responses[0]

@@ -264,7 +264,7 @@ def test_a_check_has_another_function_and_then_another_count() -> None:
     assert late.choose_probe(1, 1) == (1, 1)
     assert late.choose_probe(1, 16) == (4, 1)
 
-    late.responded(1, 3, 2, refused=False)
+    late.record_response(1, 3, 2, refused=False)
     assert not late
 
 
@@ -272,10 +272,10 @@ def test_a_check_that_looks_like_an_earlier_one_leaves_a_doubt() -> None:
     late = LateResponses()
     for function in (3, 4, 4):
         late.missed(1, function, 1)
-    late.responded(1, 4, 1, refused=True)
+    late.record_response(1, 4, 1, refused=True)
     assert late.choose_probe(1, 3) == (3, 1)
 
-    late.responded(1, 3, 1, refused=False)
+    late.record_response(1, 3, 1, refused=False)
     assert not late
 
 

@@ -56,7 +56,7 @@ def test_every_option_is_there() -> None:
 
 def test_every_fault_of_a_definition_is_there() -> None:
     text = sources("schemas/*.py")
-    given = set(re.findall(r"""(?:\b_?fault|Fault)\(\s*(?:check, )?"(\w+)",""", text))
+    given = set(re.findall(r"""(?:\bfault|_record_error|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
     assert named("Validation errors") == given
 

@@ -143,9 +143,9 @@ class Order:
     __slots__ = ("big", "byte_order", "word_order")
 
     def __init__(self, word_order: Endian = "big", byte_order: Endian = "big") -> None:
-        for option, given in (("word_order", word_order), ("byte_order", byte_order)):
-            if given not in _ENDIANS:
-                raise ValueError(f"{option} is {shown(given)}; it must be 'big' or 'little'")
+        for option, order in (("word_order", word_order), ("byte_order", byte_order)):
+            if order not in _ENDIANS:
+                raise ValueError(f"{option} is {shown(order)}; it must be 'big' or 'little'")
         self.word_order: Endian = word_order
         self.byte_order: Endian = byte_order
         self.big: bool = word_order == byte_order == "big"

@@ -55,42 +55,44 @@ class Part(IntegerBackedCodec[Any]):
         offset: Scale | None = None,
     ) -> None:
         super().__init__(base, word_order, byte_order, missing)
-        self._first, last = _first_and_last(self.name, bit)
-        self._mask = (1 << last - self._first + 1) - 1
+        self._first_bit, last = _parse_bit_range(self.name, bit)
+        self._mask = (1 << last - self._first_bit + 1) - 1
         self._names = None if enum is None else Choice(enum, unlisted=unlisted)
-        self._scaled: Number | None = None
+        self._scaled_codec: Number | None = None
         if scale is not None or offset is not None:
             if self._mask == 1 or enum is not None:
                 raise ValueError("scale and offset are for a number of several bits")
-            self._scaled = integer("uint64", scale=scale, offset=0 if offset is None else offset)
+            self._scaled_codec = integer(
+                "uint64", scale=scale, offset=0 if offset is None else offset
+            )
 
     def numbers(self) -> Iterable[int]:
-        return [self._mask << self._first]
+        return [self._mask << self._first_bit]
 
     def labels(self) -> tuple[str, ...]:
         return () if self._names is None else self._names.labels()
 
     def to_number(self, value: Any, /) -> int:
         number = value if self._names is None else self._names.to_number(value)
-        if self._scaled is not None:
-            number = int.from_bytes(self._scaled.to_bytes(value, 8), "big")
-        return self.checked(number, self._mask) << self._first
+        if self._scaled_codec is not None:
+            number = int.from_bytes(self._scaled_codec.to_bytes(value, 8), "big")
+        return self.checked(number, self._mask) << self._first_bit
 
     def from_number(self, number: int, /) -> Any:
-        part = number >> self._first & self._mask
+        part = number >> self._first_bit & self._mask
         if self._names is not None:
             return self._names.from_number(part)
-        if self._scaled is not None:
-            return self._scaled.from_bytes(part.to_bytes(8, "big"))
+        if self._scaled_codec is not None:
+            return self._scaled_codec.from_bytes(part.to_bytes(8, "big"))
         return bool(part) if self._mask == 1 else part
 
     def put(self, value: Any, held: list[int]) -> list[int]:
         """Return the registers `held` with this part set to `value` and other bits unchanged."""
         size = 2 * len(held)
         data = b"".join([each.to_bytes(2, "big") for each in held])
-        plain = self.plain(len(held))
-        others = plain.from_bytes(data) & ~(self._mask << self._first)
-        data = plain.to_bytes(others | self.to_number(value), size)
+        struct_format = self.plain(len(held))
+        others = struct_format.from_bytes(data) & ~(self._mask << self._first_bit)
+        data = struct_format.to_bytes(others | self.to_number(value), size)
         return [int.from_bytes(data[at : at + 2], "big") for at in range(0, size, 2)]
 
 
@@ -146,13 +148,13 @@ class Bits(Codec[list[bool]]):
         if not isinstance(value, list | tuple) or not all(type(bit) is bool for bit in value):
             raise NotAValueError(f"bits are encoded from a list of booleans, not {shown(value)}")
         per_address = 16 if metadata.object_type.endswith("register") else 1
-        wanted = per_address * metadata.address_count
-        if len(value) != wanted:
-            text = f"got {len(value)} bits, but the mapping has {wanted}"
-            raise CodecError(text, "wrong_length", expected=wanted, received=len(value))
+        expected = per_address * metadata.address_count
+        if len(value) != expected:
+            text = f"got {len(value)} bits, but the mapping has {expected}"
+            raise CodecError(text, "wrong_length", expected=expected, received=len(value))
         return [
             sum(bit << at for at, bit in enumerate(value[first : first + per_address]))
-            for first in range(0, wanted, per_address)
+            for first in range(0, expected, per_address)
         ]
 
     def decode(self, value: Any, metadata: Any, /) -> list[bool]:
@@ -191,13 +193,13 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
         missing: Any = None,
     ) -> None:
         super().__init__(base, word_order, byte_order, missing)
-        given: Any = parts
-        if not isinstance(given, MappingOf) or not given:
+        raw_parts: Any = parts
+        if not isinstance(raw_parts, MappingOf) or not raw_parts:
             raise ValueError(f"a bit field has parts such as {{'running': 0}}, not {shown(parts)}")
         self._parts: dict[str, tuple[int, int]] = {}
         used_bits = 0
-        for name, bits in given.items():
-            first, last = _first_and_last(name, bits)
+        for name, bits in raw_parts.items():
+            first, last = _parse_bit_range(name, bits)
             mask = (1 << last - first + 1) - 1
             if used_bits & mask << first:
                 raise ValueError(f"bits of {shown(name)} overlap another part")
@@ -229,7 +231,7 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
         return {name: number >> first & mask for name, (first, mask) in self._parts.items()}
 
 
-def _first_and_last(name: str, bits: Any) -> tuple[int, int]:
+def _parse_bit_range(name: str, bits: Any) -> tuple[int, int]:
     """Validate a bit or bit range and return it as an inclusive `(first, last)` pair."""
     pair = bits if isinstance(bits, tuple) else (bits, bits)
     if len(pair) == 2 and all(type(bit) is int for bit in pair):

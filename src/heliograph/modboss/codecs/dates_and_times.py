@@ -39,8 +39,8 @@ class _Calendar(RegisterCodec[_T]):
         if encoding not in {None, "bcd"}:
             raise ValueError(f"encoding is {shown(encoding)}; use 'bcd', or omit it")
         self._bcd = encoding == "bcd"
-        given: Any = self._components if parts is None else parts
-        texts = given if isinstance(given, list | tuple) else [given]
+        raw_parts: Any = self._components if parts is None else parts
+        texts = raw_parts if isinstance(raw_parts, list | tuple) else [raw_parts]
         registers = " ".join(map(str, texts)).replace(",", " ").replace(";", " ").split()
         halves = [each.split("/") for each in registers]
         self._names = [
@@ -59,7 +59,7 @@ class _Calendar(RegisterCodec[_T]):
             ">" + "".join("H" if len(each) == 1 else "BB" for each in halves)
         )
 
-    def _packed(self, moment: dt.date) -> bytes:
+    def _pack_components(self, moment: dt.date) -> bytes:
         """Encode a date or date-time into register bytes."""
         numbers = [
             moment.isoweekday() if name == "weekday" else getattr(moment, name, 0)
@@ -75,7 +75,7 @@ class _Calendar(RegisterCodec[_T]):
             numbers = [int(str(number), 16) for number in numbers]
         return self._struct.pack(*numbers)
 
-    def _unpacked(self, data: bytes) -> tuple[int, ...]:
+    def _unpack_components(self, data: bytes) -> tuple[int, ...]:
         """Return the components in the argument order of the `date` or `datetime` constructor."""
         numbers = list(self._struct.unpack(data))
         if self._bcd:
@@ -100,10 +100,10 @@ class Date(_Calendar[dt.date]):
     def to_bytes(self, value: Any, _size: int, /) -> bytes:
         if not isinstance(value, dt.date) or isinstance(value, dt.datetime):
             raise NotAValueError(f"a date is encoded from a date, not {shown(value)}")
-        return self._packed(value)
+        return self._pack_components(value)
 
     def from_bytes(self, data: bytes, /) -> dt.date:
-        parts = self._unpacked(data)
+        parts = self._unpack_components(data)
         try:
             return dt.date(*parts)
         except ValueError as error:
@@ -132,7 +132,7 @@ class DateTime(_Calendar[dt.datetime]):
         self, parts: Any = None, encoding: str | None = None, zone: str | None = None
     ) -> None:
         super().__init__(parts, encoding)
-        self._zone = None if zone is None else _zone(zone)
+        self._zone = None if zone is None else _parse_zone(zone)
 
     def to_bytes(self, value: Any, _size: int, /) -> bytes:
         if not isinstance(value, dt.datetime):
@@ -145,10 +145,10 @@ class DateTime(_Calendar[dt.datetime]):
                 )
                 raise CodecError(text, "has_time_zone", value=value)
             value = value.astimezone(self._zone)
-        return self._packed(value)
+        return self._pack_components(value)
 
     def from_bytes(self, data: bytes, /) -> dt.datetime:
-        parts = self._unpacked(data)
+        parts = self._unpack_components(data)
         try:
             return dt.datetime(*parts, tzinfo=self._zone)  # type: ignore[misc, arg-type]  # 6 parts
         except ValueError as error:
@@ -177,9 +177,9 @@ class Timestamp(RegisterCodec[dt.datetime]):
     def fitted(self, count: int) -> Codec[dt.datetime]:
         if count not in _BASES:
             raise ValueError(f"{self.name} takes 2 or 4 registers, not {count}")
-        fitted = Timestamp(*self._order)
-        fitted._seconds = integer(_BASES[count], *self._order)
-        return fitted
+        resized = Timestamp(*self._order)
+        resized._seconds = integer(_BASES[count], *self._order)
+        return resized
 
     def to_bytes(self, value: Any, size: int, /) -> bytes:
         if not isinstance(value, dt.datetime):
@@ -212,7 +212,7 @@ class Timestamp(RegisterCodec[dt.datetime]):
             raise CodecError(text, "out_of_range", codec=self.name, value=seconds) from None
 
 
-def _zone(name: Any) -> dt.tzinfo:
+def _parse_zone(name: Any) -> dt.tzinfo:
     """Return the time zone for an IANA name or a UTC offset."""
     from zoneinfo import ZoneInfo
 
@@ -224,6 +224,6 @@ def _zone(name: Any) -> dt.tzinfo:
     raise ValueError(f"zone is {shown(name)}; {text}")
 
 
-def _invalid_date_error(what: str, parts: tuple[int, ...], error: ValueError) -> CodecError:
-    text = f"{', '.join(map(str, parts))} is not a {what}: {error}"
-    return CodecError(text, f"not_a_{what}", parts=parts)
+def _invalid_date_error(type_name: str, parts: tuple[int, ...], error: ValueError) -> CodecError:
+    text = f"{', '.join(map(str, parts))} is not a {type_name}: {error}"
+    return CodecError(text, f"not_a_{type_name}", parts=parts)

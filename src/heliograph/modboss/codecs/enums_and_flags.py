@@ -65,19 +65,19 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         if self.registers is None:
             if count not in _UNSIGNED:
                 raise ValueError(f"{self.name} takes 1, 2 or 4 registers, not {count}")
-            fitted = copy(self)
-            fitted._base = integer(_UNSIGNED[count], *self._order, missing=self._missing)
+            resized = copy(self)
+            resized._base = integer(_UNSIGNED[count], *self._order, missing=self._missing)
         else:
-            fitted = self
+            resized = self
             super().fitted(count)
-        plain = fitted.plain(count)
+        plain = resized.plain(count)
         for number in self.numbers():
             try:
                 plain.to_bytes(number, 2 * count)
             except CodecError:
-                text = f"{self.name} has {number}, which {fitted._base.name} cannot hold"
+                text = f"{self.name} has {number}, which {resized._base.name} cannot hold"
                 raise ValueError(text) from None
-        return fitted
+        return resized
 
     def plain(self, count: int) -> Number:
         """Return the codec of the underlying integer, without the `missing` sentinels."""
@@ -156,7 +156,7 @@ class Enumeration(IntegerBackedCodec[_E]):
         unlisted: Unlisted | None = None,
     ) -> None:
         super().__init__(base, word_order, byte_order, missing)
-        self._unlisted = _checked_unlisted(unlisted)
+        self._unlisted = _validate_unlisted(unlisted)
         self.name: str = members.__name__
         self._members = members
         values = [member.value for member in members.__members__.values()]
@@ -213,7 +213,7 @@ class _Named(IntegerBackedCodec[_T]):
         numbers: dict[str, list[int]] = {}
         for number, name in self._names.items():
             numbers.setdefault(name, []).append(number)
-        return {name: several for name, several in numbers.items() if len(several) > 1}
+        return {name: candidates for name, candidates in numbers.items() if len(candidates) > 1}
 
 
 class Choice(_Named[str]):
@@ -246,9 +246,9 @@ class Choice(_Named[str]):
         unlisted: Unlisted | None = None,
     ) -> None:
         super().__init__(base, word_order, byte_order, missing)
-        self._unlisted = _checked_unlisted(unlisted)
-        self._names = _checked_names("enum", names)
-        self._by_name = _first_numbers(names)
+        self._unlisted = _validate_unlisted(unlisted)
+        self._names = _validate_names("enum", names)
+        self._by_name = _first_number_by_name(names)
 
     def numbers(self) -> Iterable[int]:
         return self._names
@@ -301,11 +301,11 @@ class NamedFlags(_Named[frozenset[str]]):
         missing: Any = None,
     ) -> None:
         super().__init__(base, word_order, byte_order, missing)
-        self._names = _checked_names("flags", names)
+        self._names = _validate_names("flags", names)
         if any(bit < 0 or bit > 63 for bit in self._names):
             raise ValueError(f"flags have bits from 0 to 63, not {sorted(self._names)}")
         self._bits = {f"bit{bit}": bit for bit in range(64) if bit not in names}
-        self._bits |= _first_numbers(names)
+        self._bits |= _first_number_by_name(names)
 
     def numbers(self) -> Iterable[int]:
         return [1 << bit for bit in self._names]
@@ -335,24 +335,24 @@ class NamedFlags(_Named[frozenset[str]]):
         return frozenset(found)
 
 
-def _checked_unlisted(unlisted: Any) -> bool:
+def _validate_unlisted(unlisted: Any) -> bool:
     if unlisted in (None, "number"):
         return unlisted is not None
     raise ValueError(f"unlisted is {shown(unlisted)}; use 'number', or omit it")
 
 
-def _checked_names(what: str, names: Any) -> dict[int, str]:
+def _validate_names(label: str, names: Any) -> dict[int, str]:
     if not isinstance(names, MappingOf) or not names:
-        raise ValueError(f"{what} has names by number, such as {{0: 'off'}}, not {shown(names)}")
+        raise ValueError(f"{label} has names by number, such as {{0: 'off'}}, not {shown(names)}")
     for number, name in names.items():
         if type(number) is not int or not isinstance(name, str) or not name:
             raise ValueError(
-                f"{what} has {shown(number)}: {shown(name)}; expected an integer and a name"
+                f"{label} has {shown(number)}: {shown(name)}; expected an integer and a name"
             )
     return dict(names)
 
 
-def _first_numbers(names: MappingOf[int, str]) -> dict[str, int]:
+def _first_number_by_name(names: MappingOf[int, str]) -> dict[str, int]:
     numbers: dict[str, int] = {}
     for number, name in names.items():
         numbers.setdefault(name, number)

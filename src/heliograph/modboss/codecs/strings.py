@@ -80,14 +80,14 @@ class _PaddedText(_Ordered[str]):
         self._pad = _PADS[pad]
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
-        data = self._encoded(value)
+        data = self._encode_text(value)
         if len(data) > size:
             registers = size // 2
             text = f"its {len(data)} {self._byte_label} do not fit {registers} registers of 2 bytes"
             raise CodecError(text, "text_too_long", registers=registers, max_bytes=size)
         return data.ljust(size, self._pad)
 
-    def _encoded(self, value: str) -> bytes:
+    def _encode_text(self, value: str) -> bytes:
         if not isinstance(value, str):
             raise NotAValueError(f"text is encoded from a string, not {shown(value)}")
         if "\0" in value:
@@ -184,9 +184,9 @@ class Text(_PaddedText):
         self, encoding: str = "utf-8", byte_order: Endian = "big", pad: Pad = "nul"
     ) -> None:
         super().__init__(byte_order, pad)
-        given: Any = encoding
+        raw_encoding: Any = encoding
         try:
-            "A".encode(given)
+            "A".encode(raw_encoding)
         except (LookupError, TypeError, ValueError):
             text = f"encoding is {shown(encoding)}; expected a character set such as 'latin-1'"
             raise ValueError(text) from None
@@ -207,7 +207,7 @@ class Utf16(_PaddedText):
     _encoding = "utf-16-be"
 
     def encode_bytes(self, value: str, size: int, /) -> bytes:
-        data, registers = self._encoded(value), size // 2
+        data, registers = self._encode_text(value), size // 2
         if len(data) > size:
             text = f"its {len(data) // 2} characters do not fit {registers} registers"
             raise CodecError(text, "text_too_long", registers=registers, max_chars=registers)
@@ -246,7 +246,7 @@ class IPv4(_Ordered[ipaddress.IPv4Address]):
     registers: int | None = 2
 
     def encode_bytes(self, value: ipaddress.IPv4Address | str, _size: int, /) -> bytes:
-        return _address(ipaddress.IPv4Address, value).packed
+        return _parse_address(ipaddress.IPv4Address, value).packed
 
     def decode_bytes(self, data: bytes, /) -> ipaddress.IPv4Address:
         return ipaddress.IPv4Address(data)
@@ -259,7 +259,7 @@ class IPv6(_Ordered[ipaddress.IPv6Address]):
     registers: int | None = 8
 
     def encode_bytes(self, value: ipaddress.IPv6Address | str, _size: int, /) -> bytes:
-        address = _address(ipaddress.IPv6Address, value)
+        address = _parse_address(ipaddress.IPv6Address, value)
         if address.scope_id is not None:
             raise CodecError(f"{address} has a scope, which its registers cannot hold", "has_scope")
         return address.packed
@@ -275,7 +275,7 @@ class Mac(_Ordered[str]):
     registers: int | None = 3
 
     def encode_bytes(self, value: str, _size: int, /) -> bytes:
-        return _mac(value)
+        return _parse_mac(value)
 
     def decode_bytes(self, data: bytes, /) -> str:
         return data.hex(":")
@@ -291,14 +291,14 @@ class Eui48(_Ordered[str | None]):
     registers: int | None = 4
 
     def encode_bytes(self, value: str | None, size: int, /) -> bytes:
-        return b"\xff" * size if value is None else b"\0\0" + _mac(value)
+        return b"\xff" * size if value is None else b"\0\0" + _parse_mac(value)
 
     def decode_bytes(self, data: bytes, /) -> str | None:
         address = data[2:]
         return None if address in {b"\0" * 6, b"\xff" * 6} else address.hex(":")
 
 
-def _mac(value: object) -> bytes:
+def _parse_mac(value: object) -> bytes:
     if not isinstance(value, str):
         raise NotAValueError(f"a MAC address is encoded from a string, not {shown(value)}")
     if not _MAC.fullmatch(value):
@@ -313,7 +313,7 @@ _MAC: Final = re.compile(f"(?:{_PAIR}:){{5}}{_PAIR}|(?:{_PAIR}-){{5}}{_PAIR}")
 _A = TypeVar("_A", ipaddress.IPv4Address, ipaddress.IPv6Address)
 
 
-def _address(kind: type[_A], value: object) -> _A:
+def _parse_address(kind: type[_A], value: object) -> _A:
     if isinstance(value, kind):
         return value
     if not isinstance(value, str):

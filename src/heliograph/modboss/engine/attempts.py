@@ -77,7 +77,7 @@ class Calls:
         "_origin",
         "_policy",
         "_span",
-        "_splits",
+        "_splits_on_refusal",
         "attempts",
         "batches",
         "metadata",
@@ -94,7 +94,9 @@ class Calls:
         self._max_attempts = options.attempts
         self._policy = options.retry
         self._origin = options.origin
-        self._splits = options.splits  # a rejected batch is then split instead of retried
+        self._splits_on_refusal = (
+            options.splits_on_refusal
+        )  # a rejected batch is then split instead of retried
         self.attempts: int = 0
         self.batches: int = 0
 
@@ -138,13 +140,13 @@ class Calls:
                     failure = record_failure(call, span, batch, reply)
             if (
                 attempt >= limit
-                or (self._splits and failure.refusal)
+                or (self._splits_on_refusal and failure.refusal)
                 or is_final(failure, policy, writes=span is WRITE_CALLBACK)
             ):
                 break
-            pause = 0.0 if policy is None else policy.pause(attempt)
-            if pause:
-                waited = yield pause
+            delay_s = 0.0 if policy is None else policy.pause(attempt)
+            if delay_s:
+                waited = yield delay_s
                 if type(waited) is Raised:
                     raise waited.take()
         if failure.doubt and span is WRITE_CALLBACK:

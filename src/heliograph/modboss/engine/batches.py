@@ -86,26 +86,28 @@ class SafeAddresses:
 
     def __init__(self, mappings: Iterable[Mapping]) -> None:
         self._runs: dict[ObjectType, tuple[list[int], list[int]]] = {}
-        for object_type, group in _by_type([each for each in mappings if each.gap_safe]).items():
+        for object_type, group in _group_by_type(
+            [each for each in mappings if each.gap_safe]
+        ).items():
             group.sort(key=_START)
             end = -1
-            firsts: list[int] = []
-            ends: list[int] = []
+            run_starts: list[int] = []
+            run_ends: list[int] = []
             for mapping in group:
                 first = mapping.starting_address
                 if first <= end:  # mappings may share addresses
-                    ends.pop()
+                    run_ends.pop()
                 else:
-                    firsts.append(first)
+                    run_starts.append(first)
                 end = max(end, first + mapping.address_count)
-                ends.append(end)
-            self._runs[object_type] = firsts, ends
+                run_ends.append(end)
+            self._runs[object_type] = run_starts, run_ends
 
     def cover(self, object_type: ObjectType, first: int, end: int) -> bool:
         """Return whether every address in `range(first, end)` is safe to read."""
-        firsts, ends = self._runs.get(object_type, ((), ()))
-        at = bisect_right(firsts, first) - 1
-        return at >= 0 and ends[at] >= end
+        run_starts, run_ends = self._runs.get(object_type, ((), ()))
+        at = bisect_right(run_starts, first) - 1
+        return at >= 0 and run_ends[at] >= end
 
 
 def plan(
@@ -124,7 +126,7 @@ def plan(
     only bridged if `safe` covers it.
     """
     batches: list[Batch] = []
-    for object_type, found in _by_type(mappings).items():
+    for object_type, found in _group_by_type(mappings).items():
         found.sort(key=_START)
         group = tuple(found)
         names = tuple(map(_NAME, group))
@@ -186,7 +188,7 @@ def batch_of(mappings: Sequence[Mapping]) -> Batch:
     )
 
 
-def _by_type(mappings: Iterable[Mapping]) -> dict[ObjectType, list[Mapping]]:
+def _group_by_type(mappings: Iterable[Mapping]) -> dict[ObjectType, list[Mapping]]:
     groups: dict[ObjectType, list[Mapping]] = {}
     for mapping in mappings:
         group = groups.get(mapping.object_type)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _CompiledStruct: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
 
-# Sentinels in `_places`, which otherwise holds each mapping's index among the unpacked values.
+# Sentinels in `_positions`, which otherwise holds each mapping's index among the unpacked values.
 _NO_CODEC: Final = -1
 """The mapping has no codec."""
 _NEEDS_CODEC: Final = -2
@@ -39,7 +39,15 @@ class Decoder:
     The state is kept in a few flat tuples to minimize work for the garbage collector.
     """
 
-    __slots__ = ("_compiled", "_fast_path", "_mappings", "_offsets", "_order", "_places", "_plain")
+    __slots__ = (
+        "_compiled",
+        "_fast_path",
+        "_mappings",
+        "_offsets",
+        "_order",
+        "_plain",
+        "_positions",
+    )
 
     def __init__(
         self, mappings: tuple[Mapping, ...], names: tuple[str, ...], batches: Sequence[Batch]
@@ -63,9 +71,9 @@ class Decoder:
                 offsets.append(offset + address - start)
                 code = mapping.struct_code
                 if address < end:  # `struct` can only unpack shared registers for the first mapping
-                    grown = max(address + count - end, 0)
-                    skipped += grown
-                    end += grown
+                    added_count = max(address + count - end, 0)
+                    skipped += added_count
+                    end += added_count
                     places.append(_NO_CODEC if type(mapping.codec) is Raw else _NEEDS_CODEC)
                     plain = False
                     continue
@@ -95,19 +103,19 @@ class Decoder:
             places = [places[at] for at in order]
         self._compiled = tuple(compiled)
         self._offsets = tuple(offsets)
-        self._places = tuple(places)
+        self._positions = tuple(places)
         # If `struct` produces all the final values, they only need to be reordered.
         self._plain = plain
         self._order: Callable[[Sequence[Any]], Sequence[Any]] | None = None
-        if plain and self._places != tuple(range(place)):
-            self._order = itemgetter(*self._places)
+        if plain and self._positions != tuple(range(place)):
+            self._order = itemgetter(*self._positions)
         # Most reads are a single batch of such values that is already in request order.
         fast_path = plain and len(compiled) == 1 and self._order is None
         self._fast_path = compiled[0] if fast_path else None
 
     def encoded(self, replies: Sequence[list[Any]]) -> list[Any]:
         """Return each mapping's raw value or list of raw values, in request order."""
-        raw = _joined(replies)
+        raw = _join_responses(replies)
         values = []
         for mapping, offset in zip(self._mappings, self._offsets, strict=True):
             count = mapping.address_count
@@ -153,9 +161,11 @@ class Decoder:
         undecoded: dict[str, Exception] | None,
     ) -> list[Any]:
         """Decode the mappings one by one. `unpacked` is empty if bulk unpacking failed."""
-        raw = _joined(replies)
+        raw = _join_responses(replies)
         values = []
-        for mapping, place, offset in zip(self._mappings, self._places, self._offsets, strict=True):
+        for mapping, place, offset in zip(
+            self._mappings, self._positions, self._offsets, strict=True
+        ):
             count = mapping.address_count
             if place == _NO_CODEC:
                 values.append(raw[offset] if count == 1 else raw[offset : offset + count])
@@ -189,5 +199,5 @@ def _compile_struct(count: int, codes: str) -> _CompiledStruct:
     return struct.Struct(f">{count}H").pack, struct.Struct(f">{codes}").unpack
 
 
-def _joined(replies: Sequence[list[Any]]) -> list[Any]:
+def _join_responses(replies: Sequence[list[Any]]) -> list[Any]:
     return replies[0] if len(replies) == 1 else list(chain.from_iterable(replies))

@@ -42,11 +42,11 @@ class Options:
         "decode",
         "gaps",
         "judge",
-        "omits",
+        "omits_undecodable",
         "origin",
         "refusals",
         "retry",
-        "splits",
+        "splits_on_refusal",
     )
 
     def __init__(
@@ -70,21 +70,23 @@ class Options:
         self.decode: bool = _check_boolean("decode", decode)
         self.debug: bool = _check_boolean("debug", debug)
         self.retry: RetryPolicy | None = retry
-        self.splits: bool = _check_choice("on_refusal", on_refusal, "raise", "split")
+        self.splits_on_refusal: bool = _check_choice("on_refusal", on_refusal, "raise", "split")
         self.refusals: Refusals | None = refusals
         if refusals is not None:
             self._check_refusals()
-        self.omits: bool = _check_choice("on_decode_error", on_decode_error, "raise", "omit")
+        self.omits_undecodable: bool = _check_choice(
+            "on_decode_error", on_decode_error, "raise", "omit"
+        )
         self.origin: Origin | None = origin
         self.judge: ImpossibleValueFilter | None = judge
 
     def _check_refusals(self) -> None:
         """Reject a `refusals` option that has the wrong type or would never be used."""
-        given: object = self.refusals
-        if not isinstance(given, Refusals):
-            text = f"refusals is {shown(given)}; it must be a Refusals or None"
+        raw_refusals: object = self.refusals
+        if not isinstance(raw_refusals, Refusals):
+            text = f"refusals is {shown(raw_refusals)}; it must be a Refusals or None"
             raise OptionError(text, options=("refusals",))
-        if not self.splits:
+        if not self.splits_on_refusal:
             text = "refusals requires on_refusal='split'"
             raise OptionError(text, options=("refusals",))
 
@@ -103,8 +105,10 @@ def check_gaps(max_gap: Any) -> Gaps:
     if isinstance(max_gap, MappingOf):
         unknown = [each for each in max_gap if each not in OBJECT_TYPES]
         if unknown:
-            types, listed = ", ".join(OBJECT_TYPES), ", ".join(map(shown, unknown))
-            _raise_invalid_gap(f"max_gap has unknown object types: {listed}; expected: {types}")
+            types, unknown_names = ", ".join(OBJECT_TYPES), ", ".join(map(shown, unknown))
+            _raise_invalid_gap(
+                f"max_gap has unknown object types: {unknown_names}; expected: {types}"
+            )
         for object_type, gap in max_gap.items():
             if not _is_int_at_least(gap, 0):
                 _raise_invalid_gap(

@@ -58,7 +58,7 @@ def read_steps(
     plan = _cached_plan(planner, key, options.gaps)
     # Validate the names before emitting any event.
     mappings = planner.readable(key) if plan is None else plan.mappings
-    listed = tuple([each.name for each in mappings]) if plan is None else plan.names
+    mapping_names = tuple([each.name for each in mappings]) if plan is None else plan.names
 
     # Build events only if a handler is attached when the read starts.
     emits_events = (
@@ -69,7 +69,7 @@ def read_steps(
         or READ_CALLBACK.stop.handlers
         or READ_CALLBACK.exception.handlers
     )
-    state = _ReadState(schema, planner, listed, options)
+    state = _ReadState(schema, planner, mapping_names, options)
     failure: DeviceError | DecodeError | None = None
     value: Any = None
     with READ.opened(state.operation(plan)) if emits_events else NO_HANDLERS as span:
@@ -78,7 +78,7 @@ def read_steps(
         state.plan = state.taken = plan
         try:
             try:
-                if options.splits:
+                if options.splits_on_refusal:
                     replies = yield from state.request_in_parts(key)
                 else:
                     replies = yield from state.request(emits_events)
@@ -169,7 +169,9 @@ class _ReadState:
             return operation_of(
                 self._schema.schema_name, self._names, options.context, options.origin
             )
-        event_metadata = _prepared(self._schema.schema_name, plan, options.origin).operation.copy()
+        event_metadata = _prepare_plan(
+            self._schema.schema_name, plan, options.origin
+        ).operation.copy()
         event_metadata["context"] = options.context
         return event_metadata
 
@@ -194,10 +196,10 @@ class _ReadState:
         """Perform the plan's requests and return the responses."""
         plan, options = self.plan, self._options
         prepared = (
-            _prepared(self._schema.schema_name, plan, options.origin) if emits_events else None
+            _prepare_plan(self._schema.schema_name, plan, options.origin) if emits_events else None
         )
         # A read function may reuse its list, so copy responses unless there is only one.
-        several = len(plan.requests) > 1
+        has_multiple_requests = len(plan.requests) > 1
         replies: list[list[Any]] = []
         for request in plan.requests:
             batch = self._batches_started
@@ -222,8 +224,8 @@ class _ReadState:
                 calls.batches += 1
                 reply = yield from calls.make(plan.batches[batch], request[2], reply)
             if type(reply) is not list or len(reply) != request[2]:
-                reply = _checked_response(plan.batches[batch], reply)
-            if several:
+                reply = _validate_response(plan.batches[batch], reply)
+            if has_multiple_requests:
                 reply = reply.copy()
                 self._times.append(time())
             replies.append(reply)
@@ -240,16 +242,16 @@ class _ReadState:
         replies: list[list[Any]] = []
 
         def take(batch: Batch, reply: Any) -> None:
-            replies.append(_checked_response(batch, reply).copy())
+            replies.append(_validate_response(batch, reply).copy())
             self._times.append(time())
 
         calls = self._ensure_calls()
         splitter = Splitter(calls, "read", lambda batch: batch.address_count, take, refusals)
         yield from splitter.run(plan.batches)
-        if splitter.divided:
+        if splitter.was_split:
             self._refused |= {each.name: error.reason for each, error in splitter.refused.items()}
-            wanted = [each for each in plan.mappings if each not in splitter.refused]
-            self.taken = ReadPlan(wanted, splitter.accepted)
+            remaining = [each for each in plan.mappings if each not in splitter.refused]
+            self.taken = ReadPlan(remaining, splitter.accepted)
         return replies
 
     def _ensure_calls(self) -> Calls:
@@ -266,8 +268,10 @@ class _ReadState:
     def value(self, replies: list[list[Any]], single: bool) -> Any:
         """Decode the responses into a bare value for a single name, or into a `Reading`."""
         # A single name always raises its decode error, since there are no other values to return.
-        undecoded: dict[str, Exception] | None = {} if self._options.omits and not single else None
-        values = self._values(replies, undecoded)
+        undecoded: dict[str, Exception] | None = (
+            {} if self._options.omits_undecodable and not single else None
+        )
+        values = self._build_results(replies, undecoded)
         if single:
             return values[0]
         found = dict(zip(self.taken.names, values, strict=True))
@@ -282,7 +286,7 @@ class _ReadState:
                 times.update(dict.fromkeys(batch.names, at))
         return Reading(found, refused, undecoded or {}, times)
 
-    def _values(
+    def _build_results(
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Return each mapping's result (decoded, raw or debug), in request order."""
@@ -290,7 +294,7 @@ class _ReadState:
         if not options.debug:
             if not options.decode:
                 return plan.decoder.encoded(replies)
-            return self._decoded(replies, undecoded)
+            return self._decode_responses(replies, undecoded)
         debug_entries: list[dict[str, Any]] = [
             {
                 "type": mapping.object_type,
@@ -303,25 +307,25 @@ class _ReadState:
             for mapping, encoded in zip(plan.mappings, plan.decoder.encoded(replies), strict=True)
         ]
         if options.decode:
-            decoded = self._decoded(replies, undecoded)
+            decoded = self._decode_responses(replies, undecoded)
             for description, value in zip(debug_entries, decoded, strict=True):
                 description["value"] = value
         return debug_entries
 
-    def _decoded(
+    def _decode_responses(
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
     ) -> Sequence[Any]:
         """Decode the responses and filter out impossible values."""
-        plan, judge = self.taken, self._options.judge
+        plan, value_filter = self.taken, self._options.judge
         values = plan.decoder.decoded(replies, self._options.context, undecoded)
-        if judge is None and self._schema._ignored:
-            judge = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)
-        if not judge:
+        if value_filter is None and self._schema._ignored:
+            value_filter = ImpossibleValueFilter(self._schema.schema_name, self._schema._ignored)
+        if not value_filter:
             return values
         filtered = list(values)
         for at, mapping in enumerate(plan.mappings):
             place = mapping.object_type, mapping.starting_address
-            error = judge.refuse(mapping.name, *place, values[at])
+            error = value_filter.refuse(mapping.name, *place, values[at])
             if error is not None:
                 if undecoded is None:
                     raise error
@@ -332,7 +336,7 @@ class _ReadState:
     def _omit_undecoded(self, undecoded: dict[str, Exception], values: dict[str, Any]) -> None:
         """Remove the undecodable values from a reading and emit an event for each."""
         origin = self._options.origin
-        about = EMPTY if origin is None else origin.operation
+        origin_metadata = EMPTY if origin is None else origin.operation
         for name, error in undecoded.items():
             del values[name]
             if VALUE_UNDECODED.handlers and not isinstance(error, ImpossibleValueError):
@@ -343,12 +347,12 @@ class _ReadState:
                     "object_type": mapping.object_type,
                     "starting_address": mapping.starting_address,
                     "failure": error,
-                    **about,
+                    **origin_metadata,
                 }
                 VALUE_UNDECODED.execute({}, metadata)
 
 
-def _prepared(schema_name: str, plan: ReadPlan, origin: Origin | None) -> Prepared:
+def _prepare_plan(schema_name: str, plan: ReadPlan, origin: Origin | None) -> Prepared:
     prepared = plan.prepared if origin is None else origin.prepared.get(plan)
     if prepared is None:
         prepared = Prepared(schema_name, plan.names, plan.batches, origin)
@@ -359,7 +363,7 @@ def _prepared(schema_name: str, plan: ReadPlan, origin: Origin | None) -> Prepar
     return prepared
 
 
-def _checked_response(batch: Batch, reply: Any) -> list[Any]:
+def _validate_response(batch: Batch, reply: Any) -> list[Any]:
     """Normalize a response to a list, and check that it has the requested number of values."""
     if type(reply) is list:
         values = reply
@@ -387,11 +391,11 @@ def _plan_around_refusals(
     if not refusals.heeds("read"):
         return plan, {}
     cached = (refusals.version, planner, key, gaps)
-    made = refusals.plans.get(cached)
-    if made is None:
-        left_out = refusals.left_out(plan.mappings)
-        wanted = [each for each in plan.mappings if each.name not in left_out]
-        made = planner.read_plan(wanted, gaps, refusals.fences("read")), left_out
-        refusals.plans.put(cached, made)
-    around, left_out = made
-    return around, dict(left_out)
+    reduced_plan = refusals.plans.get(cached)
+    if reduced_plan is None:
+        skipped = refusals.left_out(plan.mappings)
+        remaining = [each for each in plan.mappings if each.name not in skipped]
+        reduced_plan = planner.read_plan(remaining, gaps, refusals.fences("read")), skipped
+        refusals.plans.put(cached, reduced_plan)
+    around, skipped = reduced_plan
+    return around, dict(skipped)

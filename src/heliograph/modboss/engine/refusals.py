@@ -89,7 +89,7 @@ class Refusals:
             key: each for key, each in kept.items() if each.reason in NO_RESPONSE_REASONS
         }
         self._fences = {"read": {}, "write": {}}
-        self._changed()
+        self._invalidate_plans()
 
     # -- Used by the operations -------------------------------------------------------------------
 
@@ -105,7 +105,7 @@ class Refusals:
 
     def of(self, operation: Operation, mapping: Mapping) -> Refusal | None:
         """Return the mapping's refusal, or None if it has none."""
-        return self._refused.get(_key(operation, mapping))
+        return self._refused.get(_refusal_key(operation, mapping))
 
     def left_out(self, mappings: Sequence[Mapping]) -> dict[str, object]:
         """Return the mappings that a read should skip, as a dict of reasons by name."""
@@ -128,27 +128,27 @@ class Refusals:
 
     def refuse(self, operation: Operation, mapping: Mapping, reason: object) -> None:
         """Record that the device rejects a mapping."""
-        key = _key(operation, mapping)
+        key = _refusal_key(operation, mapping)
         if key not in self._refused:
-            self._changed()
+            self._invalidate_plans()
         self._refused[key] = Refusal(*key, reason)
 
     def accept(self, operation: Operation, mapping: Mapping) -> None:
         """Record that the device accepts a mapping."""
-        if self._refused.pop(_key(operation, mapping), None) is not None:
-            self._changed()
+        if self._refused.pop(_refusal_key(operation, mapping), None) is not None:
+            self._invalidate_plans()
 
     def fence(self, operation: Operation, object_type: ObjectType, address: int) -> None:
         """Record that a new request must start at an address."""
         fences = self._fences[operation].setdefault(object_type, [])
         if address not in fences:
             insort(fences, address)
-            self._changed()
+            self._invalidate_plans()
 
-    def _changed(self) -> None:
+    def _invalidate_plans(self) -> None:
         self.version += 1
         self.plans.clear()
 
 
-def _key(operation: Operation, mapping: Mapping) -> tuple[Operation, ObjectType, int, int]:
+def _refusal_key(operation: Operation, mapping: Mapping) -> tuple[Operation, ObjectType, int, int]:
     return operation, mapping.object_type, mapping.starting_address, mapping.address_count

@@ -87,13 +87,13 @@ class Splitter:
         "_calls",
         "_confirmed_responsive",
         "_fences",
+        "_on_response",
         "_operation",
+        "_payload_of",
         "_refusals",
-        "_take",
-        "_value",
         "accepted",
-        "divided",
         "refused",
+        "was_split",
     )
 
     def __init__(
@@ -106,8 +106,8 @@ class Splitter:
     ) -> None:
         self._calls = calls
         self._operation: Operation = operation
-        self._value = value
-        self._take = take
+        self._payload_of = value
+        self._on_response = take
         self._refusals = refusals
         self._confirmed_responsive = (
             False  # the device responded to the witness after ignoring a batch
@@ -115,7 +115,7 @@ class Splitter:
         self._fences: list[Batch] = []
         self.accepted: list[Batch] = []
         self.refused: dict[Mapping, DeviceError] = {}
-        self.divided: bool = False
+        self.was_split: bool = False
 
     def run(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
         """Request all batches and record the findings in the device's `Refusals`."""
@@ -126,17 +126,17 @@ class Splitter:
         try:
             for batch in batches:
                 self._calls.batches += 1
-                yield from self._request(batch)
+                yield from self._request_batch(batch)
         finally:
             self._remember()
         if self.refused and not self.accepted:
             raise next(iter(self.refused.values()))
 
-    def _request(self, batch: Batch) -> Generator[Effect, Any, bool]:
+    def _request_batch(self, batch: Batch) -> Generator[Effect, Any, bool]:
         """Request a batch, splitting it if necessary, and return whether it was accepted whole."""
         attempts = self._calls.attempts
         try:
-            reply = yield from self._calls.make(batch, self._value(batch))
+            reply = yield from self._calls.make(batch, self._payload_of(batch))
         except DeviceError as error:
             unanswered = self._operation == "read" and error.reason in NO_RESPONSE_REASONS
             if not (unanswered or error.refusal or self._is_partial(error)):
@@ -144,28 +144,31 @@ class Splitter:
             refusal = error.with_traceback(None)  # avoid a reference cycle with this frame
         else:
             self._accept(batch, reply)
-            lost = self._calls.attempts - attempts > 1
+            was_retried = self._calls.attempts - attempts > 1
             self._refusals.weak = (
-                _LOSSY_RESPONSE_WINDOW if lost else max(0, self._refusals.weak - 1)
+                _LOSSY_RESPONSE_WINDOW if was_retried else max(0, self._refusals.weak - 1)
             )
             return True
         if unanswered:
             yield from self._isolate_unanswered(batch, refusal)
             return False
-        self.divided = True
+        self.was_split = True
         if len(batch.mappings) == 1:
             self.refused[batch.mappings[0]] = refusal
             return False
         at = _split_index(batch)
         first, second = batch_of(batch.mappings[:at]), batch_of(batch.mappings[at:])
-        both = [(yield from self._request(first)), (yield from self._request(second))]
-        if all(both) and refusal.refusal:
+        halves_accepted = [
+            (yield from self._request_batch(first)),
+            (yield from self._request_batch(second)),
+        ]
+        if all(halves_accepted) and refusal.refusal:
             # Both halves succeeded, so the device only rejects a request that spans them.
             self._fences.append(second)
         return False
 
     def _accept(self, batch: Batch, reply: Any) -> None:
-        self._take(batch, reply)
+        self._on_response(batch, reply)
         self.accepted.append(batch)
         if self._operation == "read":
             self._refusals.witness = batch.mappings[0]
@@ -187,7 +190,7 @@ class Splitter:
         """Read the witness, and raise unless the device returns its value or rejects it."""
         batch = batch_of((witness,))
         try:
-            yield from self._calls.make(batch, self._value(batch), once=once)
+            yield from self._calls.make(batch, self._payload_of(batch), once=once)
         except DeviceError as error:
             if not error.refusal:
                 self._refusals.note_silence()
@@ -206,23 +209,23 @@ class Splitter:
             raise no_response
         yield from self._check_responsive(witness, once=not refusals.weak)
         for _ in range(_LOSSY_REREADS if refusals.weak else 0):
-            if (yield from self._responds(batch.mappings)):
+            if (yield from self._probe_responds(batch.mappings)):
                 return
-        unanswered = yield from find_unanswered_range(batch.mappings, self._responds)
+        unanswered = yield from find_unanswered_range(batch.mappings, self._probe_responds)
         if unanswered:
             yield from self._check_responsive(
                 witness, once=not refusals.weak
             )  # it may have gone down meanwhile
         else:
             refusals.weak = _LOSSY_RESPONSE_WINDOW
-        self.divided = self._confirmed_responsive = True
+        self.was_split = self._confirmed_responsive = True
         self.refused.update(dict.fromkeys(unanswered, no_response))
 
-    def _responds(self, mappings: Sequence[Mapping]) -> Generator[Effect, Any, bool]:
+    def _probe_responds(self, mappings: Sequence[Mapping]) -> Generator[Effect, Any, bool]:
         """Read part of an unanswered batch once, and return whether the device sent values."""
         batch = batch_of(mappings)
         try:
-            reply = yield from self._calls.make(batch, self._value(batch), once=True)
+            reply = yield from self._calls.make(batch, self._payload_of(batch), once=True)
         except DeviceError as error:
             if error.refusal or error.reason in NO_RESPONSE_REASONS:
                 return False

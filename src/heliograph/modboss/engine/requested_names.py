@@ -160,7 +160,7 @@ class Planner:
             raise NotWritableError(rejected, self._schema_name)
         return self._without_duplicates(mappings)
 
-    def encodable(self, names: Sequence[Any]) -> list[Mapping]:
+    def encodable_mappings(self, names: Sequence[Any]) -> list[Mapping]:
         return self._without_duplicates(self._look_up(names))
 
     def _look_up(self, names: Sequence[Any]) -> list[Mapping]:

@@ -37,7 +37,7 @@ def write_steps(
     options: Options,
 ) -> Steps:
     """Write values by name. See `heliograph.modboss.write` for the arguments."""
-    names, given_values = _pairs(values)
+    names, given_values = _to_pairs(values)
     planner = planner_of(schema)
     plan: WritePlan | None
     try:
@@ -67,14 +67,14 @@ def write_steps(
             written.update(dict.fromkeys(batch.names))
 
         try:
-            if options.splits:
+            if options.splits_on_refusal:
                 refusals = Refusals() if options.refusals is None else options.refusals
                 plan = _plan_around_refusals(refusals, planner, plan)
                 yield from _write_in_parts(refusals, plan, calls, encoded, take)
             else:
                 for batch in plan.batches:
                     calls.batches += 1
-                    yield from calls.make(batch, _payload(batch, encoded))
+                    yield from calls.make(batch, _build_payload(batch, encoded))
                     take(batch, None)
         except DeviceError as error:
             failure = error
@@ -82,9 +82,10 @@ def write_steps(
             failure.not_written = tuple([name for name in names if name not in written])
         except BaseException as error:
             if written:
-                rest = [name for name in names if name not in written]
+                unwritten = [name for name in names if name not in written]
                 annotate(
-                    error, f"written before: {listed(list(written))}; not written: {listed(rest)}"
+                    error,
+                    f"written before: {listed(list(written))}; not written: {listed(unwritten)}",
                 )
             raise
         finally:
@@ -111,8 +112,8 @@ def encode_steps(
 ) -> dict[tuple[ObjectType, int], Any]:
     """Encode values by name. See `heliograph.modboss.encode` for the arguments."""
     check_context(context)
-    names, given_values = _pairs(values)
-    mappings = planner_of(schema).encodable(names)
+    names, given_values = _to_pairs(values)
+    mappings = planner_of(schema).encodable_mappings(names)
     encoded: dict[tuple[ObjectType, int], Any] = {}
     for mapping, value in zip(mappings, given_values, strict=True):
         registers = mapping.encode(value, context)
@@ -122,7 +123,7 @@ def encode_steps(
     return {key: encoded[key] for key in sorted(encoded, key=lambda key: (order[key[0]], key[1]))}
 
 
-def _pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
+def _to_pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
     """Return names and values, in the caller's order."""
     try:
         pairs = list(values.items() if isinstance(values, MappingOf) else values)
@@ -143,7 +144,7 @@ def _bit_changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> 
     return [BitChange(low, 0xFFFF - high) for low, high in zip(lowest, highest, strict=True)]
 
 
-def _payload(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
+def _build_payload(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
     """Return a batch's payload: a bare value, a list of values, or a list of bit changes."""
     if any(mapping.shares for mapping in batch.mappings):
         changes = batch.address_count * [BitChange(0, 0)]
@@ -175,13 +176,15 @@ def _write_in_parts(
     plan: WritePlan,
     calls: Calls,
     encoded: MappingOf[str, list[Any]],
-    take: Any,
+    on_response: Any,
 ) -> Generator[Effect, Any, None]:
     """Write the batches, splitting those that the device rejects.
 
     The first remaining rejection is raised after everything else has been written.
     """
-    splitter = Splitter(calls, "write", lambda batch: _payload(batch, encoded), take, refusals)
+    splitter = Splitter(
+        calls, "write", lambda batch: _build_payload(batch, encoded), on_response, refusals
+    )
     yield from splitter.run(plan.batches)
     if splitter.refused:
         raise next(iter(splitter.refused.values()))

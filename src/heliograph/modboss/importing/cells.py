@@ -35,7 +35,9 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
     found = (_HEXADECIMAL if hexadecimal and "x" not in text.lower() else _ADDRESS).fullmatch(text)
     if found is None:
         return None
-    first, last = [None if each is None else _address(each, hexadecimal) for each in found.groups()]
+    first, last = [
+        None if each is None else _parse_address(each, hexadecimal) for each in found.groups()
+    ]
     assert first is not None
     return (first, last if last is not None and last >= first else None)
 
@@ -46,7 +48,7 @@ def protocol_addresses_in(text: str) -> str | None:
     return inner if found and _ADDRESS.fullmatch(inner) else None
 
 
-def _address(text: str, hexadecimal: bool) -> int:
+def _parse_address(text: str, hexadecimal: bool) -> int:
     text = text.lower()
     if text.startswith("0x"):
         return int(text, 16)
@@ -96,8 +98,10 @@ def is_unit(text: str) -> bool:
 
 def ucum(text: str) -> str | None:
     """Return the UCUM code for a unit, accepting variants such as `V AC` and `kWh.`."""
-    plain = text.lower().strip(" .")
-    code = _UNITS.get(plain) or _UNITS.get(re.sub(r"^[ad]c | ?\b([ad]c|rms|l\d(-n)?)$", "", plain))
+    normalized = text.lower().strip(" .")
+    code = _UNITS.get(normalized) or _UNITS.get(
+        re.sub(r"^[ad]c | ?\b([ad]c|rms|l\d(-n)?)$", "", normalized)
+    )
     # Only case distinguishes milli from mega. But in a table that writes `kwh`, `mwh` means MWh.
     if code in {"MW", "MW.h"} and re.search(r"mW|mw\b", text):
         return f"m{code[1:]}"
@@ -109,26 +113,26 @@ def unit_of(text: str) -> tuple[str | None, Fraction | None]:
 
     Both are None if the cell holds something else, such as the enum entry `1=on`.
     """
-    in_line = text.replace(" ; ", "")  # a narrow cell may wrap in the middle of `kWh`
-    text = in_line if is_unit(in_line) else text.strip("[](); ")
+    unwrapped = text.replace(" ; ", "")  # a narrow cell may wrap in the middle of `kWh`
+    text = unwrapped if is_unit(unwrapped) else text.strip("[](); ")
     if text.lower() in NO_UNIT or "=" in text:
         return None, None
-    if both := re.fullmatch(r"([^()]+?) *[(\[]([^()]+)[)\]]?", text):
-        (unit, scale), (inner, step) = unit_of(both[1]), unit_of(both[2])
+    if bracketed := re.fullmatch(r"([^()]+?) *[(\[]([^()]+)[)\]]?", text):
+        (unit, scale), (inner, step) = unit_of(bracketed[1]), unit_of(bracketed[2])
         return unit or inner, step if scale is None else scale
     if (number := re.match(rf"{NUMERAL} *", text)) and (known := ucum(text[number.end() :])):
-        return known, fraction(number[0])  # the slash in `0.1 km/h` is not a division
+        return known, parse_fraction(number[0])  # the slash in `0.1 km/h` is not a division
     found = _UNIT.fullmatch(text)
     if found is None:
         is_short = len(text) <= _MAX_UNIT_LENGTH and not text[:1].isdecimal()
         return ucum(text) or (text if is_short else None), None
-    before, unit, behind = found.groups()
+    before, unit, after = found.groups()
     if before and not unit.strip() and re.fullmatch(_STEP, before) is None:
         return None, None  # a stray number from an adjacent column, such as 255
-    factor = None if before is None else fraction(before)
-    if behind is not None:
+    factor = None if before is None else parse_fraction(before)
+    if after is not None:
         # `V*10` and `V/10` both mean that the register holds ten times the volts.
-        factor = 1 / fraction(behind) if fraction(behind) else None
+        factor = 1 / parse_fraction(after) if parse_fraction(after) else None
     unit = unit.strip()
     # In plain text, a comment may follow immediately: `0.1V Line voltage`.
     first = ucum(unit) or ucum(unit.partition(" ")[0])
@@ -152,21 +156,21 @@ def scale_of(text: str, scaling: Scaling = "times") -> Fraction | None:
 
     `scaling` specifies how to interpret a bare number.
     """
-    plain = text.lower().replace(" ", "").replace("×", "x").replace("÷", "/").strip("*x()")
-    if re.fullmatch(rf"-?{NUMERAL}e[-+]?[0-9]{{1,2}}", plain):  # as spreadsheets write 0.00001
-        plain = f"{Decimal(plain.replace(',', '.')):f}"
-    if power := re.fullmatch(r"(?:1?\*?x?)?10(?:\^|\*\*)\(?(-?[0-9]{1,2})\)?", plain):
+    normalized = text.lower().replace(" ", "").replace("×", "x").replace("÷", "/").strip("*x()")
+    if re.fullmatch(rf"-?{NUMERAL}e[-+]?[0-9]{{1,2}}", normalized):  # as spreadsheets write 0.00001
+        normalized = f"{Decimal(normalized.replace(',', '.')):f}"
+    if power := re.fullmatch(r"(?:1?\*?x?)?10(?:\^|\*\*)\(?(-?[0-9]{1,2})\)?", normalized):
         return Fraction(10) ** int(power[1])
-    if quotient := re.fullmatch(rf"(?:1|value|x|raw)?/({NUMERAL})", plain):
-        by = fraction(quotient[1])
+    if quotient := re.fullmatch(rf"(?:1|value|x|raw)?/({NUMERAL})", normalized):
+        by = parse_fraction(quotient[1])
         return 1 / by if by else None
-    if digits := re.fullmatch(r"fix([0-9])", plain) or PRINTF_FORMAT.fullmatch(plain):
+    if digits := re.fullmatch(r"fix([0-9])", normalized) or PRINTF_FORMAT.fullmatch(normalized):
         return Fraction(1, 10 ** int(digits[1] or 0))
-    if plain == "temp":  # the vendor that writes FIXn uses TEMP for one decimal place
+    if normalized == "temp":  # the vendor that writes FIXn uses TEMP for one decimal place
         return Fraction(1, 10)
-    product = re.fullmatch(rf"(?:scale\(|(?:value|x|raw)\*)(-?{NUMERAL})\)?", plain)
-    if product or re.fullmatch(f"-?{NUMERAL}", plain):
-        factor = fraction(product[1] if product else plain)
+    product = re.fullmatch(rf"(?:scale\(|(?:value|x|raw)\*)(-?{NUMERAL})\)?", normalized)
+    if product or re.fullmatch(f"-?{NUMERAL}", normalized):
+        factor = parse_fraction(product[1] if product else normalized)
         if scaling in {"power", "digits"} and not product:
             return Fraction(10) ** int(factor if scaling == "power" else -factor)
         if factor:
@@ -186,11 +190,11 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
     """
     for found in _STEPS.finditer(text):
         if (unit := ucum(found[2])) is not None:
-            return found[0].strip("( "), fraction(found[1]), unit
-    if alone := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
-        return alone[0], fraction(alone[1]), None
+            return found[0].strip("( "), parse_fraction(found[1]), unit
+    if bare_scale := re.search(r"[\[(](0\.0*1|0,0+1)[\])]", text):  # `[0,1]` is a range
+        return bare_scale[0], parse_fraction(bare_scale[1]), None
     if step := re.search(r"\b(?:unit|单位|einheit): ?(0[.,]0*[125])", text, re.IGNORECASE):
-        return step[0], fraction(step[1]), None
+        return step[0], parse_fraction(step[1]), None
     if weight := re.search(r"([^\W\d]+) ?[*×x] ?(10+)\b(?!\^)", text):
         return weight[0], Fraction(1, int(weight[2])), ucum(weight[1])
     return None
@@ -199,7 +203,7 @@ def scale_in_prose(text: str) -> tuple[str, Fraction, str | None] | None:
 def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     """Like `scale_in_prose`, but for text such as `325 = 32.5 °C` or `Factor 1000`."""
     examples = [each for each in _EXAMPLES.finditer(text) if int(each[1]) and ucum(each[3])]
-    ratios = {fraction(each[2]) / int(each[1]) for each in examples} - {Fraction(0)}
+    ratios = {parse_fraction(each[2]) / int(each[1]) for each in examples} - {Fraction(0)}
     if len(ratios) == 1 and max(ratios) < 1:  # otherwise they are enum entries, such as `1 = 16 A`
         return examples[0][0], ratios.pop(), ucum(examples[0][3])
     if weight := re.search(r"\b[Ff]a[ck]tor:? ?(10+)\b", text):
@@ -207,7 +211,7 @@ def example_in(text: str) -> tuple[str, Fraction, str | None] | None:
     return None
 
 
-def fraction(text: str) -> Fraction:
+def parse_fraction(text: str) -> Fraction:
     """Parse a number that may have a decimal comma."""
     return Fraction(text.replace(",", "."))
 

@@ -31,14 +31,14 @@ def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]
 
     The unit must match too, because a `power` that is not in watts may be an on/off switch.
     """
-    found = [_common(name, unit) for name, unit in zip(names, units, strict=True)]
+    found = [_find_common_name(name, unit) for name, unit in zip(names, units, strict=True)]
     return [
         name if common is None or common in names or found.count(common) > 1 else common
         for name, common in zip(names, found, strict=True)
     ]
 
 
-def _common(name: str, unit: str | None) -> str | None:
+def _find_common_name(name: str, unit: str | None) -> str | None:
     """Return the standard name for `total_import_kwh` or `phase_1_line_to_neutral_volts`."""
     found = usual_words(name)
     if found is None or found.part is not None:

@@ -75,7 +75,7 @@ class Collected:
     left_out: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     _names: set[str] = field(default_factory=set)
-    _places: set[tuple[str, int]] = field(default_factory=set)
+    _occupied_addresses: set[tuple[str, int]] = field(default_factory=set)
 
     def take(self, line: int, mapping: dict[str, Any], every: float | None = None) -> str | None:
         """Add a mapping, and return its final name, or None if it is invalid and was skipped.
@@ -83,22 +83,24 @@ class Collected:
         A duplicate name gets a numeric suffix, a mapping that overlaps another is marked `shared`,
         and the unit is converted to UCUM. `every` is the polling interval in seconds.
         """
-        called = mapping["name"]
+        mapping_name = mapping["name"]
         if unit := mapping.get("unit"):
             mapping = {**mapping, "unit": _CASE_SENSITIVE_UNITS.get(unit) or ucum(unit) or unit}
-        numbered = (called if number == 1 else f"{called} {number}" for number in count(1))
+        numbered = (
+            mapping_name if number == 1 else f"{mapping_name} {number}" for number in count(1)
+        )
         name = next(each for each in numbered if each not in self._names)
         mapping = {**mapping, "name": name}
         parts = [each for each in self.mappings if each["name"] in mapping.get("add", ())]
         try:
-            made = Schema.from_mappings("device", [*parts, mapping], **self.options).mappings[name]
+            built = Schema.from_mappings("device", [*parts, mapping], **self.options).mappings[name]
         except SchemaError as error:
-            self.leave_out(line, called, error.faults[0].text)
+            self.skip_item(line, mapping_name, error.faults[0].text)
             return None
-        places = {(made.object_type, each) for each in made.addresses if "address" in mapping}
-        if places & self._places:
+        places = {(built.object_type, each) for each in built.addresses if "address" in mapping}
+        if places & self._occupied_addresses:
             mapping["shared"] = True
-        self._places |= places
+        self._occupied_addresses |= places
         self._names.add(name)
         self.mappings.append(mapping)
         if every:
@@ -114,18 +116,18 @@ class Collected:
 
     def set_timing(self, **seconds: float | None) -> None:
         """Set timeouts and delays, named by their keys in a device file's `connection`."""
-        if given := {key: each for key, each in seconds.items() if each}:
-            self.options["connection"] = given
+        if timing := {key: each for key, each in seconds.items() if each}:
+            self.options["connection"] = timing
 
-    def leave_out(self, line: int, what: str, why: str) -> None:
+    def skip_item(self, line: int, item: str, reason: str) -> None:
         """Record a value or key that a device file cannot express, and the reason."""
-        self.left_out.append(f"line {line}: {what}: {why}")
+        self.left_out.append(f"line {line}: {item}: {reason}")
 
     def device(self) -> ConfiguredDevice:
         """Build the device, reducing its name to characters that a gateway file allows."""
-        plain = unicodedata.normalize("NFKD", self.name).encode("ascii", "ignore").decode()
+        ascii_name = unicodedata.normalize("NFKD", self.name).encode("ascii", "ignore").decode()
         return ConfiguredDevice(
-            re.sub(r"[^A-Za-z0-9]+", "-", plain).strip("-").lower() or "device",
+            re.sub(r"[^A-Za-z0-9]+", "-", ascii_name).strip("-").lower() or "device",
             self.address,
             self.unit,
             self.mappings,
@@ -141,12 +143,12 @@ def distinct_names(paths: Sequence[tuple[str, ...]]) -> list[str]:
 
     `("grid", "power")` and `("battery", "power")` become `grid power` and `battery power`.
     """
-    alike: dict[str, list[tuple[str, ...]]] = {}
+    by_name: dict[str, list[tuple[str, ...]]] = {}
     for path in paths:
-        alike.setdefault(path[-1], []).append(path)
+        by_name.setdefault(path[-1], []).append(path)
     names = []
     for path in paths:
-        others = alike[path[-1]]
+        others = by_name[path[-1]]
         distinguishing = [
             part
             for at, part in enumerate(path[:-1])

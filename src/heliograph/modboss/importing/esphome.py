@@ -71,36 +71,38 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         top["sensor"] = items
     if not isinstance(top, YamlMapping):
         return None
-    if isinstance(given := top.get("substitutions"), YamlMapping):
-        _substitute(top, {key: str(value) for key, value in given.items()}, set())
-    devices = _controllers(top)
-    for component, item in _items(top, _PLATFORM):
+    if isinstance(configured := top.get("substitutions"), YamlMapping):
+        _substitute(top, {key: str(value) for key, value in configured.items()}, set())
+    devices = _parse_controllers(top)
+    for component, item in _iter_components(top, _PLATFORM):
         controller = str(item.get("modbus_controller_id", next(iter(devices), "modbus")))
         device = devices.setdefault(controller, _Device(Collected(controller), None))
-        name = _name(item, component)
+        name = _item_name(item, component)
         if component not in _READERS:
-            why = "it is write-only, and imports are read-only"
-            device.made.leave_out(item.line, name, why)
+            reason = "it is write-only, and imports are read-only"
+            device.made.skip_item(item.line, name, reason)
             continue
         try:
             mapping = {"name": name, **_READERS[component](item, device.made, name)}
-            skip = item.whole("skip_updates") or 1
+            skip = item.integer("skip_updates") or 1
         except UnknownValueError as error:
-            device.made.leave_out(error.line, name, str(error))
+            device.made.skip_item(error.line, name, str(error))
             continue
-        every = None if device.every is None else device.every * skip
-        device.made.take(item.line, mapping, every)
+        interval = None if device.every is None else device.every * skip
+        device.made.take(item.line, mapping, interval)
     for device in [*devices.values()][:1]:
-        for line, what in _includes(top):
-            device.made.leave_out(line, what, "it is in another file; import that separately")
-        for component, item in _items(top, "template", "copy"):
+        for line, description in _iter_includes(top):
+            device.made.skip_item(
+                line, description, "it is in another file; import that separately"
+            )
+        for component, item in _iter_components(top, "template", "copy"):
             if component.endswith("sensor"):
-                why = "ESPHome computes it from other values"
-                device.made.leave_out(item.line, _name(item, component), why)
+                reason = "ESPHome computes it from other values"
+                device.made.skip_item(item.line, _item_name(item, component), reason)
     return [each.made.device() for each in devices.values()] or None
 
 
-def _name(item: YamlMapping, component: str) -> str:
+def _item_name(item: YamlMapping, component: str) -> str:
     return str(item.get("name") or item.get("id") or f"{component} in line {item.line}")
 
 
@@ -131,22 +133,26 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
         node[at] = put(value)
 
 
-def _controllers(top: YamlMapping) -> dict[str, _Device]:
+def _parse_controllers(top: YamlMapping) -> dict[str, _Device]:
     found = {}
-    given = top.get(_PLATFORM)
-    for each in given if isinstance(given, YamlList) else [given]:
+    configured = top.get(_PLATFORM)
+    for each in configured if isinstance(configured, YamlList) else [configured]:
         if not isinstance(each, YamlMapping):
             continue
         name = str(each.get("id", "modbus"))
-        made = Collected(name)
+        collected = Collected(name)
         try:
-            made.unit = each.whole("address") or 1
+            collected.unit = each.integer("address") or 1
         except UnknownValueError as error:
-            made.remarks.append(f"line {error.line}: {error}; add the unit to the gateway's file")
-        made.set_timing(spacing=_seconds(each.get("command_throttle")))
-        made.remarks.append(_serial_line_remark(top, each))
-        every = each.get("update_interval", "60s")
-        found[name] = _Device(made, math.inf if every == "never" else _seconds(every))
+            collected.remarks.append(
+                f"line {error.line}: {error}; add the unit to the gateway's file"
+            )
+        collected.set_timing(spacing=_parse_seconds(each.get("command_throttle")))
+        collected.remarks.append(_serial_line_remark(top, each))
+        interval = each.get("update_interval", "60s")
+        found[name] = _Device(
+            collected, math.inf if interval == "never" else _parse_seconds(interval)
+        )
     return found
 
 
@@ -167,15 +173,15 @@ def _serial_line_remark(top: YamlMapping, controller: YamlMapping) -> str:
     )
 
 
-def _items(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
+def _iter_components(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
     """Yield all components that use one of these platforms."""
-    for component, given in top.items():
-        for item in given if isinstance(given, YamlList) else [given]:
+    for component, configured in top.items():
+        for item in configured if isinstance(configured, YamlList) else [configured]:
             if isinstance(item, YamlMapping) and item.get("platform") in platforms:
                 yield component, item
 
 
-def _includes(top: YamlMapping) -> Iterator[tuple[int, str]]:
+def _iter_includes(top: YamlMapping) -> Iterator[tuple[int, str]]:
     """Yield the packages and included components, which are defined in other files."""
     for key in [key for key in top if key in {"packages", "<<", _PLATFORM, *_READERS}]:
         value = top[key]
@@ -193,89 +199,93 @@ def _includes(top: YamlMapping) -> Iterator[tuple[int, str]]:
 # -- Component types ------------------------------------------------------------------------------
 
 
-def _sensor(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
+def _convert_sensor(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a sensor, folding its lambda and filters into a scale and an offset."""
-    scale, offset = _formula(item, "lambda", Fraction(1), Fraction(0))
-    for key, each in _filters(item, device, name, "multiply", "offset", "lambda"):
+    scale, offset = _fold_lambda(item, "lambda", Fraction(1), Fraction(0))
+    for key, each in _select_filters(item, device, name, "multiply", "offset", "lambda"):
         if key == "multiply":
-            factor = _fraction(each, key)
+            factor = _parse_fraction(each, key)
             scale, offset = scale * factor, offset * factor
         elif key == "offset":
-            offset += _fraction(each, key)
+            offset += _parse_fraction(each, key)
         else:
-            scale, offset = _formula(each, key, scale, offset)
-    return _scaled(item, scale, offset, item.get("unit_of_measurement"))
+            scale, offset = _fold_lambda(each, key, scale, offset)
+    return _scaling_options(item, scale, offset, item.get("unit_of_measurement"))
 
 
-def _filters(
+def _select_filters(
     item: YamlMapping, device: Collected, name: str, *known: str
 ) -> list[tuple[str, YamlMapping]]:
     """Return the `known` filters in order. Raise if any other filter transforms the value."""
-    given, found = item.get("filters") or [], []
-    for each in given if isinstance(given, list) else [given]:  # one filter needs no list
+    configured, found = item.get("filters") or [], []
+    for each in (
+        configured if isinstance(configured, list) else [configured]
+    ):  # one filter needs no list
         key = next(iter(each), "") if isinstance(each, YamlMapping) else str(each)
         line = each.line if isinstance(each, YamlMapping) else item.line_of("filters")
         if key in known and isinstance(each, YamlMapping):
             found.append((key, each))
         elif key in _IGNORABLE_FILTERS:
-            device.leave_out(line, f"{name}: the filter {key}", "values are reported unfiltered")
+            device.skip_item(line, f"{name}: the filter {key}", "values are reported unfiltered")
         else:
             raise UnknownValueError(line, f"the filter {key} transforms the value")
     return found
 
 
-def _number(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
+def _convert_number(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
     """Convert a number component. On reads, ESPHome divides by `multiply`."""
-    factor = _fraction(item, "multiply") if "multiply" in item else Fraction(1)
+    factor = _parse_fraction(item, "multiply") if "multiply" in item else Fraction(1)
     if not factor:
         raise UnknownValueError(item.line_of("multiply"), "multiply is 0")
-    scale, offset = _formula(item, "lambda", 1 / factor, Fraction(0))
-    return _scaled(item, scale, offset, item.get("unit_of_measurement"))
+    scale, offset = _fold_lambda(item, "lambda", 1 / factor, Fraction(0))
+    return _scaling_options(item, scale, offset, item.get("unit_of_measurement"))
 
 
-def _scaled(item: YamlMapping, scale: Fraction, offset: Fraction, unit: Any) -> dict[str, Any]:
+def _scaling_options(
+    item: YamlMapping, scale: Fraction, offset: Fraction, unit: Any
+) -> dict[str, Any]:
     if not scale:
         raise UnknownValueError(item.line, "it is multiplied by 0")
     options: dict[str, Any] = {"unit": str(unit)} if unit else {}
     for key, value, default in (("scale", scale, 1), ("offset", offset, 0)):
         if value != default:
             options[key] = int(value) if value.denominator == 1 else float(value)
-    return {**_register(item), **options}
+    return {**_register_options(item), **options}
 
 
-def _binary(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
+def _convert_binary(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a binary state: a single bit, or whether any bit of a mask is set."""
     _reject_lambda(item)
-    _filters(item, device, name)
+    _select_filters(item, device, name)
     if item.get("inverted"):
         raise UnknownValueError(item.line_of("inverted"), "it is on while its bit is 0")
-    place = _place(item, "")
+    place = _address_options(item, "")
     if not place["type"].endswith("register"):
         return {**place, "codec": "boolean"}
-    mask = (0xFFFF if item.get("bitmask") is None else item.whole("bitmask") or 0) & 0xFFFF
+    mask = (0xFFFF if item.get("bitmask") is None else item.integer("bitmask") or 0) & 0xFFFF
     if mask.bit_count() == 1:
         return {**place, "bit": mask.bit_length() - 1}
-    codec = _masked("uint16", 1, mask, item)
-    why = "it is on if any of several bits is set; they are reported as a number, where 0 is off"
-    device.leave_out(item.line_of("bitmask"), f"{name}: the state", why)
+    codec = _convert_bitmask("uint16", 1, mask, item)
+    reason = "it is on if any of several bits is set; they are reported as a number, where 0 is off"
+    device.skip_item(item.line_of("bitmask"), f"{name}: the state", reason)
     return {**place, **codec}
 
 
-def _select(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
+def _convert_select(item: YamlMapping, _device: Collected, _name: str) -> dict[str, Any]:
     """Convert a select component to an enum."""
     _reject_lambda(item)
     options = item.get("optionsmap")
     if not isinstance(options, YamlMapping):
         raise UnknownValueError(item.line_of("optionsmap"), "it has no optionsmap")
-    enum = {options.whole(name): name for name in options}
-    return {**_register(item), "enum": enum, "unlisted": "number"}
+    enum = {options.integer(name): name for name in options}
+    return {**_register_options(item), "enum": enum, "unlisted": "number"}
 
 
-def _text(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
+def _convert_text(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
     """Convert a text sensor to a string, or to bytes if ESPHome displays it in hexadecimal."""
     _reject_lambda(item)
-    _filters(item, device, name)
-    size = item.whole("response_size") or 2 * (item.whole("register_count") or 1)
+    _select_filters(item, device, name)
+    size = item.integer("response_size") or 2 * (item.integer("register_count") or 1)
     encoding = str(item.get("raw_encode", "ANSI")).upper()
     if size % 2:
         raise UnknownValueError(
@@ -285,23 +295,23 @@ def _text(item: YamlMapping, device: Collected, name: str) -> dict[str, Any]:
         text = f"raw_encode is {encoding}, which device files don't support"
         raise UnknownValueError(item.line_of("raw_encode"), text)
     codec = "bytes" if encoding == "HEXBYTES" else "text"
-    return {**_place(item, ""), "codec": codec, "count": size // 2}
+    return {**_address_options(item, ""), "codec": codec, "count": size // 2}
 
 
 _READERS: Final[dict[str, Callable[[YamlMapping, Collected, str], dict[str, Any]]]] = {
-    "sensor": _sensor,
-    "binary_sensor": _binary,
-    "text_sensor": _text,
-    "number": _number,
-    "select": _select,
-    "switch": _binary,
+    "sensor": _convert_sensor,
+    "binary_sensor": _convert_binary,
+    "text_sensor": _convert_text,
+    "number": _convert_number,
+    "select": _convert_select,
+    "switch": _convert_binary,
 }
 
 
 # -- Registers ------------------------------------------------------------------------------------
 
 
-def _register(item: YamlMapping) -> dict[str, Any]:
+def _register_options(item: YamlMapping) -> dict[str, Any]:
     """Return the address and encoding of a numeric item."""
     kind = str(item.get("value_type", "U_WORD")).upper()
     codec, size = _TYPES.get(re.sub("_[RS]$", "", kind), (None, 0))
@@ -309,19 +319,19 @@ def _register(item: YamlMapping) -> dict[str, Any]:
     if codec is None or (kind not in _TYPES and swapped is None):
         text = f"value_type is {kind}, which only a lambda can decode"
         raise UnknownValueError(item.line_of("value_type"), text)
-    place = _place(item, "holding")
+    place = _address_options(item, "holding")
     if not place["type"].endswith("register"):
         raise UnknownValueError(
             item.line_of("register_type"), "it combines several bits into a number"
         )
-    mask = item.whole("bitmask")
+    mask = item.integer("bitmask")
     order = {swapped: "little"} if swapped else {}
     if mask is None or size == 4:  # ESPHome ignores the mask of a 64-bit value
         return {**place, "codec": codec, **order}
-    return {**place, **_masked(codec, size, mask, item), **order}
+    return {**place, **_convert_bitmask(codec, size, mask, item), **order}
 
 
-def _masked(codec: str, size: int, mask: int, item: YamlMapping) -> dict[str, Any]:
+def _convert_bitmask(codec: str, size: int, mask: int, item: YamlMapping) -> dict[str, Any]:
     """Convert a mask of contiguous bits to a bit field."""
     mask &= (1 << 16 * size) - 1
     last = mask.bit_length() - 1
@@ -334,19 +344,19 @@ def _masked(codec: str, size: int, mask: int, item: YamlMapping) -> dict[str, An
     return {"bit": first if first == last else (first, last), "count": size}
 
 
-def _place(item: YamlMapping, default: str) -> dict[str, Any]:
+def _address_options(item: YamlMapping, default: str) -> dict[str, Any]:
     for key in ("custom_command", "custom_pdu"):
         if key in item:
             raise UnknownValueError(item.line_of(key), "it sends a custom request")
     if isinstance(item.get("<<"), Tagged):
         raise UnknownValueError(item.line_of("<<"), f"part of it is in another file: {item['<<']}")
     declared = item.get("register_type", default)
-    kind, address = _OBJECT_TYPES.get(str(declared)), item.whole("address")
+    kind, address = _OBJECT_TYPES.get(str(declared)), item.integer("address")
     if kind is None or address is None:
         key = "register_type" if kind is None else "address"
         raise UnknownValueError(item.line_of(key), f"{key} is {item.get(key)}")
     key = "byte_offset" if "byte_offset" in item else "offset"
-    offset = item.whole(key) or 0
+    offset = item.integer(key) or 0
     if kind.endswith("register"):
         if offset % 2:
             raise UnknownValueError(item.line_of(key), "it starts in the middle of a register")
@@ -359,7 +369,7 @@ def _reject_lambda(item: YamlMapping) -> None:
         raise UnknownValueError(item.line_of("lambda"), "its value is computed by a lambda")
 
 
-def _formula(
+def _fold_lambda(
     item: YamlMapping, key: str, scale: Fraction, offset: Fraction
 ) -> tuple[Fraction, Fraction]:
     """Fold a lambda into the scale and offset. Only simple arithmetic on `x` is supported."""
@@ -375,10 +385,10 @@ def _formula(
     return scale, offset + (number if found[1] == "+" else -number)
 
 
-def _fraction(item: YamlMapping, key: str) -> Fraction:
+def _parse_fraction(item: YamlMapping, key: str) -> Fraction:
     return Fraction(str(item.number(key) or 0))
 
 
-def _seconds(text: Any) -> float | None:
+def _parse_seconds(text: Any) -> float | None:
     found = re.fullmatch(rf"([0-9.]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
     return None if found is None else float(found[1]) * _SECONDS_PER_UNIT[found[2]]

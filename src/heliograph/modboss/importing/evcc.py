@@ -91,9 +91,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     elif not sections:
         return None
     for key in _OTHER_SECTIONS if sections else ():
-        reading.leave_out(tree.get(key), key)
-    every = seconds_in(tree.get("interval")) or _DEFAULT_INTERVAL_S
-    return [_device(found, every) for found in reading.devices.values()]
+        reading.skip_item(tree.get(key), key)
+    interval_s = seconds_in(tree.get("interval")) or _DEFAULT_INTERVAL_S
+    return [_build_device(found, interval_s) for found in reading.devices.values()]
 
 
 class _MeterWalker:
@@ -111,13 +111,15 @@ class _MeterWalker:
         kind = meter.get("type", "custom")
         if "modbus" in meter or kind == "modbus" or (kind != "custom" and "id" in meter):
             model = meter.get("template") or meter.get("model") or kind
-            why = f"evcc itself knows the registers of {model}; {_PROFILES_HINT}"
-            self._found(meter).left_out[name, why] = meter.line
+            reason = f"evcc itself knows the registers of {model}; {_PROFILES_HINT}"
+            self._register_source_device(meter).left_out[name, reason] = meter.line
             return
         for attribute, each in meter.items():
             if (writing := _find_write(each)) is not None:
-                why = "it writes, and imports are read-only"
-                self._found(writing).left_out[f"{name} {attribute}", why] = meter.lines[attribute]
+                reason = "it writes, and imports are read-only"
+                self._register_source_device(writing).left_out[f"{name} {attribute}", reason] = (
+                    meter.lines[attribute]
+                )
                 continue
             sources = each if isinstance(each, YamlList) else [each]
             for at, source in enumerate(sources, 1):
@@ -125,25 +127,25 @@ class _MeterWalker:
                     source, f"{attribute} {at}" if len(sources) > 1 else attribute, attribute
                 )
 
-    def leave_out(self, part: Any, path: str) -> None:
+    def skip_item(self, part: Any, path: str) -> None:
         """Record each Modbus source in a section that is not imported."""
         if isinstance(part, YamlList):
             for at, each in enumerate(part, 1):
-                self.leave_out(each, f"{path} {at}")
-        elif isinstance(part, YamlMapping) and _kind(part) in _SOURCES:
+                self.skip_item(each, f"{path} {at}")
+        elif isinstance(part, YamlMapping) and _source_kind(part) in _SOURCES:
             found = self._device_of(part)
             # Don't rename a device that a meter already reads.
             found.meters = found.meters or {path.split(maxsplit=1)[0]: None}
             found.left_out[path, "only meters and chargers are imported"] = part.line
         elif isinstance(part, YamlMapping):
             for key, each in part.items():
-                self.leave_out(each, f"{path} {key}")
+                self.skip_item(each, f"{path} {key}")
 
     def _device_of(self, source: YamlMapping) -> _DeviceEntries:
         place = next((source[key] for key in ("uri", "device", "host") if source.get(key)), "")
         return self.devices.setdefault((str(place), str(source.get("id"))), _DeviceEntries(source))
 
-    def _found(self, source: YamlMapping) -> _DeviceEntries:
+    def _register_source_device(self, source: YamlMapping) -> _DeviceEntries:
         """Return the device that a source reads, and associate it with the current meter."""
         found = self._device_of(source)
         found.meters[self._meter] = None
@@ -156,7 +158,7 @@ class _MeterWalker:
         """
         if not isinstance(source, YamlMapping):
             return None
-        kind = _kind(source)
+        kind = _source_kind(source)
         if kind in _SOURCES:
             return self._read_register(source, name, attribute)
         inner = [
@@ -173,42 +175,47 @@ class _MeterWalker:
             self._read(part, f"{name} {at}" if numbered else name, attribute if is_sum else "")
             for at, part in enumerate(inner, 1)
         ]
-        if kind is None or not (asked := self._register_devices[before:]):
+        if kind is None or not (devices_read := self._register_devices[before:]):
             return None
         terms = [term for part in parts if part is not None for term in part.parts or [part]]
         types = {term.mapping["type"] for term in terms}
-        if is_sum and None not in parts and len(types) == 1 and {*terms} <= {*asked[0].values}:
-            total = {"type": types.pop(), **_unit(attribute)}
-            asked[0].values.append(_Value(source.line, (self._meter, name), total, terms))
-            return asked[0].values[-1]
-        why = f"evcc computes it with {kind}; only the registers that it needs are kept"
-        asked[0].left_out.setdefault((f"{self._meter} {name}", why), source.line)
+        if (
+            is_sum
+            and None not in parts
+            and len(types) == 1
+            and {*terms} <= {*devices_read[0].values}
+        ):
+            total = {"type": types.pop(), **_unit_option(attribute)}
+            devices_read[0].values.append(_Value(source.line, (self._meter, name), total, terms))
+            return devices_read[0].values[-1]
+        reason = f"evcc computes it with {kind}; only the registers that it needs are kept"
+        devices_read[0].left_out.setdefault((f"{self._meter} {name}", reason), source.line)
         return None
 
     def _read_register(self, source: YamlMapping, name: str, attribute: str) -> _Value | None:
-        found = self._found(source)
+        found = self._register_source_device(source)
         self._register_devices.append(found)
         register = source.get("register")
         if not isinstance(register, YamlMapping):
-            what = f"{self._meter} {name.split(maxsplit=1)[0]}"
+            item = f"{self._meter} {name.split(maxsplit=1)[0]}"
             found.left_out.setdefault(
-                (what, f"it names no register, as evcc knows the device; {_PROFILES_HINT}"),
+                (item, f"it names no register, as evcc knows the device; {_PROFILES_HINT}"),
                 source.line,
             )
             return None
         try:
-            mapping = _mapping(register)
+            mapping = _mapping_options(register)
         except ValueError as error:
             found.left_out.setdefault((f"{self._meter} {name}", str(error)), source.line)
             return None
         if (scale := source.get("scale")) and scale != 1:
             mapping["scale"] = scale
-        value = _Value(register.line, (self._meter, name), {**mapping, **_unit(attribute)})
+        value = _Value(register.line, (self._meter, name), {**mapping, **_unit_option(attribute)})
         found.values.append(value)
         return value
 
 
-def _kind(source: YamlMapping) -> Any:
+def _source_kind(source: YamlMapping) -> Any:
     # Old files use `type` instead of `source`, but in a script's input it is the variable's type.
     return source.get("source") or (None if "config" in source else source.get("type"))
 
@@ -228,11 +235,11 @@ def _find_write(source: Any) -> YamlMapping | None:
     return next((each for each in found if each is not None), None)
 
 
-def _unit(attribute: str) -> dict[str, str]:
+def _unit_option(attribute: str) -> dict[str, str]:
     return {"unit": unit} if (unit := _UNITS.get(attribute.lower())) else {}
 
 
-def _mapping(register: YamlMapping) -> dict[str, Any]:
+def _mapping_options(register: YamlMapping) -> dict[str, Any]:
     """Return a mapping's options without its name. Raise ValueError if it is unsupported."""
     kind = str(register.get("type")).lower()
     if kind not in _TYPES:
@@ -259,15 +266,15 @@ def _mapping(register: YamlMapping) -> dict[str, Any]:
     return {**mapping, "codec": found[1], **({"word_order": "little"} if found[2] else {})}
 
 
-def _device(found: _DeviceEntries, every: float) -> ConfiguredDevice:
+def _build_device(found: _DeviceEntries, interval_s: float) -> ConfiguredDevice:
     device = Collected(" ".join(found.meters))
     connection = found.connection
     device.set_unit_id(connection.line_of("id"), connection.get("id"))
     keys = {"timeout": "timeout", "delay": "spacing", "connectdelay": "connect_delay"}
-    given = {key.lower(): each for key, each in connection.items()}
-    device.set_timing(**{ours: seconds_in(given.get(key)) for key, ours in keys.items()})
+    settings = {key.lower(): each for key, each in connection.items()}
+    device.set_timing(**{option: seconds_in(settings.get(key)) for key, option in keys.items()})
     try:
-        device.address = _address(connection)
+        device.address = _transport_url(connection)
     except (TypeError, ValueError) as error:
         device.remarks.append(f"line {connection.line}: {error}")
     names: dict[_Value, str | None] = {}
@@ -275,15 +282,15 @@ def _device(found: _DeviceEntries, every: float) -> ConfiguredDevice:
         name = " ".join(value.path) if len(found.meters) > 1 else value.path[-1]
         parts = {"add": [names[part] for part in value.parts]} if value.parts else {}
         mapping = {"name": name, **value.mapping, **parts}
-        if "unit" in mapping and (meant := _meaning(name)):
-            mapping["meaning"] = meant
-        names[value] = device.take(value.line, mapping, every)
-    for (what, why), line in found.left_out.items():
-        device.leave_out(line, what, why)
+        if "unit" in mapping and (meaning := _infer_meaning(name)):
+            mapping["meaning"] = meaning
+        names[value] = device.take(value.line, mapping, interval_s)
+    for (item, reason), line in found.left_out.items():
+        device.skip_item(line, item, reason)
     return device.device()
 
 
-def _meaning(name: str) -> str | None:
+def _infer_meaning(name: str) -> str | None:
     """Return the standard name of a state of charge or phase value, for plausibility checks."""
     if name.rsplit(maxsplit=1)[-1] == "soc":
         return "battery_charge"
@@ -292,7 +299,7 @@ def _meaning(name: str) -> str | None:
     return found and f"{'grid_' if found[1] else ''}{found[2]}_l{found[3]}"
 
 
-def _address(source: YamlMapping) -> str:
+def _transport_url(source: YamlMapping) -> str:
     """Return the device's transport URL."""
     if port := source.get("device"):
         line = str(source.get("comset") or "8N1")  # data bits, parity, stop bits

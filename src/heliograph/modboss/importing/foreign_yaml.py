@@ -56,11 +56,11 @@ class YamlMapping(dict[str, Any]):
                 with suppress(ValueError):
                     number = convert(str(value))
         if number is None or not isfinite(number):
-            text = f"{key} is {_shown(value)}, which is not a number"
+            text = f"{key} is {_format_value(value)}, which is not a number"
             raise UnknownValueError(self.line_of(key), text)
         return number
 
-    def whole(self, key: str) -> int | None:
+    def integer(self, key: str) -> int | None:
         """Return a key's value as an integer, or None if unset.
 
         Raises:
@@ -120,7 +120,7 @@ def read_yaml(text: str, path: Path) -> Any:
         raise TableError(f"{path}: its values are nested too deeply; flatten them") from None
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     return "a list or a mapping" if isinstance(value, YamlMapping | YamlList) else str(value)
 
 
@@ -136,47 +136,47 @@ class _Constructor:
         if node is None:
             return None
         if id(node) in self._constructed:
-            made = self._constructed[id(node)]
-            if made is _UNFINISHED:
+            constructed = self._constructed[id(node)]
+            if constructed is _UNFINISHED:
                 line = node.start_mark.line + 1
                 raise TableError(f"{self._path}:{line}: a value contains itself; remove the alias")
-            return made
+            return constructed
         self._constructed[id(node)] = _UNFINISHED
         if node.id == "mapping":
-            made = self._table(node)
+            constructed = self._construct_mapping(node)
         elif node.id == "sequence":
-            made = YamlList()
+            constructed = YamlList()
             for each in node.value:
-                made.append(self.value(each))
-                made.lines.append(each.start_mark.line + 1)
+                constructed.append(self.value(each))
+                constructed.lines.append(each.start_mark.line + 1)
         elif node.tag.startswith("tag:yaml.org,2002:"):
-            made = self._loader.construct_object(node)
+            constructed = self._loader.construct_object(node)
         else:
-            made = node.value
+            constructed = node.value
         if not node.tag.startswith("tag:yaml.org,2002:"):
-            made = Tagged(node.tag, made, node.start_mark.line + 1)
-        self._constructed[id(node)] = made
-        return made
+            constructed = Tagged(node.tag, constructed, node.start_mark.line + 1)
+        self._constructed[id(node)] = constructed
+        return constructed
 
-    def _table(self, node: Any) -> YamlMapping:
+    def _construct_mapping(self, node: Any) -> YamlMapping:
         """Construct a mapping. Merged keys are applied first so that its own keys override them."""
-        made = YamlMapping(node.start_mark.line + 1)
+        constructed = YamlMapping(node.start_mark.line + 1)
         for key, each in node.value:
             if key.tag == "tag:yaml.org,2002:merge":
                 merged = self.value(each)
                 for table in reversed(merged if isinstance(merged, YamlList) else [merged]):
                     if isinstance(table, YamlMapping):
-                        made |= table
-                        made.lines |= table.lines
+                        constructed |= table
+                        constructed.lines |= table.lines
                     else:  # such as `<<: !include common.yaml`, which the importer must report
-                        made["<<"] = table
-                        made.lines["<<"] = key.start_mark.line + 1
+                        constructed["<<"] = table
+                        constructed.lines["<<"] = key.start_mark.line + 1
         for key, each in node.value:
             if key.tag != "tag:yaml.org,2002:merge":
                 name = str(key.value)
-                made[name] = self.value(each)
-                made.lines[name] = key.start_mark.line + 1
-        return made
+                constructed[name] = self.value(each)
+                constructed.lines[name] = key.start_mark.line + 1
+        return constructed
 
 
 _UNFINISHED: Final = object()

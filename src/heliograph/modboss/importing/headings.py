@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 from heliograph.modboss.importing.cells import (
     FINE_RESOLUTION_UNITS,
     NUMERAL,
-    fraction,
     is_numeric,
     is_unit,
+    parse_fraction,
     unit_of,
 )
 from heliograph.modboss.importing.register_types import (
@@ -104,52 +104,58 @@ _VALUE_ROLES: Final = frozenset({"access", "scale", "type", "unit"})
 _PLACEHOLDERS: Final = frozenset({"", "-", "/", "n/a", "na", "none"})
 
 
-def count_header_rows(row: list[str], below: list[str]) -> int:
+def count_header_rows(row: list[str], next_row: list[str]) -> int:
     """Return the number of header rows that start at `row`, or 0 if it is not a header.
 
-    The header may continue in the next row, `below`.
+    The header may continue in the next row, `next_row`.
     """
     if any(is_numeric(cell) for cell in row):
         return 0
-    found, next_found = roles_of(row), roles_of(below)
+    found, next_found = roles_of(row), roles_of(next_row)
     if "address" in next_found and len(next_found) > len(found):
         return 0  # the next row is a better header, so this one is a title
     if "address" not in found or ("name" not in found and len(found) < 3):
         return 0
     if any("crc" in each.lower() for each in row) and not found.keys() & _VALUE_ROLES:
         return 0  # this table describes a request frame
-    continues = next_found and any(below) and not any(is_numeric(each) for each in below)
-    return 2 if continues and len(roles_of(merge_header_rows(row, below))) >= len(found) else 1
+    continues = next_found and any(next_row) and not any(is_numeric(each) for each in next_row)
+    return 2 if continues and len(roles_of(merge_header_rows(row, next_row))) >= len(found) else 1
 
 
-def merge_header_rows(row: Sequence[str], below: Sequence[str]) -> list[str]:
+def merge_header_rows(row: Sequence[str], next_row: Sequence[str]) -> list[str]:
     """Merge a two-row header into one row."""
     return [
         top if top == bottom else f"{top} {bottom}".strip()
-        for top, bottom in zip(row, below, strict=False)
+        for top, bottom in zip(row, next_row, strict=False)
     ]
 
 
 def columns_of(headings: list[str], cells: list[list[str]]) -> tuple[Columns, list[int]]:
     """Return the columns by role, and the indexes of the unrecognized columns."""
-    contents = [[each for each in below if each.lower() not in _PLACEHOLDERS] for below in cells]
+    contents = [
+        [each for each in column_cells if each.lower() not in _PLACEHOLDERS]
+        for column_cells in cells
+    ]
     named = {at: role for role, places in roles_of(headings).items() for at in places}
-    shown = {at: _role_from_content(below, named.get(at)) for at, below in enumerate(contents)}
+    content_roles = {
+        at: _role_from_content(column_cells, named.get(at))
+        for at, column_cells in enumerate(contents)
+    }
     found: Columns = {}
-    for at, below in enumerate(contents):
-        role = shown[at] or named.get(at)
-        if role == "type" and shown[at] != "type" and "type" in shown.values():
+    for at, column_cells in enumerate(contents):
+        role = content_roles[at] or named.get(at)
+        if role == "type" and content_roles[at] != "type" and "type" in content_roles.values():
             role = "scale"  # a format such as FIX2, alongside the real type column
-        if role in _CONTENT_CHECKS and not _majority_match(below, _CONTENT_CHECKS[role]):
+        if role in _CONTENT_CHECKS and not _majority_match(column_cells, _CONTENT_CHECKS[role]):
             role = "name"
-        if role is not None and below:
+        if role is not None and column_cells:
             found.setdefault(role, []).append(at)
     # Some manuals have several address columns. Prefer the protocol address, which is unambiguous,
     # and avoid a column with many duplicates, which may hold only one byte of the address.
-    most = max((len({*contents[at]}) for at in found.get("address", [])), default=0)
+    max_distinct = max((len({*contents[at]}) for at in found.get("address", [])), default=0)
     found.get("address", []).sort(
         key=lambda at: (
-            2 * len({*contents[at]}) < most,
+            2 * len({*contents[at]}) < max_distinct,
             "modbus" not in headings[at].lower(),
             _WIRE.search(headings[at]) is None,
         )
@@ -159,9 +165,11 @@ def columns_of(headings: list[str], cells: list[list[str]]) -> tuple[Columns, li
     # Without a name column, fall back to the description or the notes.
     others = [variables, found.get("description", []), found.get("notes", [])[:1]]
     found.setdefault("name", next((each for each in others if each), []))
-    placed = {at for places in found.values() for at in places}
+    assigned = {at for places in found.values() for at in places}
     unused = [
-        at for at, below in enumerate(contents) if below and headings[at] and at not in placed
+        at
+        for at, column_cells in enumerate(contents)
+        if column_cells and headings[at] and at not in assigned
     ]
     return found, [at for at in unused if not _ROW_NUMBER.fullmatch(headings[at])]
 
@@ -170,15 +178,17 @@ def _role_from_content(cells: list[str], role: Role | None) -> Role | None:
     """Infer a column's role from the format of most of its cells, if possible."""
     if role in {"address", "name", "scale"}:
         return None
-    for shown, matches in _CONTENT_DETECTORS.items():
+    for content_role, matches in _CONTENT_DETECTORS.items():
         # W means both watts and write access, and a note may look like a unit.
-        fits = {"access": role != "unit", "unit": role in {None, "unit"}}.get(shown, True)
+        is_compatible = {"access": role != "unit", "unit": role in {None, "unit"}}.get(
+            content_role, True
+        )
         if (
-            fits
+            is_compatible
             and _majority_match(cells, matches)
-            and (shown != "access" or re.search("[Rr]", "".join(cells)))
+            and (content_role != "access" or re.search("[Rr]", "".join(cells)))
         ):
-            return shown
+            return content_role
     return None
 
 
@@ -190,7 +200,7 @@ def roles_of(row: list[str]) -> Columns:
     """Return the column indexes by role, based on the headings alone."""
     found: Columns = {}
     for at, text in enumerate(row):
-        if (role := _role(text)) is not None:
+        if (role := _parse_role(text)) is not None:
             found.setdefault(role, []).append(at)
     for at in found.get("address", [])[:]:
         if row[at].lower() == "registers" and len(found["address"]) > 1:  # a register count
@@ -206,7 +216,7 @@ def roles_of(row: list[str]) -> Columns:
     return found
 
 
-def _role(text: str) -> Role | None:
+def _parse_role(text: str) -> Role | None:
     # `Register_NO` and `RegisterNr.` are two words each.
     text = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])|_| ; ", " ", text).strip(" ()[]")
     if (
@@ -216,8 +226,8 @@ def _role(text: str) -> Role | None:
         or _ROW_NUMBER.fullmatch(text)
     ):
         return None
-    whole = re.sub(r"(?<=[a-z]{3}) (?=[a-z]{1,2}\b)", "", text)  # rejoin a wrapped `Registe r`
-    roles = (role for words in (text, whole) for role in _ROLES if _ROLES[role].search(words))
+    rejoined = re.sub(r"(?<=[a-z]{3}) (?=[a-z]{1,2}\b)", "", text)  # rejoin a wrapped `Registe r`
+    roles = (role for words in (text, rejoined) for role in _ROLES if _ROLES[role].search(words))
     role = next(roles, None)
     # In plain text, two headings may have merged, as in `Register address Register length`.
     return None if role == "count" and "addr" in text.lower() else role
@@ -228,12 +238,14 @@ def scaling_of(heading: str, factors: Iterable[tuple[str, str]]) -> Scaling:
     if re.search("decimal|digits|nachkomma|kommast", heading, re.IGNORECASE):
         return "digits"
     pairs = [(each.lower().strip(" x*×"), unit) for each, unit in factors]
-    found = [(fraction(each), unit) for each, unit in pairs if re.fullmatch(f"-?{NUMERAL}", each)]
+    found = [
+        (parse_fraction(each), unit) for each, unit in pairs if re.fullmatch(f"-?{NUMERAL}", each)
+    ]
     numbers = {each for each, _ in found}
     # A factor of -1 by itself only inverts the sign, so it doesn't indicate exponents.
-    whole = all(each.denominator == 1 and -9 <= each <= 9 for each in numbers)
+    are_exponents = all(each.denominator == 1 and -9 <= each <= 9 for each in numbers)
     if re.search(r"expo|10\^|power of", heading, re.IGNORECASE) or (
-        whole and any(each < -1 for each in numbers)
+        are_exponents and any(each < -1 for each in numbers)
     ):
         return "power"
     if re.search("divis|divid|teiler", heading, re.IGNORECASE):

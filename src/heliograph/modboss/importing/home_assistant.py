@@ -79,10 +79,10 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     if path.suffix.lower() not in {".yaml", ".yml"} or _SIGNATURE.search(text) is None:
         return None
     tree = read_yaml(text, path)
-    devices = [device for hub in _hubs(tree, path) for device in _Hub(hub).devices()]
+    devices = [device for hub in _iter_hubs(tree, path) for device in _Hub(hub).devices()]
     for device in devices[:1]:
-        for line, what, why in _skipped_sections(tree):
-            device.leave_out(line, what, why)
+        for line, item, reason in _skipped_sections(tree):
+            device.skip_item(line, item, reason)
     return [each.device() for each in devices] or None
 
 
@@ -92,16 +92,18 @@ def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
     for each in hubs if isinstance(hubs, YamlList) else ():
         if isinstance(each, Tagged):
             yield each.line, str(each), _INCLUDED_HINT
-    why = "Home Assistant computes these from other values"
-    for key, given in tree.items() if isinstance(tree, YamlMapping) else ():
+    reason = "Home Assistant computes these from other values"
+    for key, configured in tree.items() if isinstance(tree, YamlMapping) else ():
         if key == "template":
-            yield tree.line_of(key), "templates", why
-        for each in given if key.endswith("sensor") and isinstance(given, YamlList) else ():
+            yield tree.line_of(key), "templates", reason
+        for each in (
+            configured if key.endswith("sensor") and isinstance(configured, YamlList) else ()
+        ):
             if isinstance(each, YamlMapping) and each.get("platform") == "template":
-                yield each.line, "templates", why
+                yield each.line, "templates", reason
 
 
-def _hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
+def _iter_hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
     """Yield the hubs in a full configuration, a package, or an included file."""
     if isinstance(node, YamlList):
         tables = [each for each in node if isinstance(each, YamlMapping)]
@@ -117,7 +119,7 @@ def _hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
                 text = f"{path}:{node.line_of(key)}: modbus is {each}; import that file itself"
                 raise TableError(text)
             if isinstance(each, YamlMapping) or key == "modbus":
-                yield from _hubs(each, path, depth + 1)
+                yield from _iter_hubs(each, path, depth + 1)
 
 
 def _is_hub(table: YamlMapping) -> bool:
@@ -128,7 +130,7 @@ def _is_hub(table: YamlMapping) -> bool:
             and all(isinstance(one, YamlMapping | Tagged) for one in each)
         )
         for each in map(table.get, _READERS)
-    ) and ("type" in table or any(map(_is_entity, _entities(table))))
+    ) and ("type" in table or any(map(_is_entity, _list_entities(table))))
 
 
 def _is_entity(table: YamlMapping) -> bool:
@@ -137,7 +139,7 @@ def _is_entity(table: YamlMapping) -> bool:
     )
 
 
-def _entities(hub: YamlMapping) -> list[YamlMapping]:
+def _list_entities(hub: YamlMapping) -> list[YamlMapping]:
     lists = [hub[key] for key in _READERS if isinstance(hub.get(key), YamlList)]
     return [each for entities in lists for each in entities if isinstance(each, YamlMapping)]
 
@@ -160,19 +162,19 @@ class _Hub:
 
     def devices(self) -> list[Collected]:
         name = str(self._hub.get("name", "modbus"))
-        address, remark = self._address()
-        elsewhere = []
+        address, remark = self._transport_url()
+        external_items = []
         for key, reader in _READERS.items():
             entities = self._hub.get(key)
             if isinstance(entities, Tagged):
-                elsewhere.append((self._hub.line_of(key), f"{key} is {entities}"))
+                external_items.append((self._hub.line_of(key), f"{key} is {entities}"))
             for entity in entities if isinstance(entities, YamlList) else ():
                 if isinstance(entity, YamlMapping):
                     self._read(entity, reader)
                 elif isinstance(entity, Tagged):
-                    elsewhere.append((entity.line, f"{key} has {entity}"))
-        for line, what in elsewhere:
-            self._unit(next(iter(self._units), 1)).leave_out(line, what, _INCLUDED_HINT)
+                    external_items.append((entity.line, f"{key} has {entity}"))
+        for line, item in external_items:
+            self._device_for_unit(next(iter(self._units), 1)).skip_item(line, item, _INCLUDED_HINT)
         for unit, device in self._units.items():
             device.name = name if len(self._units) == 1 else f"{name} {unit}"
             device.address = address
@@ -183,20 +185,20 @@ class _Hub:
             device.set_timing(**self._timing_options())
         return [*self._units.values()]
 
-    def _unit(self, unit: int | str) -> Collected:
+    def _device_for_unit(self, unit: int | str) -> Collected:
         return self._units.setdefault(unit, Collected(""))
 
     def _read(self, entity: YamlMapping, reader: Callable[[YamlMapping, Collected], None]) -> None:
         key = "slave" if entity.get("slave") is not None else "device_address"
         try:
-            number = entity.whole(key)
-            device = self._unit(1 if number is None else number)
+            number = entity.integer(key)
+            device = self._device_for_unit(1 if number is None else number)
         except UnknownValueError as error:
             unit = re.sub(r"^!\w+ ", "", str(entity[key]))
             if unit not in self._units:
                 text = f"line {error.line}: {error}; add the unit, or pass --unit"
-                self._unit(unit).remarks.append(text)
-            device = self._unit(unit)
+                self._device_for_unit(unit).remarks.append(text)
+            device = self._device_for_unit(unit)
         try:
             if entity.get("name") is None:
                 raise UnknownValueError(entity.line, "it has no name")
@@ -205,14 +207,14 @@ class _Hub:
                 raise UnknownValueError(entity.line_of("<<"), text)
             reader(entity, device)
         except UnknownValueError as error:
-            device.leave_out(error.line, str(entity.get("name")), str(error))
+            device.skip_item(error.line, str(entity.get("name")), str(error))
 
-    def _address(self) -> tuple[str | None, str | None]:
+    def _transport_url(self) -> tuple[str | None, str | None]:
         """Return the hub's transport URL, or None and a remark that explains why it is unknown."""
         hub = self._hub
         line = f"line {hub.line_of('port' if hub.get('type') == 'serial' else 'host')}"
         host, port = hub.get("host"), hub.get("port")
-        made: Transport
+        transport: Transport
         try:
             if hub.get("type") == "serial":
                 if not isinstance(port, str):
@@ -222,7 +224,9 @@ class _Hub:
                     for key in ("baudrate", "bytesize", "parity", "stopbits")
                     if key in hub
                 }
-                made = Serial(port, "ascii" if hub.get("method") == "ascii" else "rtu", **options)
+                transport = Serial(
+                    port, "ascii" if hub.get("method") == "ascii" else "rtu", **options
+                )
             elif host is None or isinstance(host, Tagged) or isinstance(port, Tagged):
                 known = f"{host}:{port}" if isinstance(port, Tagged) else f"{host}"
                 if "host" not in hub:
@@ -230,10 +234,12 @@ class _Hub:
                 return None, f"{line}: the host is {known}; add the address, or pass a URL"
             else:
                 kinds = {"udp": Udp, "rtuovertcp": RtuOverTcp}
-                made = kinds.get(str(hub.get("type")), Tcp)(str(host), hub.whole("port") or 502)
+                transport = kinds.get(str(hub.get("type")), Tcp)(
+                    str(host), hub.integer("port") or 502
+                )
         except (TypeError, ValueError) as error:
             return None, f"{line}: {error}; add the address to the gateway's file"
-        return full_url(made), None
+        return full_url(transport), None
 
     def _timing_options(self) -> dict[str, Any]:
         keys = (
@@ -249,44 +255,44 @@ class _Hub:
         return found
 
 
-def _sensor(entity: YamlMapping, device: Collected) -> None:
+def _import_sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a sensor and the virtual sensors that follow it."""
     name, line = str(entity["name"]), entity.line
-    options: dict[str, Any] = {**_numbers(entity, "scale", "offset")}
+    options: dict[str, Any] = {**_scaling_options(entity, "scale", "offset")}
     if unit := entity.get("unit_of_measurement"):
         options["unit"] = str(unit)
     for key in entity:
-        if why := _UNSUPPORTED_KEYS.get(key):
-            device.leave_out(entity.line_of(key), f"{name}: {key}", why)
+        if reason := _UNSUPPORTED_KEYS.get(key):
+            device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
         elif key not in _KNOWN_KEYS:
-            why = "Home Assistant's documentation has no such key"
-            device.leave_out(entity.line_of(key), f"{name}: {key}", why)
-    for more, codec, registers in _parts(entity):
-        number, start = more
+            reason = "Home Assistant's documentation has no such key"
+            device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
+    for position, codec, registers in _iter_value_parts(entity):
+        number, start = position
         mapping = {
             "name": f"{name} {number}" if number else name,
-            "type": _kind(entity, "input_type", "holding"),
-            "address": _address(entity) + start,
+            "type": _entity_object_type(entity, "input_type", "holding"),
+            "address": _entity_address(entity) + start,
             **codec,
             **({} if codec["codec"] == "text" else options),
         }
-        if registers and (missing := _missing(entity, codec["codec"], name, device)):
+        if registers and (missing := _missing_sentinels(entity, codec["codec"], name, device)):
             mapping["missing"] = missing
         device.take(line, mapping, _scan_interval(entity))
 
 
-def _parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
+def _iter_value_parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
     """Yield ((index, register offset), codec options, size) for each of an entity's values.
 
     The index and offset are zero-based. The size is 0 for a string, and positive otherwise.
     """
-    kind, count = str(entity.get("data_type", "int16")), entity.whole("count")
+    kind, count = str(entity.get("data_type", "int16")), entity.integer("count")
     swap = entity.get("swap")
     if swap not in {None, "none", *_SWAPS}:
         raise UnknownValueError(entity.line_of("swap"), f"swap is {swap}, which is not recognized")
     order = _SWAPS.get(str(swap), {})
     if kind == "custom":
-        yield from _structure(entity, count or 1, order)
+        yield from _split_structure(entity, count or 1, order)
         return
     if kind == "string":
         codec = {"codec": "text", "count": count or 1}
@@ -309,10 +315,10 @@ def _parts(entity: YamlMapping) -> Iterator[tuple[tuple[int, int], dict[str, Any
         yield (number, number * size), {"codec": kind, **order}, size
 
 
-def _structure(
+def _split_structure(
     entity: YamlMapping, count: int, order: dict[str, str]
 ) -> Iterator[tuple[tuple[int, int], dict[str, Any], int]]:
-    """Split a custom `structure` into one value per number, in the format of `_parts`."""
+    """Split a custom `structure` into one value per number, formatted like `_iter_value_parts`."""
     text, line = str(entity.get("structure", "")), entity.line_of("structure")
     found = re.fullmatch(r"([@=<>!]?)((?:\s*[0-9]*[A-Za-z?])+)\s*", text)
     if found is None:
@@ -320,7 +326,7 @@ def _structure(
             line, f"structure is {text!r}, which is not a valid `struct` format"
         )
     sign = found[1] or "@"
-    little = sign not in {">", "!"}  # Home Assistant hosts are little-endian
+    is_little_endian = sign not in {">", "!"}  # Home Assistant hosts are little-endian
     at, parts = 0, []
     for times, code in re.findall(r"([0-9]*)([A-Za-z?])", found[2]):
         size = struct.calcsize(f"={code}") if code in {*_STRUCT_CODECS, "x"} else 0
@@ -346,30 +352,32 @@ def _structure(
             raise UnknownValueError(
                 line, f"structure is {text!r}: a value starts in the middle of a register"
             )
-        given = {"codec": codec}
+        mapping_options = {"codec": codec}
         # Byte order doesn't move single bytes: the first is always the register's high byte.
         if size == 1:
-            given |= {"byte_order": "little"} if start % 2 == 0 else {}
+            mapping_options |= {"byte_order": "little"} if start % 2 == 0 else {}
         else:
             for key in ("word_order", "byte_order"):
-                if little != (key in order) and (key == "byte_order" or size > 2):
-                    given[key] = "little"
-        yield (number, start // 2), given, size
+                if is_little_endian != (key in order) and (key == "byte_order" or size > 2):
+                    mapping_options[key] = "little"
+        yield (number, start // 2), mapping_options, size
 
 
-def _missing(entity: YamlMapping, codec: str, name: str, device: Collected) -> list[int]:
+def _missing_sentinels(entity: YamlMapping, codec: str, name: str, device: Collected) -> list[int]:
     """Return the sentinels for a missing value.
 
     Home Assistant compares the decoded, signed number with both `nan_value` and its negation.
     """
-    missing = entity.whole("nan_value")
+    missing = entity.integer("nan_value")
     if missing is None:
         return []
     if codec.startswith("float"):
         return [missing, -missing]
     bits = int(codec.lstrip("uint"))
-    least, most = (0, 2**bits - 1) if codec[0] == "u" else (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)
-    found = [each for each in dict.fromkeys((missing, -missing)) if least <= each <= most]
+    minimum, maximum = (
+        (0, 2**bits - 1) if codec[0] == "u" else (-(2 ** (bits - 1)), 2 ** (bits - 1) - 1)
+    )
+    found = [each for each in dict.fromkeys((missing, -missing)) if minimum <= each <= maximum]
     if not found:
         text = (
             f"line {entity.line_of('nan_value')}: {name}: nan_value is {missing}, which {codec} "
@@ -379,84 +387,88 @@ def _missing(entity: YamlMapping, codec: str, name: str, device: Collected) -> l
     return found
 
 
-def _binary_sensor(entity: YamlMapping, device: Collected) -> None:
+def _import_binary_sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a binary sensor and its virtual sensors. For a register, the lowest bit is used."""
-    kind = _kind(entity, "input_type", "coil")
+    kind = _entity_object_type(entity, "input_type", "coil")
     codec = {"bit": 0} if kind.endswith("register") else {"codec": "boolean"}
     for number in range(_virtual_count(entity) + 1):
         name = f"{entity['name']} {number}" if number else str(entity["name"])
-        address = _address(entity) + number
+        address = _entity_address(entity) + number
         mapping = {"name": name, "type": kind, "address": address, **codec}
         device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _switch(entity: YamlMapping, device: Collected) -> None:
+def _import_switch(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a switch, light or fan, provided that Home Assistant reads it back."""
     name = str(entity["name"])
     for key in ("brightness_address", "color_temp_address"):
         if key in entity:
-            device.leave_out(entity.line_of(key), f"{name}: {key}", "it is write-only")
+            device.skip_item(entity.line_of(key), f"{name}: {key}", "it is write-only")
     if "verify" not in entity:
-        device.leave_out(entity.line, name, "it is write-only, and imports are read-only")
+        device.skip_item(entity.line, name, "it is write-only, and imports are read-only")
         return
     verify = (
         entity["verify"] if isinstance(entity["verify"], YamlMapping) else YamlMapping(entity.line)
     )
     kind = (
-        _kind(verify, "input_type", "")
+        _entity_object_type(verify, "input_type", "")
         if "input_type" in verify
-        else _kind(entity, "write_type", "holding")
+        else _entity_object_type(entity, "write_type", "holding")
     )
     states: dict[Any, str] = {}
     for state, key, default in (("off", "command_off", 0), ("on", "command_on", 1)):
-        given = verify.get(f"state_{state}", entity.get(key, default))
-        states |= dict.fromkeys(_codes(given, entity.line), state)
-    address = verify.whole("address")
+        configured = verify.get(f"state_{state}", entity.get(key, default))
+        states |= dict.fromkeys(_parse_state_codes(configured, entity.line), state)
+    address = verify.integer("address")
     mapping = {
         "name": name,
         "type": kind,
-        "address": _address(entity) if address is None else address,
+        "address": _entity_address(entity) if address is None else address,
     }
     if kind.endswith("register"):
         mapping |= {"codec": "uint16", "enum": states, "unlisted": "number"}
     elif states == {0: "off", 1: "on"}:
         mapping["codec"] = "boolean"
     else:
-        device.leave_out(entity.line, name, "it is on while its bit is 0")
+        device.skip_item(entity.line, name, "it is on while its bit is 0")
         return
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
-def _climate(entity: YamlMapping, device: Collected) -> None:
+def _import_climate(entity: YamlMapping, device: Collected) -> None:
     """Import a thermostat's temperatures and modes."""
     name, target = str(entity["name"]), entity.get("target_temp_register")
-    ((_, codec, _),) = [*_parts(entity)][:1]
+    ((_, codec, _),) = [*_iter_value_parts(entity)][:1]
     if isinstance(target, YamlList) and all(each == target[0] for each in target):
         target = target[0] if target else None
-    for which, kind, address in (
-        ("current", _kind(entity, "input_type", "holding"), _address(entity)),
+    for suffix, kind, address in (
+        ("current", _entity_object_type(entity, "input_type", "holding"), _entity_address(entity)),
         ("target", "holding_register", target),
     ):
-        options = _numbers(entity, "scale", "offset")
-        for key, each in _numbers(entity, f"{which}_temp_scale", f"{which}_temp_offset").items():
+        options = _scaling_options(entity, "scale", "offset")
+        for key, each in _scaling_options(
+            entity, f"{suffix}_temp_scale", f"{suffix}_temp_offset"
+        ).items():
             options[key.rpartition("_")[2]] = each
         if not isinstance(address, int):
             line = entity.line_of("target_temp_register")
-            device.leave_out(line, f"{name} target", "its register depends on the mode")
+            device.skip_item(line, f"{name} target", "its register depends on the mode")
             continue
         unit = "[degF]" if entity.get("temperature_unit") == "F" else "Cel"
-        given = {"name": f"{name} {which}", "type": kind, "address": address, **codec}
-        device.take(entity.line, {**given, **options, "unit": unit}, _scan_interval(entity))
+        mapping_options = {"name": f"{name} {suffix}", "type": kind, "address": address, **codec}
+        device.take(
+            entity.line, {**mapping_options, **options, "unit": unit}, _scan_interval(entity)
+        )
     for key in entity:
         states = entity[key]
         if re.fullmatch("(hvac_mode|hvac_action|fan_mode|swing_mode)_register", key):
-            _states(states, f"{name} {key.removesuffix('_register')}", entity, device)
+            _import_states(states, f"{name} {key.removesuffix('_register')}", entity, device)
         elif key in {"hvac_onoff_register", "hvac_onoff_coil"}:
-            why = "it overrides the mode, which device files don't support"
-            device.leave_out(entity.line_of(key), f"{name}: {key}", why)
+            reason = "it overrides the mode, which device files don't support"
+            device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
 
 
-def _states(states: Any, name: str, entity: YamlMapping, device: Collected) -> None:
+def _import_states(states: Any, name: str, entity: YamlMapping, device: Collected) -> None:
     if not isinstance(states, YamlMapping) or not isinstance(
         values := states.get("values"), YamlMapping
     ):
@@ -465,10 +477,10 @@ def _states(states: Any, name: str, entity: YamlMapping, device: Collected) -> N
     enum: dict[Any, str] = {}
     for key, numbers in values.items():
         state = re.sub("^(swing_mode_state|state_fan(?!_only)|state|action)_", "", key)
-        enum |= dict.fromkeys(_codes(numbers, values.line_of(key)), state)
+        enum |= dict.fromkeys(_parse_state_codes(numbers, values.line_of(key)), state)
     mapping = {
         "name": name,
-        "type": _kind(states, "input_type", "holding"),
+        "type": _entity_object_type(states, "input_type", "holding"),
         "address": address[0] if isinstance(address, YamlList) else address,
         "codec": "uint16",
         "enum": enum,
@@ -477,18 +489,18 @@ def _states(states: Any, name: str, entity: YamlMapping, device: Collected) -> N
     device.take(states.line, mapping, _scan_interval(entity))
 
 
-def _cover(entity: YamlMapping, device: Collected) -> None:
+def _import_cover(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a cover."""
-    kind, address = _kind(entity, "input_type", "holding"), _address(entity)
-    if status := entity.whole("status_register"):
-        kind, address = _kind(entity, "status_register_type", "holding"), status
+    kind, address = _entity_object_type(entity, "input_type", "holding"), _entity_address(entity)
+    if status := entity.integer("status_register"):
+        kind, address = _entity_object_type(entity, "status_register_type", "holding"), status
     mapping = {"name": str(entity["name"]), "type": kind, "address": address}
     if kind.endswith("register"):
         states = {"closed": 0, "open": 1, "opening": 2, "closing": 3}
         enum = {
             number: state
             for state, default in states.items()
-            for number in _codes(entity.get(f"state_{state}", default), entity.line)
+            for number in _parse_state_codes(entity.get(f"state_{state}", default), entity.line)
         }
         mapping |= {"codec": "uint16", "enum": enum, "unlisted": "number"}
     else:
@@ -499,30 +511,30 @@ def _cover(entity: YamlMapping, device: Collected) -> None:
 def _virtual_count(entity: YamlMapping) -> int:
     """Return the number of virtual entities that follow with the same options."""
     for key in ("slave_count", "virtual_count"):
-        if more := entity.whole(key):
-            if more > _MAX_READ_BITS:
-                text = f"{key} is {more}, and a request has at most {_MAX_READ_BITS} bits"
+        if virtual_count := entity.integer(key):
+            if virtual_count > _MAX_READ_BITS:
+                text = f"{key} is {virtual_count}, and a request has at most {_MAX_READ_BITS} bits"
                 raise UnknownValueError(entity.line_of(key), text)
-            return more
+            return virtual_count
     return 0
 
 
-def _codes(given: Any, line: int) -> list[int]:
+def _parse_state_codes(configured: Any, line: int) -> list[int]:
     """Return the numeric codes of a state, which are given as one number or a list."""
-    numbers = given if isinstance(given, YamlList) else [given]
+    numbers = configured if isinstance(configured, YamlList) else [configured]
     if not all(isinstance(each, int) for each in numbers):
         raise UnknownValueError(line, "one of its states is not a number")
     return numbers
 
 
-def _address(entity: YamlMapping) -> int:
-    address = entity.whole("address")
+def _entity_address(entity: YamlMapping) -> int:
+    address = entity.integer("address")
     if address is None:
         raise UnknownValueError(entity.line, "it has no address")
     return address
 
 
-def _kind(entity: YamlMapping, key: str, default: str) -> str:
+def _entity_object_type(entity: YamlMapping, key: str, default: str) -> str:
     kind = _OBJECT_TYPES.get(str(entity.get(key, default)))
     if kind is None:
         text = f"{key} is {entity[key]}, which is not recognized"
@@ -530,7 +542,7 @@ def _kind(entity: YamlMapping, key: str, default: str) -> str:
     return kind
 
 
-def _numbers(entity: YamlMapping, *keys: str) -> dict[str, float]:
+def _scaling_options(entity: YamlMapping, *keys: str) -> dict[str, float]:
     """Return the scales and offsets among `keys`, omitting scales of 1 and offsets of 0."""
     found = {key: entity.number(key) for key in keys}
     return {
@@ -542,16 +554,16 @@ def _numbers(entity: YamlMapping, *keys: str) -> dict[str, float]:
 
 def _scan_interval(entity: YamlMapping) -> float | None:
     """Return the polling interval in seconds. An interval of 0 means only once, at startup."""
-    seconds = entity.whole("scan_interval")
+    seconds = entity.integer("scan_interval")
     return _DEFAULT_INTERVAL_S if seconds is None else seconds or math.inf
 
 
 _READERS: Final[dict[str, Callable[[YamlMapping, Collected], None]]] = {
-    "sensors": _sensor,
-    "binary_sensors": _binary_sensor,
-    "climates": _climate,
-    "covers": _cover,
-    "fans": _switch,
-    "lights": _switch,
-    "switches": _switch,
+    "sensors": _import_sensor,
+    "binary_sensors": _import_binary_sensor,
+    "climates": _import_climate,
+    "covers": _import_cover,
+    "fans": _import_switch,
+    "lights": _import_switch,
+    "switches": _import_switch,
 }

@@ -52,14 +52,14 @@ class RegisterTable:
 def table_of(headings: list[str], rows: list[list[str]], found: ParsedTable) -> RegisterTable:
     """Infer a table's conventions from its columns, recording assumptions in `found`."""
     rows = [row for row in rows if len({*row} - {""}) > 1]  # others are text between tables
-    below = [[row[at] for row in rows if at < len(row)] for at in range(len(headings))]
-    columns, unused = columns_of(headings, below)
+    column_cells = [[row[at] for row in rows if at < len(row)] for at in range(len(headings))]
+    columns, unused = columns_of(headings, column_cells)
     found.unused |= dict.fromkeys(headings[at] for at in unused)
     table = RegisterTable(columns)
 
     def column(role: Role) -> tuple[str, list[str]]:
         places = columns.get(role, [])[:1]
-        cells = [each for at in places for each in below[at] if each]
+        cells = [each for at in places for each in column_cells[at] if each]
         return " ".join(headings[at] for at in places), cells
 
     names, others = column("name")[1], column("description")[1]
@@ -90,10 +90,10 @@ def _infer_address_format(
     cells: list[str],
 ) -> None:
     """Infer whether the addresses are hexadecimal, and whether they are protocol addresses."""
-    plain = [each for each in cells if re.fullmatch("[0-9A-Fa-f]{2,5}", each)]
+    hex_like = [each for each in cells if re.fullmatch("[0-9A-Fa-f]{2,5}", each)]
     # Require a digit before the letter, because a decimal column may contain codes such as `E12`.
     table.hexadecimal = "hex" in heading.lower() or any(
-        re.search("[0-9][A-Fa-f]", each) for each in plain
+        re.search("[0-9][A-Fa-f]", each) for each in hex_like
     )
     _prefer_protocol_addresses(table, headings, rows, found)
     if table.hexadecimal and "hex" not in heading.lower():
@@ -112,8 +112,8 @@ def _prefer_protocol_addresses(
             [addresses_of(row[at], hexadecimal="hex" in headings[at].lower()) for row in rows]
             for at in (one, other)
         ]
-        ahead = {two[0] - zero[0] for zero, two in zip(*numbers, strict=True) if zero and two}
-        if len(ahead) == 1 and ahead <= _FIRST_ADDRESSES:
+        offsets = {two[0] - zero[0] for zero, two in zip(*numbers, strict=True) if zero and two}
+        if len(offsets) == 1 and offsets <= _FIRST_ADDRESSES:
             table.columns["address"] = [one]
             found.uses_protocol_addresses = True
             return

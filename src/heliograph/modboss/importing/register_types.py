@@ -20,7 +20,7 @@ class Encoding(NamedTuple):
     byte_order: str | None = None
     characters: int | None = None
     """The length in a string type's name, or the bit width of a BCD type."""
-    sized: bool = True
+    has_known_width: bool = True
     """Whether the bit width is known."""
 
 
@@ -68,46 +68,53 @@ def encoding_of(text: str, count: int | None) -> Encoding:
 
     `count` is the number of registers, if the table specifies it.
     """
-    plain = _SUFFIX.sub(lambda found: f"{found[1]} {_SUFFIXES[found[2]]}", text.lower())
-    order: tuple[str | None, str | None] = (order_of(plain), None)
-    for letters, meant in _ORDERS.items():
-        if letters in plain:
-            plain, order = plain.replace(letters, ""), meant
-    plain = plain.strip(" ()-_")
-    if _TEXT.search(plain):
-        length = re.search(r"[0-9]+", plain.replace("utf8", "").replace("utf-8", ""))
+    normalized = _SUFFIX.sub(lambda found: f"{found[1]} {_SUFFIXES[found[2]]}", text.lower())
+    order: tuple[str | None, str | None] = (order_of(normalized), None)
+    for letters, byte_orders in _ORDERS.items():
+        if letters in normalized:
+            normalized, order = normalized.replace(letters, ""), byte_orders
+    normalized = normalized.strip(" ()-_")
+    if _TEXT.search(normalized):
+        length = re.search(r"[0-9]+", normalized.replace("utf8", "").replace("utf-8", ""))
         return Encoding("text", None, order[1], int(length[0]) if length else None)
-    if _DOUBLE.search(plain) or (_FLOAT.search(plain) and count == 4):
+    if _DOUBLE.search(normalized) or (_FLOAT.search(normalized) and count == 4):
         return Encoding("float64", *order)
-    if _FLOAT.search(plain):
+    if _FLOAT.search(normalized):
         return Encoding("float32", *order)
-    if plain.startswith("bool"):
+    if normalized.startswith("bool"):
         return Encoding("boolean")
-    size = re.search(r"(?<![0-9])(8|16|24|32|48|64)(?![0-9])", plain)
-    if re.search("(?<![0-9])8(?![0-9]).*(?:ms|hi|/ *[uis])", plain):
+    size = re.search(r"(?<![0-9])(8|16|24|32|48|64)(?![0-9])", normalized)
+    if re.search("(?<![0-9])8(?![0-9]).*(?:ms|hi|/ *[uis])", normalized):
         return Encoding(None)  # a high byte, as in `u8 (MSB)`, or a pair of bytes
-    if "bcd" in plain:
+    if "bcd" in normalized:
         return Encoding("bcd", *order, int(size[0]) if size else None)
-    bits = int(size[0]) if size else next((_SIZES[each] for each in _SIZES if each in plain), None)
+    bits = (
+        int(size[0])
+        if size
+        else next((_SIZES[each] for each in _SIZES if each in normalized), None)
+    )
     sized = bits is not None
     if bits is None or (count is not None and bits < 16 * count <= 64 and size is None):
         bits = 16 * (count if count and count <= 4 else 1)  # anything longer is an array
-    sign = "u" if _UNSIGNED.search(plain) else "" if _SIGNED.search(plain) else None
+    sign = "u" if _UNSIGNED.search(normalized) else "" if _SIGNED.search(normalized) else None
     if sign is None or bits not in {8, 16, 24, 32, 48, 64}:
         return Encoding(None, *order)
-    return Encoding(f"{sign}int{bits}", *order, sized=sized or count is not None)
+    return Encoding(f"{sign}int{bits}", *order, has_known_width=sized or count is not None)
 
 
 def order_of(text: str) -> str | None:
     """Return the word order that `text` specifies, if any."""
-    plain = text.lower()
+    normalized = text.lower()
     if re.search(
-        r"low(er)? (order )?word first|little|word[ -]?swap|mixed endian|lsw first|\blw, ?hw", plain
+        r"low(er)? (order )?word first|little|word[ -]?swap|mixed endian|lsw first|\blw, ?hw",
+        normalized,
     ):
         return "little"
     return (
         "big"
-        if re.search(r"high(er)? word first|big.?endian|^ms[bw]|^exp_|msw first|\bhw, ?lw", plain)
+        if re.search(
+            r"high(er)? word first|big.?endian|^ms[bw]|^exp_|msw first|\bhw, ?lw", normalized
+        )
         else None
     )
 

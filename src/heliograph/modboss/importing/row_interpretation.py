@@ -88,7 +88,7 @@ class _RowParser:
         """The name and address on the last such line, because a row may start there."""
         # In plain text, a cell that spans several rows appears next to only one of them.
         self._scales_are_merged = False
-        self._found = ParsedTable()
+        self._parsed = ParsedTable()
         self._table = RegisterTable()
         self._earlier_entries = 0
         """The number of entries from earlier tables."""
@@ -108,55 +108,55 @@ class _RowParser:
             if used := headings[at]:
                 at += used
                 end = next((each for each in range(at, len(rows)) if headings[each]), len(rows))
-                self._earlier_entries = len(self._found.entries)
+                self._earlier_entries = len(self._parsed.entries)
                 titles = merge_header_rows(row, rows[at - 1]) if used == 2 else row
-                self._table = table_of(titles, rows[at:end], self._found)
+                self._table = table_of(titles, rows[at:end], self._parsed)
                 continue
             if at in self._sheet.begins:
                 self._table.columns = {}  # a new table starts that doesn't list registers
             at += 1
             texts = dict.fromkeys(filter(None, row))
             if at - 1 in self._text.between:
-                self._remarks(row)
+                self._collect_remarks(row)
                 self._attach_stray_line(" ".join(texts))
                 self._name_above = self._table.cell(row, "name")
                 self._address_above = self._table.cell(row, "address")
                 continue
-            if at - 1 in self._text.foreign:
-                self._skip(at, " ".join(texts), "has no matching header")
+            if at - 1 in self._text.headerless_rows:
+                self._skip_row(at, " ".join(texts), "has no matching header")
                 continue
             if len(row) > len(texts) == 1 and is_numeric(self._table.cell(row, "address")):
-                self._skip(at, " ".join(texts), "has nothing but an address")
+                self._skip_row(at, " ".join(texts), "has nothing but an address")
             elif len(texts) == 1 or not self._table.columns:
                 if len(texts) == 1 or not any(map(is_numeric, texts)):
-                    self._title(" ".join(texts))
+                    self._parse_title(" ".join(texts))
                 elif len(texts) > 2:
-                    self._skip(at, " ".join(texts), "has no matching header")
+                    self._skip_row(at, " ".join(texts), "has no matching header")
             elif texts:
-                self._row(at, row)
+                self._parse_row(at, row)
         if len(rows) == MAX_ROWS and (last := " ".join(filter(None, rows[-1]))):
-            self._skip(MAX_ROWS, last, "is the last row that is read")
-        fill_sizes(self._found, has_short_type=self._table.has_short_type, signed=self._signed)
-        for entry in self._found.entries:
+            self._skip_row(MAX_ROWS, last, "is the last row that is read")
+        fill_sizes(self._parsed, has_short_type=self._table.has_short_type, signed=self._signed)
+        for entry in self._parsed.entries:
             self._parse_notes(entry)
             if entry.adjacent_lines:
                 entry.add_review_note(
                     f"whether {', '.join(map(repr, entry.adjacent_lines))} belongs to it"
                 )
-        find_factors(self._found)
-        return self._found
+        find_factors(self._parsed)
+        return self._parsed
 
     def _attach_stray_line(self, text: str) -> None:
         """Attach a stray line of plain text to both the previous and the next entry."""
-        for lines in [self._pending, *(each.adjacent_lines for each in self._found.entries[-1:])]:
+        for lines in [self._pending, *(each.adjacent_lines for each in self._parsed.entries[-1:])]:
             lines.append(text[:60])
 
-    def _title(self, text: str) -> None:
+    def _parse_title(self, text: str) -> None:
         """Extract defaults from a line of text above the table or between its rows."""
         for line in text.split(" ; "):
             self._type = object_type_in_title(line) or self._type
         self._signed |= re.search(r"\ball\b.{0,30}\bsigned\b", text, re.IGNORECASE) is not None
-        self._found.word_order = order_of(text) or self._found.word_order
+        self._parsed.word_order = order_of(text) or self._parsed.word_order
         if re.search(r"ieee.?754|floating.point|float ?32", text.lower()):
             self._codec = "float32"
         elif re.search(r"\bintegers?$", text, re.IGNORECASE):  # a section of integers starts
@@ -164,28 +164,28 @@ class _RowParser:
 
     # -- One row ----------------------------------------------------------------------------------
 
-    def _row(self, number: int, row: list[str]) -> None:
-        notes = self._remarks(row)
+    def _parse_row(self, number: int, row: list[str]) -> None:
+        notes = self._collect_remarks(row)
         name, address, kind = self._reassemble(row)
         text = " ".join(dict.fromkeys(filter(None, row)))
         if (requested := protocol_addresses_in(address)) is not None:
-            address, self._found.uses_protocol_addresses = requested, True
+            address, self._parsed.uses_protocol_addresses = requested, True
         place = addresses_of(address, hexadecimal=self._table.hexadecimal)
         bit = _BIT.fullmatch(self._table.cell(row, "count"))
         if bit is None and self._is_continuation(name, kind, address, place):
-            self._found.entries[-1].notes += f" ; {name} ; {notes}"
+            self._parsed.entries[-1].notes += f" ; {name} ; {notes}"
             return
         if place is None:
-            self._skip(
+            self._skip_row(
                 number,
                 name or text,
                 f"has the address {address!r}" if address else "has no address",
             )
             return
         if not re.search(r"\w", name) or _RESERVED.match(name) or _RESERVED.match(kind):
-            self._found.skipped_addresses.append(place[0])
-            self._found.uses_protocol_addresses |= place[0] == 0 and self._sheet.text is None
-            self._skip(number, name or text, "is reserved" if name else "has no name")
+            self._parsed.skipped_addresses.append(place[0])
+            self._parsed.uses_protocol_addresses |= place[0] == 0 and self._sheet.text is None
+            self._skip_row(number, name or text, "is reserved" if name else "has no name")
             return
         function = self._table.cell(row, "function")
         entry = TableEntry(
@@ -193,9 +193,9 @@ class _RowParser:
         )
         if entry.object_type is None:
             entry.object_type = parse_object_type(kind) if is_object_type(kind) else self._type
-        self._found.entries.append(entry)
+        self._parsed.entries.append(entry)
         entry.adjacent_lines, self._pending, entry.default_codec = self._pending, [], self._codec
-        if number - 1 in self._text.shifted:
+        if number - 1 in self._text.shifted_rows:
             entry.add_review_note("whether its cells are in the right columns")
         if bit is not None:
             entry.codec, entry.options["bit"] = "uint16", int(bit[1])
@@ -217,17 +217,19 @@ class _RowParser:
         name, address, kind = [self._table.cell(row, each) for each in _IDENTIFYING_ROLES]
         if re.fullmatch(r"[0-9]+ ?[-–~] ?[0-9]*", self._address_above):
             address = self._address_above + address  # a narrow cell wraps `3131-3132`
-        if self._sheet.text is not None and (both := _ADDRESS_AND_NAME.fullmatch(address or name)):
-            address, name = both[1], f"{both[2]} {name if address else ''}"
+        if self._sheet.text is not None and (
+            address_and_name := _ADDRESS_AND_NAME.fullmatch(address or name)
+        ):
+            address, name = address_and_name[1], f"{address_and_name[2]} {name if address else ''}"
         if not name and (kind or self._table.cell(row, "unit")):
             name = self._name_above
         self._name_above = self._address_above = ""
         return (name or self._table.cell(row, "description")).strip(" ;"), address, kind
 
-    def _remarks(self, row: list[str]) -> str:
+    def _collect_remarks(self, row: list[str]) -> str:
         # A second name column, such as `Meaning` next to a code, may contain the unit and scale.
-        more = [self._table.cells(row, each) for each in ("description", "notes")]
-        text = " ; ".join([*self._table.cells(row, "name")[1:], *itertools.chain(*more)])
+        descriptions = [self._table.cells(row, each) for each in ("description", "notes")]
+        text = " ; ".join([*self._table.cells(row, "name")[1:], *itertools.chain(*descriptions)])
         self._scales_are_merged |= self._sheet.text is not None and scale_in_prose(text) is not None
         return text
 
@@ -235,20 +237,22 @@ class _RowParser:
         self, name: str, kind: str, address: str, place: tuple[int, int | None] | None
     ) -> bool:
         """Return whether a row continues the previous entry with a state or another register."""
-        last = self._found.entries[-1] if len(self._found.entries) > self._earlier_entries else None
+        last = (
+            self._parsed.entries[-1] if len(self._parsed.entries) > self._earlier_entries else None
+        )
         if last is None or "bit" in last.options:
             return False
         if place is None:
             return not (address or kind)
-        ahead, is_same = place[0] - last.address, name in {"", last.title}
-        if 0 < ahead < last.registers and last.codec != "text":
+        distance, is_same = place[0] - last.address, name in {"", last.title}
+        if 0 < distance < last.registers and last.codec != "text":
             return is_same or ("type" in self._table.columns and not kind)
-        return ahead == 0 and is_same
+        return distance == 0 and is_same
 
     def _parse_size(self, entry: TableEntry, row: list[str], end: int | None) -> None:
         table = self._table
-        until = addresses_of(table.cell(row, "last"), hexadecimal=table.hexadecimal)
-        end, count = end if until is None else until[0], table.cell(row, "count")
+        last_addresses = addresses_of(table.cell(row, "last"), hexadecimal=table.hexadecimal)
+        end, count = end if last_addresses is None else last_addresses[0], table.cell(row, "count")
         if end is not None and end >= entry.address:
             entry.count = end - entry.address + 1
         elif (size := re.fullmatch("[^0-9]*([0-9]+)[^0-9]*", count)) is not None:
@@ -264,7 +268,11 @@ class _RowParser:
                 )
             return
         found = encoding_of(text, entry.count)
-        entry.codec, entry.has_width, entry.length = found.codec, found.sized, found.characters
+        entry.codec, entry.has_width, entry.length = (
+            found.codec,
+            found.has_known_width,
+            found.characters,
+        )
         for option in ("word_order", "byte_order"):
             if (order := getattr(found, option)) is not None:
                 entry.options[option] = order
@@ -284,8 +292,10 @@ class _RowParser:
             entry.add_review_note(f"the {entry.count} registers, of which the type has one")
             entry.codec = f"{entry.codec}[]"
         if (order := self._table.cell(row, "order")) and "word_order" not in entry.options:
-            if (said := "little" if _YES.fullmatch(order) else order_of(order)) is not None:
-                entry.options["word_order"] = said
+            if (
+                declared_order := "little" if _YES.fullmatch(order) else order_of(order)
+            ) is not None:
+                entry.options["word_order"] = declared_order
             elif entry.registers > 1 and order.lower() not in {"no", "false"}:
                 entry.add_review_note(f"the order {order!r}")
 
@@ -327,8 +337,8 @@ class _RowParser:
         for text in (entry.title, *entry.notes.split(" ; ")):
             in_brackets = re.search(r"[\[(]([^\])]{1,10})[\])]\s*$", text)
             if unit is None and in_brackets is not None and is_unit(in_brackets[1]):
-                unit, in_text = unit_of(in_brackets[1])
-                step = step or in_text
+                unit, unit_scale = unit_of(in_brackets[1])
+                step = step or unit_scale
         if unit is not None:
             entry.options["unit"] = unit
         if step is not None and step != 1:
@@ -374,36 +384,38 @@ class _RowParser:
             if options.setdefault("unit", unit) in {unit, None} or unit is None:
                 options.setdefault("scale", _to_number(scale))
                 self._example = self._example or words
-                self._found.guess(f"scales mentioned in the text, such as {self._example!r}")
+                self._parsed.guess(f"scales mentioned in the text, such as {self._example!r}")
         elif not ("unit" in options or states_of(text)) and (
-            alone := [each for each in entry.notes.split(" ; ") if is_unit(each)]
+            bare_units := [each for each in entry.notes.split(" ; ") if is_unit(each)]
         ):
-            options["unit"], step = unit_of(alone[0])  # the note consists only of the unit
+            options["unit"], step = unit_of(bare_units[0])  # the note consists only of the unit
             options["scale"] = 1 if step is None else _to_number(step)
-        if (shown := example_in(text)) is not None:
-            words, scale, unit = shown
-            fits = unit is None or options.setdefault("unit", unit) == unit
-            taken = options.setdefault("scale", _to_number(scale)) if fits else None
-            if scale != 1 or taken != 1:
-                how = "comes from" if taken == _to_number(scale) else "contradicts"
-                entry.add_review_note(f"the scale, which {how} the text: {words!r}")
+        if (example := example_in(text)) is not None:
+            words, scale, unit = example
+            unit_matches = unit is None or options.setdefault("unit", unit) == unit
+            effective_scale = (
+                options.setdefault("scale", _to_number(scale)) if unit_matches else None
+            )
+            if scale != 1 or effective_scale != 1:
+                relation = "comes from" if effective_scale == _to_number(scale) else "contradicts"
+                entry.add_review_note(f"the scale, which {relation} the text: {words!r}")
         for option, pattern in (("scale", _SCALE_HINT), ("offset", _OFFSET_HINT)):
             hint = pattern.search(entry.notes)
-            if hint is not None and option not in options and shown is None:
-                said = entry.notes[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
-                entry.add_review_note(f"the {option}, which the table lists as {said!r}")
+            if hint is not None and option not in options and example is None:
+                excerpt = entry.notes[max(0, hint.start() - 30) : hint.end() + 30].strip(" ;")
+                entry.add_review_note(f"the {option}, which the table lists as {excerpt!r}")
         if self._scales_are_merged and "scale" not in options and not entry.review_notes:
             entry.add_review_note("the scale, since a remark may belong to several rows")
         if options.get("unit") in FINE_RESOLUTION_UNITS and options.get("scale", 1) >= 10:
             entry.add_review_note(
                 f"the scale, as steps of {options['scale']} {options['unit']} are unusual"
             )
-        for option, plain in (("unit", None), ("scale", 1)):
-            if options.get(option) == plain:
+        for option, default in (("unit", None), ("scale", 1)):
+            if options.get(option) == default:
                 options.pop(option, None)
 
-    def _skip(self, number: int, name: str, why: str) -> None:
-        self._found.left_out.append(f"{self._sheet.name}, row {number}: {name[:60]!r} {why}")
+    def _skip_row(self, number: int, name: str, reason: str) -> None:
+        self._parsed.left_out.append(f"{self._sheet.name}, row {number}: {name[:60]!r} {reason}")
 
 
 def _to_number(scale: Fraction) -> int | float:

@@ -59,7 +59,7 @@ def read_sheets(path: str | Path) -> list[Sheet]:
     except ValueError as error:
         raise TableError(f"{path}: {error}; keep only the sheets with registers") from None
     if raw.startswith(b"PK\x03\x04"):
-        return _workbook(path)
+        return _read_workbook(path)
     if raw.startswith((b"\xd0\xcf\x11\xe0", b"%PDF")):
         raise TableError(f"{path} is an old workbook or a PDF; save its table as .xlsx or .csv")
     try:
@@ -72,13 +72,15 @@ def read_sheets(path: str | Path) -> list[Sheet]:
     )
     try:
         # Blank out rules such as `|---|:--|` and `+----+---+`.
-        table = _table(path.stem, [each if each.strip("|+:=- \t\r\n") else "" for each in lines])
+        table = _split_table(
+            path.stem, [each if each.strip("|+:=- \t\r\n") else "" for each in lines]
+        )
         return [table._replace(begins=begins)] if table.text is None else [table]
     except csv.Error as error:
         raise TableError(f"{path} is not CSV: {error}") from None
 
 
-def _table(name: str, lines: list[str]) -> Sheet:
+def _split_table(name: str, lines: list[str]) -> Sheet:
     """Split lines with the delimiter that yields the most cells in rows of a consistent length."""
 
     def cells(rows: Iterable[list[str]]) -> int:
@@ -87,7 +89,7 @@ def _table(name: str, lines: list[str]) -> Sheet:
 
     def is_table(rows: list[list[str]]) -> bool:
         pairs = itertools.pairwise([*rows, []])
-        return any(len(row) > 1 and count_header_rows(row, below) for row, below in pairs)
+        return any(len(row) > 1 and count_header_rows(row, next_row) for row, next_row in pairs)
 
     readings = [[*csv.reader(lines, delimiter=each)] for each in _DELIMITERS]
     # Prefer a split with a header, because sample code in a manual may be full of commas.
@@ -95,10 +97,10 @@ def _table(name: str, lines: list[str]) -> Sheet:
     is_text = cells(map(split_columns, lines)) > cells(rows) or not is_table(rows)
     text = find_aligned_columns(lines) if is_text else None
     rows = rows if text is None else text.rows
-    return Sheet(name, [[_text(each) for each in row[:MAX_COLUMNS]] for row in rows], text)
+    return Sheet(name, [[_cell_text(each) for each in row[:MAX_COLUMNS]] for row in rows], text)
 
 
-def _workbook(path: Path) -> list[Sheet]:
+def _read_workbook(path: Path) -> list[Sheet]:
     with Extra("modbus", "reading workbooks"):
         from openpyxl import load_workbook
     try:
@@ -106,23 +108,25 @@ def _workbook(path: Path) -> list[Sheet]:
             size = sum(each.file_size for each in archive.infolist())
         if size > MAX_UNPACKED:
             raise TableError(f"{path} has more than {MAX_UNPACKED >> 20} MiB when it is unpacked")
-        book = load_workbook(path, read_only=True, data_only=True)
+        workbook = load_workbook(path, read_only=True, data_only=True)
     except TableError:
         raise
     except Exception as error:  # noqa: BLE001 - openpyxl raises anything for a damaged workbook
         raise TableError(f"{path} is not a readable workbook: {error}") from None
     try:
-        return [_sheet(each) for each in book.worksheets if each.sheet_state == "visible"]
+        return [
+            _read_worksheet(each) for each in workbook.worksheets if each.sheet_state == "visible"
+        ]
     finally:
-        book.close()
+        workbook.close()
 
 
-def _sheet(sheet: Any) -> Sheet:
+def _read_worksheet(sheet: Any) -> Sheet:
     cells = [*sheet.iter_rows(max_row=MAX_ROWS, max_col=MAX_COLUMNS, values_only=True)]
     width = max(
         (at for row in cells for at, each in enumerate(row, 1) if each is not None), default=0
     )
-    rows = [[_text(value) for value in row[:width]] for row in cells]
+    rows = [[_cell_text(value) for value in row[:width]] for row in cells]
     for left, top, right, bottom in _merged_ranges(sheet):
         merged = rows[top - 1 : bottom]
         text = [each for row in merged[:1] for each in row[left - 1 : left]]
@@ -151,7 +155,7 @@ _MARKUP: Final = re.compile("<!--.*?-->|`|[*]{2}")
 _INTEGRAL_FLOAT: Final = re.compile(r"[0-9]+\.0+|[0-9](\.[0-9]+)?[Ee]\+[0-9]{1,2}")
 
 
-def _text(value: Any) -> str:
+def _cell_text(value: Any) -> str:
     if value is None:
         return ""
     if isinstance(value, float) and value.is_integer():

@@ -102,19 +102,20 @@ def _join_halves(found: ParsedTable) -> None:
 def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
     """If two entries are the halves of one number, merge them into `last` and return True."""
     for first, second, order in ((_HIGH, _LOW, "big"), (_LOW, _HIGH, "little")):
-        one, two = first.fullmatch(last.title), second.fullmatch(entry.title)
+        first_item, second_item = first.fullmatch(last.title), second.fullmatch(entry.title)
         if (
-            one
-            and two
-            and re.sub(r"[\W_]", "", one[1].lower()) == re.sub(r"[\W_]", "", two[1].lower())
+            first_item
+            and second_item
+            and re.sub(r"[\W_]", "", first_item[1].lower())
+            == re.sub(r"[\W_]", "", second_item[1].lower())
             # `Vac low` and `Vac high` are thresholds, because a voltage fits in 16 bits.
             and not (
-                one[2].lower() in {"low", "high"}
+                first_item[2].lower() in {"low", "high"}
                 and last.options.get("unit") in FINE_RESOLUTION_UNITS
             )
         ):
             signed = (last.codec or "uint16").startswith("int")
-            last.title, last.count, last.has_width = one[1].strip(" [("), 2, True
+            last.title, last.count, last.has_width = first_item[1].strip(" [("), 2, True
             last.codec = "int32" if signed else "uint32"
             if re.search(r"\bfloat", f"{last.title} {last.notes}", re.IGNORECASE):
                 last.codec = "float32"
@@ -195,7 +196,10 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
 
 def _address_step(entries: list[TableEntry]) -> int:
     """Return the smallest address step if it divides all other steps, or else 1."""
-    steps = {two.address - one.address for one, two in itertools.pairwise(entries)}
+    steps = {
+        second_item.address - first_item.address
+        for first_item, second_item in itertools.pairwise(entries)
+    }
     step = min((each for each in steps if each > 0), default=1)
     return 1 if any(each % step for each in steps) else step
 
@@ -205,10 +209,13 @@ def _with_gaps(found: ParsedTable) -> Iterator[tuple[TableEntry, int | None]]:
     others = sorted(found.skipped_addresses)
     for entry, after in itertools.zip_longest(found.entries, found.entries[1:]):
         at = bisect.bisect(others, entry.address)
-        ahead = [*others[at : at + 1], *([after.address] if after is not None else [])]
+        next_addresses = [*others[at : at + 1], *([after.address] if after is not None else [])]
         yield (
             entry,
-            min((each - entry.address for each in ahead if each > entry.address), default=None),
+            min(
+                (each - entry.address for each in next_addresses if each > entry.address),
+                default=None,
+            ),
         )
 
 
@@ -236,13 +243,13 @@ def _guess_codec(entry: TableEntry, step: int, gap: int | None) -> str:
 def unique_names(entries: Iterable[TableEntry]) -> list[str]:
     """Generate a unique name for each entry."""
     names: list[str] = []
-    taken: set[str] = {"all"}
+    used_names: set[str] = {"all"}
     for entry in entries:
         name = base = name_of(entry.title) or f"register_{entry.address}"
-        if name in taken:
+        if name in used_names:
             name = f"{base}_{entry.address}"
-        while name in taken:
+        while name in used_names:
             name += "_"
-        taken.add(name)
+        used_names.add(name)
         names.append(name)
     return names

@@ -133,33 +133,35 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     except ValueError as error:
         raise TableError(f"{path}: invalid TOML: {error}; correct that line") from None
     # A file in `telegraf.d` has no `[agent]`, so its interval may be set in `telegraf.conf`.
-    every = (
-        _table(tables, "agent").get("interval", _DEFAULT_INTERVAL_S) if "agent" in tables else None
+    interval_s = (
+        _get_table(tables, "agent").get("interval", _DEFAULT_INTERVAL_S)
+        if "agent" in tables
+        else None
     )
     devices: dict[tuple[str, str], list[_Field]] = {}
     for plugin in tables["inputs"]["modbus"]:
-        plugin.setdefault("interval", every)
+        plugin.setdefault("interval", interval_s)
         if (style := str(plugin.setdefault("configuration_type", "register"))) not in _STYLES:
             text = f"configuration_type is {style!r}; it must be {', '.join(_STYLES)}"
             raise TableError(f"{path}:{plugin[_LINE_KEY]}: {text}")
-        for each in _fields(plugin):
+        for each in _iter_fields(plugin):
             place = (str(plugin.get("controller")), str(each.unit))
             devices.setdefault(place, []).append(each)
-    names = [_name(fields[0].plugin) for fields in devices.values()]
-    made = [
-        _device(f"{name} {unit}" if names.count(name) > 1 else name, fields)
+    names = [_plugin_name(fields[0].plugin) for fields in devices.values()]
+    built = [
+        _build_device(f"{name} {unit}" if names.count(name) > 1 else name, fields)
         for name, ((_, unit), fields) in zip(names, devices.items(), strict=True)
     ]
     for line, written in enumerate(text.split("\n"), 1):
-        if made and (found := _PROCESSOR.match(written)):
-            made[0].leave_out(line, found[1], "values are reported without this processing")
-        elif made and _table(tables, "global_tags") and written.strip() == "[global_tags]":
-            why = "write those that you need as `tags` of each device in the gateway's file"
-            made[0].leave_out(line, "global_tags", why)
-    return [each.device() for each in made]
+        if built and (found := _PROCESSOR.match(written)):
+            built[0].skip_item(line, found[1], "values are reported without this processing")
+        elif built and _get_table(tables, "global_tags") and written.strip() == "[global_tags]":
+            reason = "write those that you need as `tags` of each device in the gateway's file"
+            built[0].skip_item(line, "global_tags", reason)
+    return [each.device() for each in built]
 
 
-def _name(plugin: dict[str, Any]) -> str:
+def _plugin_name(plugin: dict[str, Any]) -> str:
     return str(plugin.get("name") or plugin.get("alias") or "modbus")
 
 
@@ -167,7 +169,7 @@ def _with_lines(text: str) -> str:
     """Inject a line number key into each of the plugin's tables and each inline table."""
     line, seen = 1, 0
 
-    def marked(found: re.Match[str]) -> str:
+    def mark_line(found: re.Match[str]) -> str:
         nonlocal line, seen
         line += text.count("\n", seen, found.start())
         seen = found.start()
@@ -175,20 +177,20 @@ def _with_lines(text: str) -> str:
             return f'{{"{_LINE_KEY}" = {line}, '
         return f'{found[0]}\n"{_LINE_KEY}" = {line}' if found["header"] else found[0]
 
-    return _TOKENS.sub(marked, text)
+    return _TOKENS.sub(mark_line, text)
 
 
-def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
+def _iter_fields(plugin: dict[str, Any]) -> Iterator[_Field]:
     """Yield a plugin's fields, according to its configuration style."""
     style = plugin["configuration_type"]
     if style == "register":
         for section, object_type in _SECTIONS.items():
-            for each in _tables(plugin, section):
-                yield _register_style_field(plugin, each, object_type)
+            for each in _get_tables(plugin, section):
+                yield _parse_register_style_field(plugin, each, object_type)
         return
-    for part in _tables(plugin, style):
-        tags = [str(tag) for key, tag in _table(part, "tags").items() if key != _LINE_KEY]
-        for each in _tables(part, "fields"):
+    for part in _get_tables(plugin, style):
+        tags = [str(tag) for key, tag in _get_table(part, "tags").items() if key != _LINE_KEY]
+        for each in _get_tables(part, "fields"):
             if each.get("omit"):
                 continue
             register = (part if style == "request" else each).get("register") or "holding"
@@ -197,7 +199,13 @@ def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
                 plugin=plugin,
                 line=each[_LINE_KEY],
                 unit=part.get("slave_id", 0),
-                path=(_name(plugin), str(register), *tags, str(measurement), str(each.get("name"))),
+                path=(
+                    _plugin_name(plugin),
+                    str(register),
+                    *tags,
+                    str(measurement),
+                    str(each.get("name")),
+                ),
                 tags=part if "tags" in part else plugin,
                 object_type=_REGISTERS.get(str(register), str(register)),
                 address=each.get("address"),
@@ -212,7 +220,7 @@ def _fields(plugin: dict[str, Any]) -> Iterator[_Field]:
             )
 
 
-def _register_style_field(
+def _parse_register_style_field(
     plugin: dict[str, Any], field: dict[str, Any], object_type: str
 ) -> _Field:
     """Parse a field in the original `register` style, which has different type names."""
@@ -232,7 +240,7 @@ def _register_style_field(
         plugin=plugin,
         line=field[_LINE_KEY],
         unit=plugin.get("slave_id", 0),
-        path=(_name(plugin), object_type, measurement, str(field.get("name"))),
+        path=(_plugin_name(plugin), object_type, measurement, str(field.get("name"))),
         tags=plugin,
         object_type=object_type,
         address=addresses[0],
@@ -251,72 +259,80 @@ def _has_fractional_scale(field: dict[str, Any]) -> bool:
     return isinstance(scale, float) and not scale.is_integer()
 
 
-def _table(table: dict[str, Any], key: str) -> dict[str, Any]:
+def _get_table(table: dict[str, Any], key: str) -> dict[str, Any]:
     found = table.get(key)
     return found if isinstance(found, dict) else {}
 
 
-def _tables(table: dict[str, Any], key: str) -> list[dict[str, Any]]:
+def _get_tables(table: dict[str, Any], key: str) -> list[dict[str, Any]]:
     found = table.get(key)
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
 
 
-def _device(name: str, fields: list[_Field]) -> Collected:
+def _build_device(name: str, fields: list[_Field]) -> Collected:
     """Build the device for one unit ID. Several plugin instances may poll the same device."""
     plugin = fields[0].plugin
     device = Collected(name)
     device.set_unit_id(fields[0].line, fields[0].unit)
     try:
-        device.address = full_url(_transport(plugin))
+        device.address = full_url(_build_transport(plugin))
     except (TypeError, ValueError) as error:
         device.remarks.append(f"line {plugin[_LINE_KEY]}: controller: {error}")
     quirks = {
-        key: quirk for each in fields for key, quirk in _table(each.plugin, "workarounds").items()
+        key: quirk
+        for each in fields
+        for key, quirk in _get_table(each.plugin, "workarounds").items()
     }
-    device.options = _limits(quirks)
+    device.options = _batch_limit_options(quirks)
     device.set_timing(
-        timeout=_seconds(plugin.get("timeout")),
-        spacing=_seconds(quirks.get("pause_between_requests")),
-        connect_delay=_seconds(quirks.get("pause_after_connect")),
+        timeout=_parse_seconds(plugin.get("timeout")),
+        spacing=_parse_seconds(quirks.get("pause_between_requests")),
+        connect_delay=_parse_seconds(quirks.get("pause_after_connect")),
     )
     if tagged := [each.tags for each in fields if "tags" in each.tags]:
-        why = "write those that you need as `tags` of the device in the gateway's file"
-        device.leave_out(tagged[0][_LINE_KEY], "tags", why)
-    if unscheduled := [each.plugin for each in fields if not _seconds(each.plugin["interval"])]:
+        reason = "write those that you need as `tags` of the device in the gateway's file"
+        device.skip_item(tagged[0][_LINE_KEY], "tags", reason)
+    if unscheduled := [
+        each.plugin for each in fields if not _parse_seconds(each.plugin["interval"])
+    ]:
         device.remarks.append(
             f"line {unscheduled[0][_LINE_KEY]}: this file has no interval, so it is Telegraf's "
             f"default {_DEFAULT_INTERVAL_S} s; compare it with `[agent]` in telegraf.conf"
         )
     for key in [key for key in _QUIRKS if quirks.get(key)]:
-        device.leave_out(plugin[_LINE_KEY], key, _QUIRKS[key])
+        device.skip_item(plugin[_LINE_KEY], key, _QUIRKS[key])
     names = distinct_names([each.path for each in fields])
     # The measurement name is often the only indication of a meter's location.
-    lost = [each for each, called in zip(fields, names, strict=True) if each.path[-2] not in called]
-    if named := [each for each in lost if each.path[-2] != "modbus"]:
+    dropped = [
+        each
+        for each, field_name in zip(fields, names, strict=True)
+        if each.path[-2] not in field_name
+    ]
+    if named := [each for each in dropped if each.path[-2] != "modbus"]:
         words = ", ".join(dict.fromkeys(each.path[-2] for each in named))
-        why = f"to keep {words}, use it as the device name or set `tags` in the gateway's file"
-        device.leave_out(named[0].line, "measurement", why)
-    for each, called in zip(fields, names, strict=True):
+        reason = f"to keep {words}, use it as the device name or set `tags` in the gateway's file"
+        device.skip_item(named[0].line, "measurement", reason)
+    for each, field_name in zip(fields, names, strict=True):
         try:
             mapping = each.mapping()
         except ValueError as error:
-            device.leave_out(each.line, called, str(error))
+            device.skip_item(each.line, field_name, str(error))
         else:
-            every = _seconds(each.plugin["interval"]) or _DEFAULT_INTERVAL_S
-            device.take(each.line, {"name": called, **mapping}, every)
+            interval_s = _parse_seconds(each.plugin["interval"]) or _DEFAULT_INTERVAL_S
+            device.take(each.line, {"name": field_name, **mapping}, interval_s)
     for note in dict.fromkeys(each.note for each in fields if each.note):
-        alike = [each for each in fields if each.note == note]
-        more = f" and {len(alike) - 1} more" if alike[1:] else ""
-        device.remarks.append(f"line {alike[0].line}: {alike[0].path[-1]}{more}: {note}")
+        same_note = [each for each in fields if each.note == note]
+        suffix = f" and {len(same_note) - 1} more" if same_note[1:] else ""
+        device.remarks.append(f"line {same_note[0].line}: {same_note[0].path[-1]}{suffix}: {note}")
     return device
 
 
-def _seconds(duration: Any) -> float | None:
+def _parse_seconds(duration: Any) -> float | None:
     """Return a duration in seconds. Telegraf also accepts a bare number."""
     return seconds_in(duration) or seconds_in(f"{duration}s")
 
 
-def _limits(quirks: dict[str, Any]) -> dict[str, Any]:
+def _batch_limit_options(quirks: dict[str, Any]) -> dict[str, Any]:
     """Convert request size workarounds to the schema option `max_batch_reads`."""
     registers = quirks.get("max_word_registers_per_request")
     bits = quirks.get("max_bit_registers_per_request")
@@ -327,7 +343,7 @@ def _limits(quirks: dict[str, Any]) -> dict[str, Any]:
     return {"max_batch_reads": limits} if limits else {}
 
 
-def _transport(plugin: dict[str, Any]) -> Transport:
+def _build_transport(plugin: dict[str, Any]) -> Transport:
     """Return the device's transport. Raise ValueError if it cannot be determined."""
     controller = str(plugin.get("controller", ""))
     if not controller or "$" in controller:
@@ -344,5 +360,5 @@ def _transport(plugin: dict[str, Any]) -> Transport:
         "parity": plugin.get("parity"),
         "stopbits": plugin.get("stop_bits"),
     }
-    given: dict[str, Any] = {key: each for key, each in options.items() if each}
-    return Serial(controller.removeprefix("file://"), framing or "rtu", **given)
+    explicit_options: dict[str, Any] = {key: each for key, each in options.items() if each}
+    return Serial(controller.removeprefix("file://"), framing or "rtu", **explicit_options)

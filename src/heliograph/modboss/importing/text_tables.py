@@ -33,7 +33,7 @@ class _Cell(NamedTuple):
 
 def split_columns(line: str) -> list[str]:
     """Split a line at runs of two or more spaces."""
-    return [each.text for each in _cells(line)]
+    return [each.text for each in _split_cells(line)]
 
 
 class Aligned(NamedTuple):
@@ -42,42 +42,44 @@ class Aligned(NamedTuple):
     rows: list[list[str]]
     between: set[int]
     """Indexes of lines that may belong to the row above or the row below."""
-    foreign: set[int]
+    headerless_rows: set[int]
     """Indexes of rows that have no header or don't match the preceding header."""
-    shifted: set[int]
+    shifted_rows: set[int]
     """Indexes of rows on a page that has fewer columns than the preceding header."""
 
 
 def find_aligned_columns(lines: Sequence[str]) -> Aligned:
     """Find the columns of tables in plain text."""
-    line_cells = [_cells(line) for line in lines]
+    line_cells = [_split_cells(line) for line in lines]
     rows = [[" ".join(each.text for each in row)] for row in line_cells]
     between: set[int] = set()
     foreign: set[int] = set()
     shifted: set[int] = set()
     columns: list[_Cell] = []
     after = 0  # the line after the last data row so far
-    for begin, end in _sections(lines, line_cells):
+    for begin, end in _iter_sections(lines, line_cells):
         values = [at for at in range(begin, end) if _is_data_row(line_cells[at])]
         if not values:
             continue
-        found = _columns([line_cells[at] for at in values])
+        found = _find_columns([line_cells[at] for at in values])
         first = next(at for at in range(begin, end) if _is_row(line_cells[at]))
-        above, titles = _headings(line_cells[max(after, first - _MAX_HEADER_LINES) : first], found)
+        header_lines, titles = _find_headings(
+            line_cells[max(after, first - _MAX_HEADER_LINES) : first], found
+        )
         after = values[-1] + 1
-        if above:
+        if header_lines:
             columns = found
-            rows[first - above : first] = [titles, *[[""]] * (above - 1)]
+            rows[first - header_lines : first] = [titles, *[[""]] * (header_lines - 1)]
         places = _match_columns(found, columns)
         if places is not None:
-            between |= _fill(rows, line_cells, range(first, end), places)
+            between |= _fill_rows(rows, line_cells, range(first, end), places)
             shifted |= {*values} if len(found) < len(columns) else set()
         else:
             foreign |= {at for at in range(first, end) if _is_row(line_cells[at])}
     return Aligned(rows, between, foreign, shifted)
 
 
-def _cells(line: str) -> list[_Cell]:
+def _split_cells(line: str) -> list[_Cell]:
     return [_Cell(each.start(), each.end(), each[0]) for each in _TEXT.finditer(line.expandtabs())]
 
 
@@ -90,11 +92,15 @@ def _is_row(row: list[_Cell]) -> bool:
 
     Its address may be separated from its name by only one space, or be alone on the line.
     """
-    begins = bool(row) and re.match(r"[0-9]" if len(row) > 2 else r"[0-9]{3,}\.?$", row[0].text)
-    return bool(begins) or _is_data_row(row)
+    starts_with_number = bool(row) and re.match(
+        r"[0-9]" if len(row) > 2 else r"[0-9]{3,}\.?$", row[0].text
+    )
+    return bool(starts_with_number) or _is_data_row(row)
 
 
-def _sections(lines: Sequence[str], line_cells: list[list[_Cell]]) -> Iterator[tuple[int, int]]:
+def _iter_sections(
+    lines: Sequence[str], line_cells: list[list[_Cell]]
+) -> Iterator[tuple[int, int]]:
     """Yield the line range of each page or table, because each has its own column positions."""
     begin = above = 0  # the first line after the last value
     for at, row in enumerate(line_cells):
@@ -111,7 +117,7 @@ def _sections(lines: Sequence[str], line_cells: list[list[_Cell]]) -> Iterator[t
     yield begin, len(line_cells)
 
 
-def _columns(rows: list[list[_Cell]]) -> list[_Cell]:
+def _find_columns(rows: list[list[_Cell]]) -> list[_Cell]:
     """Find the column boundaries: positions that are blank in almost every row."""
     filled = [0] * max(row[-1].end for row in rows)
     for row in rows:
@@ -132,27 +138,29 @@ def _columns(rows: list[list[_Cell]]) -> list[_Cell]:
     return found
 
 
-def _headings(rows: list[list[_Cell]], columns: list[_Cell]) -> tuple[int, list[str]]:
+def _find_headings(rows: list[list[_Cell]], columns: list[_Cell]) -> tuple[int, list[str]]:
     """Return the number of header lines above a table (0 if none) and the headings."""
     # Headings of narrow columns may be separated by a single space.
-    words = [[word for cell in row for word in _words(cell)] for row in rows]
+    words = [[word for cell in row for word in _split_words(cell)] for row in rows]
     best: tuple[int, list[str]] = (0, [])
     for size in range(1, len(rows) + 1):
         for cells, least in ((rows, len(rows[-size]) < 2), (words, 1)):
-            placed = [
+            assigned = [
                 _assign_to_columns(texts, columns)
                 for row, texts in zip(rows[-size:], cells[-size:], strict=True)
                 # A line with one cell only continues the header if it is a keyword like `Address`.
                 if len(row) != 1 or (len(row[0].text.split()) < 3 and roles_of([row[0].text]))
             ]
-            titles = [" ".join(filter(None, each)) for each in zip(*placed, strict=True)]
-            more = len(roles_of(titles)) - len(roles_of(best[1]))
-            if count_header_rows(titles, []) and more >= least:  # a lone cell must add a role
+            titles = [" ".join(filter(None, each)) for each in zip(*assigned, strict=True)]
+            extra_roles = len(roles_of(titles)) - len(roles_of(best[1]))
+            if (
+                count_header_rows(titles, []) and extra_roles >= least
+            ):  # a lone cell must add a role
                 best = size, titles
     return best
 
 
-def _words(cell: _Cell) -> list[_Cell]:
+def _split_words(cell: _Cell) -> list[_Cell]:
     return [
         _Cell(cell.begin + each.start(), cell.begin + each.end(), each[0])
         for each in re.finditer(r"\S+", cell.text)
@@ -161,13 +169,15 @@ def _words(cell: _Cell) -> list[_Cell]:
 
 def _match_columns(found: list[_Cell], columns: list[_Cell]) -> list[_Cell] | None:
     """Align a page's columns with the header's columns, or return None if they don't match."""
-    below = [[each for each in found if each.shared(column) > 0] for column in columns]
-    if [each for cells in below for each in cells] == found and max(map(len, below)) == 1:
-        return [cells[0] if cells else one for cells, one in zip(below, columns, strict=True)]
+    overlapping = [[each for each in found if each.shared(column) > 0] for column in columns]
+    if [each for cells in overlapping for each in cells] == found and max(
+        map(len, overlapping)
+    ) == 1:
+        return [cells[0] if cells else one for cells, one in zip(overlapping, columns, strict=True)]
     return found if len(found) == len(columns) else None
 
 
-def _fill(
+def _fill_rows(
     rows: list[list[str]], line_cells: list[list[_Cell]], places: range, columns: list[_Cell]
 ) -> set[int]:
     """Assign lines to columns, and return the lines that could belong to either adjacent row.
@@ -175,20 +185,22 @@ def _fill(
     Lines without numbers continue the previous row if all of them only fill columns that their
     previous row also fills. Otherwise, a row may start on the line above its address.
     """
-    above: list[str] = []
+    previous_row: list[str] = []
     fits: dict[int, bool] = {}
     last = places[0]
     for at in places:
         row = _assign_to_columns(line_cells[at], columns)
         if _is_row(line_cells[at]) or is_numeric(row[0]):
-            above, last = row, at
+            previous_row, last = row, at
         elif not line_cells[at] or (
             len(line_cells[at]) == 1 and line_cells[at][0].begin < columns[0].end
         ):
-            above = []  # a blank line or a title ends the row
+            previous_row = []  # a blank line or a title ends the row
             continue
         else:
-            fits[at] = bool(above) and all(one for one, two in zip(above, row, strict=True) if two)
+            fits[at] = bool(previous_row) and all(
+                one for one, two in zip(previous_row, row, strict=True) if two
+            )
         rows[at] = row
     is_clear = all(fits[at] for at in fits if at < last)
     return {at for at in fits if not (is_clear and fits[at])}
@@ -196,8 +208,8 @@ def _fill(
 
 def _assign_to_columns(row: list[_Cell], columns: list[_Cell]) -> list[str]:
     """Assign each of a row's cells to the column that it overlaps most or is nearest to."""
-    placed: list[list[str]] = [[] for _ in columns]
+    assigned: list[list[str]] = [[] for _ in columns]
     for cell in row:
         shared = [cell.shared(column) for column in columns]
-        placed[shared.index(max(shared))].append(cell.text)
-    return [" ".join(each) for each in placed]
+        assigned[shared.index(max(shared))].append(cell.text)
+    return [" ".join(each) for each in assigned]

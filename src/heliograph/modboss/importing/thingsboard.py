@@ -58,10 +58,10 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         slaves = master.get("slaves") if isinstance(master, YamlMapping) else None
     if not isinstance(slaves, YamlList):
         return None
-    return [_device(each, shared) for each in slaves if isinstance(each, YamlMapping)]
+    return [_build_device(each, shared) for each in slaves if isinstance(each, YamlMapping)]
 
 
-def _items(table: YamlMapping, key: str) -> list[YamlMapping]:
+def _get_items(table: YamlMapping, key: str) -> list[YamlMapping]:
     found = table.get(key)
     return (
         [each for each in found if isinstance(each, YamlMapping)]
@@ -70,57 +70,59 @@ def _items(table: YamlMapping, key: str) -> list[YamlMapping]:
     )
 
 
-def _device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevice:
+def _build_device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevice:
     """Build the device for one slave. In the legacy format, `shared` holds the server's keys."""
     settings = {**shared, **{key: each for key, each in slave.items() if each or key not in shared}}
     device = Collected(str(slave.get("deviceName", "modbus")))
     device.set_unit_id(slave.line_of("unitId"), slave.get("unitId"))
     try:
-        device.address = _address(settings)
+        device.address = _transport_url(settings)
     except (TypeError, ValueError) as error:
         device.remarks.append(f"line {slave.line}: {error}")
     if settings.get("tls"):
         device.remarks.append(f"line {slave.line}: name the certificates of TLS in the address")
-    if isinstance(pause := settings.get("delayBetweenRequestsMs"), int):
-        device.set_timing(spacing=pause / 1000)
+    if isinstance(delay_ms := settings.get("delayBetweenRequestsMs"), int):
+        device.set_timing(spacing=delay_ms / 1000)
     period = (
         settings.get("pollPeriod") or settings.get("timeseriesPollPeriod") or _DEFAULT_PERIOD_MS
     )
-    every = period / 1000 if isinstance(period, int) else None
+    interval_s = period / 1000 if isinstance(period, int) else None
     values = [
         (section, value)
         for section in ("attributes", "timeseries")
-        for value in _items(slave, section)
+        for value in _get_items(slave, section)
     ]
     names = distinct_names([(section, str(value.get("tag"))) for section, value in values])
     for name, (_, value) in zip(names, values, strict=True):
         line = value.line_of("tag")
         try:
-            for mapping in _mappings(name, value, settings):
-                device.take(line, mapping, every)
+            for mapping in _iter_mappings(name, value, settings):
+                device.take(line, mapping, interval_s)
         except ValueError as error:
-            device.leave_out(line, name, str(error))
+            device.skip_item(line, name, str(error))
         for key in ("byteOrder", "wordOrder"):
-            own = value.get(key)
-            if own and str(own).upper() != (used := _order(key, value, settings)):
+            override = value.get(key)
+            if override and str(override).upper() != (used := _parse_order(key, value, settings)):
                 device.remarks.append(
-                    f"line {value.line_of(key)}: {name} has the {key} {own}, "
+                    f"line {value.line_of(key)}: {name} has the {key} {override}, "
                     f"but release 3.8 of the gateway uses the device's {used}"
                 )
     for key in [key for key in _CONVERTERS if slave.get(key)]:
-        why = "values are decoded as by the default converter, not by this class"
-        device.leave_out(slave.lines[key], f"{key} is {slave[key]}", why)
+        reason = "values are decoded as by the default converter, not by this class"
+        device.skip_item(slave.lines[key], f"{key} is {slave[key]}", reason)
     for section in ("attributeUpdates", "rpc"):
         if slave.get(section):
-            device.leave_out(slave.lines[section], section, "it writes, and imports are read-only")
+            device.skip_item(slave.lines[section], section, "it writes, and imports are read-only")
     return device.device()
 
 
-def _order(key: str, value: YamlMapping, settings: dict[str, Any]) -> str:
+def _parse_order(key: str, value: YamlMapping, settings: dict[str, Any]) -> str:
     return str(settings.get(key, "LITTLE") or value.get(key) or "LITTLE").upper()
 
 
-def _mappings(name: str, value: YamlMapping, settings: dict[str, Any]) -> Iterator[dict[str, Any]]:
+def _iter_mappings(
+    name: str, value: YamlMapping, settings: dict[str, Any]
+) -> Iterator[dict[str, Any]]:
     """Yield one mapping, or one per address in a range. Raise ValueError if it is unsupported."""
     function = value.get("functionCode")
     if not isinstance(function, int) or function not in _TYPES:
@@ -137,12 +139,16 @@ def _mappings(name: str, value: YamlMapping, settings: dict[str, Any]) -> Iterat
     if addresses is None:
         yield mapping
         return
-    called = name if "${address}" in name else f"{name}_${{address}}"
+    name_template = name if "${address}" in name else f"{name}_${{address}}"
     known = {**value, "unitId": settings.get("unitId"), "objectsCount": count}
     for key in ("unitId", "functionCode", "type", "objectsCount"):
-        called = called.replace(f"${{{key}}}", str(known.get(key)))
+        name_template = name_template.replace(f"${{{key}}}", str(known.get(key)))
     for address in range(int(addresses[1]), min(int(addresses[2]), _MAX_ADDRESS) + 1, count):
-        yield {**mapping, "name": called.replace("${address}", str(address)), "address": address}
+        yield {
+            **mapping,
+            "name": name_template.replace("${address}", str(address)),
+            "address": address,
+        }
 
 
 def _bit_options(value: YamlMapping, count: int) -> dict[str, Any]:
@@ -172,9 +178,11 @@ def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) 
     if size > 16 * count:
         raise ValueError(f"{type_name} does not fit {count} registers, which the gateway reads")
     options: dict[str, Any] = {"codec": f"{kind}{size}"}
-    if size > 16 and _order("wordOrder", value, settings) == "LITTLE":
+    if size > 16 and _parse_order("wordOrder", value, settings) == "LITTLE":
         options["word_order"] = "little"
-    if size == 8 or _order("byteOrder", value, settings) == "LITTLE":  # 8 bits use the high byte
+    if (
+        size == 8 or _parse_order("byteOrder", value, settings) == "LITTLE"
+    ):  # 8 bits use the high byte
         options["byte_order"] = "little"
     if divider := float(str(value.get("divider") or 0)):
         options["scale"] = 1 / divider
@@ -190,15 +198,17 @@ def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) 
     return options
 
 
-def _address(settings: dict[str, Any]) -> str:
+def _transport_url(settings: dict[str, Any]) -> str:
     """Return the device's transport URL."""
     kind, framing = settings.get("type") or "tcp", str(settings.get("method")).lower()
     host, port = str(settings.get("host")), settings.get("port")
     if kind == "serial":
         names = ("baudrate", "bytesize", "parity", "stopbits")
-        given: dict[str, Any] = {key: settings[key] for key in names if settings.get(key)}
+        explicit_options: dict[str, Any] = {
+            key: settings[key] for key in names if settings.get(key)
+        }
         framed: Any = {"framing": "ascii"} if framing == "ascii" else {}
-        return full_url(Serial(str(port), **given, **framed))
+        return full_url(Serial(str(port), **explicit_options, **framed))
     if kind == "udp":
         return full_url(Udp(host, port or 502))
     if kind == "tls":

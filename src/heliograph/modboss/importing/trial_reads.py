@@ -45,7 +45,7 @@ async def resolve_open_options(proposal: Proposal, device: AsyncDevice[Any]) -> 
     scores = {}
     for choice in itertools.product(*open_options.values()):
         options = dict(zip(open_options, choice, strict=True))
-        scores[choice] = await _score(proposal, options, names, device)
+        scores[choice] = await _score_reading(proposal, options, names, device)
     ranked = sorted(scores, key=lambda each: scores[each], reverse=True)
     best, second = ranked[:2]
     if scores[best] <= 0 or scores[best] == scores[second]:
@@ -61,15 +61,18 @@ async def resolve_open_options(proposal: Proposal, device: AsyncDevice[Any]) -> 
 def _probe_names(proposal: Proposal) -> list[str]:
     """Select the most informative values: those with a known unit and several registers."""
 
-    def worth(mapping: dict[str, Any]) -> tuple[bool, bool]:
-        wide = re.search("24|32|48|64", str(mapping.get("codec"))) is not None
-        return mapping.get("unit") in _PLAUSIBLE_RANGES, wide
+    def probe_priority(mapping: dict[str, Any]) -> tuple[bool, bool]:
+        is_multi_register = re.search("24|32|48|64", str(mapping.get("codec"))) is not None
+        return mapping.get("unit") in _PLAUSIBLE_RANGES, is_multi_register
 
     mappings = [each for each in proposal.mappings if "codec" in each and each["codec"] != "text"]
-    return [each["name"] for each in sorted(mappings, key=worth, reverse=True)[:_MAX_PROBED_VALUES]]
+    return [
+        each["name"]
+        for each in sorted(mappings, key=probe_priority, reverse=True)[:_MAX_PROBED_VALUES]
+    ]
 
 
-async def _score(
+async def _score_reading(
     proposal: Proposal, options: dict[str, Any], names: list[str], device: AsyncDevice[Any]
 ) -> int:
     """Return the number of plausible values minus the implausible and unreadable ones."""

@@ -92,7 +92,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             0,
             0,
         )  # unit ID, function code, address, count
-        self._garbage = b""  # the latest bytes since the request that were not its response
+        self._unmatched_bytes = b""  # the latest bytes since the request that were not its response
         self._deadline = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = 0.0
@@ -171,14 +171,14 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._fail(
             LinkLostError(
                 f"{self._endpoint}: the connection was lost before the response arrived"
-                + (f": {_reason(exc)}" if exc is not None else "")
+                + (f": {_describe_error(exc)}" if exc is not None else "")
             )
         )
         self._on_lost(self, "ended" if exc is None else "reset")
 
     def error_received(self, exc: Exception) -> None:
         """Fail the in-flight request, because a UDP error means that the port is closed."""
-        self._fail(UnreachableError(f"{self._endpoint}: {_reason(exc)}"))
+        self._fail(UnreachableError(f"{self._endpoint}: {_describe_error(exc)}"))
 
     # -- The in-flight request --------------------------------------------------------------------
 
@@ -191,7 +191,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     async def _exchange(self, frame: bytes) -> bytes:
         """Send a request frame and return the response PDU."""
         self._send(frame)
-        self._garbage = b""
+        self._unmatched_bytes = b""
         self._response = response = self._loop.create_future()
         # All requests share one timer, which is only rescheduled when it fires before the deadline.
         self._deadline = deadline = self._loop.time() + self.timeout
@@ -258,7 +258,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             if frame is not None and len(frame.pdu) > 1:
                 self._handle_frame(frame, buffer[:consumed])
             else:
-                self._garbage = buffer
+                self._unmatched_bytes = buffer
                 if not consumed:
                     break
             buffer = buffer[consumed:]
@@ -272,7 +272,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         """
         for at, (frame, ambiguous) in enumerate(self._sent):
             if (self.echoes or not ambiguous) and (begin := data.find(frame)) >= 0:
-                self.echoes, self._garbage = True, b""
+                self.echoes, self._unmatched_bytes = True, b""
                 del self._sent[: at + 1]
                 return begin + len(frame)
         return 0
@@ -282,10 +282,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         pdu = frame.pdu
         if self._response.done() or not self._matches_request(frame):
             known = self._late.record_unsolicited(frame.unit, signature_of(pdu))
-            self._garbage = b"" if known else raw
+            self._unmatched_bytes = b"" if known else raw
             return
         if problem := check_response(pdu):
-            self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_hex(raw)}"))
+            self._fail(CorruptReplyError(f"{self._endpoint}: {problem}: {_format_hex(raw)}"))
             return
         if self.echoes is None and self._bytes_received == len(self._frames.encode(*frame)):
             self._note_no_echo()
@@ -294,7 +294,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         refused = pdu[0] != function
         # This exception response comes from a gateway, so the unit itself may still respond.
         if unit in self._late and not (refused and pdu[1:] == _GATEWAY_TARGET_FAILED):
-            self._late.responded(unit, function, count, address, refused=refused)
+            self._late.record_response(unit, function, count, address, refused=refused)
         self._response.set_result(pdu)
 
     def _note_no_echo(self) -> None:
@@ -344,8 +344,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def _expire(self) -> None:
         """Fail the request with an error that describes what arrived instead of the response."""
-        what = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
-        garbage = self._garbage
+        label = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
+        garbage = self._unmatched_bytes
         if not garbage:
             if (
                 self.echoes is None
@@ -353,7 +353,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 and not self._bytes_received
             ):
                 self._note_no_echo()
-            text = f"{what}: no response within {self.timeout:g} s"
+            text = f"{label}: no response within {self.timeout:g} s"
             if self.echoes and self._has_transaction_ids:
                 text += (
                     ", only an echo; for a serial device server, use rtu+tcp:// instead of tcp://"
@@ -363,7 +363,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         _, frame = self._frames.decode(garbage, (0, 0))
         if frame is None:
             self._fail(
-                CorruptReplyError(f"{what}: the response is not a Modbus frame: {_hex(garbage)}")
+                CorruptReplyError(
+                    f"{label}: the response is not a Modbus frame: {_format_hex(garbage)}"
+                )
             )
             return
         other = f"unit ID {frame.unit}" + (
@@ -371,7 +373,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         )
         self._fail(
             DesyncError(
-                f"{what}: the response belongs to another request ({other}): {_hex(garbage)}"
+                f"{label}: the response belongs to another request ({other}): "
+                f"{_format_hex(garbage)}"
             )
         )
 
@@ -399,14 +402,14 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
 def describe_request(request: tuple[int, int, int, int]) -> str:
     """Describe a request, for use as the prefix of an error message."""
     device_id, function, address, count = request
-    several = f" ({count})" if count > 1 else ""
-    return f"device {device_id}, function {function} at address {address}{several}"
+    count_suffix = f" ({count})" if count > 1 else ""
+    return f"device {device_id}, function {function} at address {address}{count_suffix}"
 
 
-def _reason(exc: BaseException) -> str:
+def _describe_error(exc: BaseException) -> str:
     return str(exc) or type(exc).__name__
 
 
-def _hex(data: bytes) -> str:
-    shown = data[:_MAX_BYTES_SHOWN].hex(" ")
-    return f"{shown} ... ({len(data)} bytes)" if len(data) > _MAX_BYTES_SHOWN else shown
+def _format_hex(data: bytes) -> str:
+    hex_text = data[:_MAX_BYTES_SHOWN].hex(" ")
+    return f"{hex_text} ... ({len(data)} bytes)" if len(data) > _MAX_BYTES_SHOWN else hex_text

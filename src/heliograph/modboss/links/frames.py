@@ -87,7 +87,7 @@ class Rtu:
     def encode(self, unit: int, transaction_id: int, pdu: bytes) -> bytes:  # noqa: ARG002 - MBAP only
         """Wrap a PDU in a frame."""
         frame = bytes([unit]) + pdu
-        return frame + _crc(frame)
+        return frame + _compute_crc(frame)
 
     def decode(self, data: bytes, wanted: tuple[int, int] | None) -> tuple[int, Frame | None]:
         """Decode the first frame, skipping any leading noise."""
@@ -97,7 +97,11 @@ class Rtu:
                 continue
             size = self._size(data[start + 1 :])
             end = start + size + 3
-            if size and end <= len(data) and _crc(data[start : end - 2]) == data[end - 2 : end]:
+            if (
+                size
+                and end <= len(data)
+                and _compute_crc(data[start : end - 2]) == data[end - 2 : end]
+            ):
                 return end, Frame(unit, 0, data[start + 1 : end - 2])
         return max(0, len(data) - _MAX_RTU_FRAME_BYTES), None
 
@@ -154,7 +158,7 @@ def check_response(pdu: bytes) -> str:
     return "the response has half a register" if pdu[0] in fc.REGISTER_READS and pdu[1] & 1 else ""
 
 
-def _crc(data: bytes) -> bytes:
+def _compute_crc(data: bytes) -> bytes:
     crc = 0xFFFF
     for byte in data:
         crc = crc >> 8 ^ _CRC_TABLE[(crc ^ byte) & 0xFF]

@@ -101,9 +101,13 @@ class LateResponses:
         is ambiguous if a write is outstanding, since the write may have changed the value.
         """
         outstanding = self.outstanding.get(device_id, ())
-        same = ResponseSignature(function, response_byte_count(function, count), (address, count))
+        signature = ResponseSignature(
+            function, response_byte_count(function, count), (address, count)
+        )
         written = any(each.function not in fc.READS for each in outstanding)
-        return any(each.function == function and (written or each != same) for each in outstanding)
+        return any(
+            each.function == function and (written or each != signature) for each in outstanding
+        )
 
     def record_unsolicited(self, device_id: int, response: ResponseSignature) -> bool:
         """Record an unsolicited response, and return whether it was an outstanding one."""
@@ -114,7 +118,7 @@ class LateResponses:
         self._set_outstanding(device_id, outstanding[at + 1 :])
         return True
 
-    def responded(
+    def record_response(
         self, device_id: int, function: int, count: int, address: int = 0, *, refused: bool
     ) -> None:
         """Record the response to the current request, after which no earlier one will arrive.
@@ -122,10 +126,12 @@ class LateResponses:
         If it matches an outstanding response, it may be that one, so the current request's own
         response becomes outstanding instead.
         """
-        own = ResponseSignature(function, response_byte_count(function, count), (address, count))
+        signature = ResponseSignature(
+            function, response_byte_count(function, count), (address, count)
+        )
         outstanding = self.outstanding.get(device_id, [])
-        at = _first_match(outstanding, ResponseSignature(function, None) if refused else own)
-        self._set_outstanding(device_id, [] if at is None else [*outstanding[at + 1 :], own])
+        at = _first_match(outstanding, ResponseSignature(function, None) if refused else signature)
+        self._set_outstanding(device_id, [] if at is None else [*outstanding[at + 1 :], signature])
 
     def choose_probe(self, device_id: int, function: int) -> tuple[int, int]:
         """Return the function code and count of a read with a distinguishable response.

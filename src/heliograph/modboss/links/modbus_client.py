@@ -40,37 +40,37 @@ class ModbusClient(Exchange):
 
     async def read_coils(self, address: int, count: int, device_id: int) -> list[int]:
         """Read coils, function 1."""
-        return _bits(
+        return _unpack_bits(
             await self._request(device_id, fc.READ_COILS, address, count, "H", count), count
         )
 
     async def read_discrete_inputs(self, address: int, count: int, device_id: int) -> list[int]:
         """Read discrete inputs, function 2."""
-        return _bits(
+        return _unpack_bits(
             await self._request(device_id, fc.READ_DISCRETE_INPUTS, address, count, "H", count),
             count,
         )
 
     async def read_holding_registers(self, address: int, count: int, device_id: int) -> list[int]:
         """Read holding registers, function 3."""
-        return _registers(
+        return _unpack_registers(
             await self._request(device_id, fc.READ_HOLDING_REGISTERS, address, count, "H", count)
         )
 
     async def read_input_registers(self, address: int, count: int, device_id: int) -> list[int]:
         """Read input registers, function 4."""
-        return _registers(
+        return _unpack_registers(
             await self._request(device_id, fc.READ_INPUT_REGISTERS, address, count, "H", count)
         )
 
     async def write_coil(self, address: int, value: int, device_id: int) -> None:
         """Write one coil, function 5."""
-        [wanted] = _coil_values([value])
+        [expected] = _coil_values([value])
         response = await self._request(
-            device_id, fc.WRITE_SINGLE_COIL, address, 0, "H", _COIL_ON * wanted
+            device_id, fc.WRITE_SINGLE_COIL, address, 0, "H", _COIL_ON * expected
         )
         self._check_confirmation(
-            response, address, wanted, int(_confirmed_value(response) == _COIL_ON)
+            response, address, expected, int(_confirmed_value(response) == _COIL_ON)
         )
 
     async def write_register(self, address: int, value: int, device_id: int) -> None:
@@ -108,8 +108,10 @@ class ModbusClient(Exchange):
         """Modify bits of a holding register, function 22."""
         response = await self._request(device_id, fc.MASK_WRITE_REGISTER, address, 0, "HH", *masks)
         confirmed = struct.unpack_from(">HH", response, 3)
-        wanted, found = (f"masks {each[0]:#06x} and {each[1]:#06x}" for each in (masks, confirmed))
-        self._check_confirmation(response, address, wanted, found)
+        expected, found = (
+            f"masks {each[0]:#06x} and {each[1]:#06x}" for each in (masks, confirmed)
+        )
+        self._check_confirmation(response, address, expected, found)
 
     async def read_identification(
         self, first: int, kind: int, device_id: int
@@ -157,14 +159,18 @@ class ModbusClient(Exchange):
         response = await self._exchange(frame)
         if response[0] == function:
             return response
-        what = f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
+        description = (
+            f"{self._endpoint}, {describe_request(self.probing_for or self._last_request)}"
+        )
         if response[0] == function | fc.EXCEPTION_BIT:
-            refusal = exception_reply(response[1], what)
+            refusal = exception_reply(response[1], description)
             if isinstance(refusal, GatewayTargetError):
                 # The gateway gave up, but the device may still respond.
                 self._record_missed_response()
             raise refusal
-        raise DesyncError(f"{what}: the response is for function {response[0] & ~fc.EXCEPTION_BIT}")
+        raise DesyncError(
+            f"{description}: the response is for function {response[0] & ~fc.EXCEPTION_BIT}"
+        )
 
     def _check_confirmation(
         self, response: bytes, address: int, written: object, confirmed: object
@@ -182,11 +188,11 @@ class ModbusClient(Exchange):
             raise DesyncError(f"{text}{confirmed}")
 
 
-def _registers(response: bytes) -> list[int]:
+def _unpack_registers(response: bytes) -> list[int]:
     return list(struct.unpack_from(f">{response[1] >> 1}H", response, 2))
 
 
-def _bits(response: bytes, count: int) -> list[int]:
+def _unpack_bits(response: bytes, count: int) -> list[int]:
     data = response[2 : 2 + response[1]]
     bits = [byte >> at & 1 for byte in data for at in range(8)]
     return bits[:count] if 0 <= len(bits) - count < 8 else bits  # strip the last byte's padding

@@ -57,8 +57,12 @@ async def open_connection(
     except ImportError:
         raise
     except ssl.SSLCertVerificationError as exc:
-        why = explain_strict_verification(exc)
-        advice = f"; {why}: renew it, or give Tls a context= without that check" if why else ""
+        explanation = explain_strict_verification(exc)
+        advice = (
+            f"; {explanation}: renew it, or give Tls a context= without that check"
+            if explanation
+            else ""
+        )
         raise UnreachableError(f"{where}: no connection: {exc}{advice}") from exc
     except Exception as exc:
         # Unsupported serial port settings raise termios.error or ValueError.

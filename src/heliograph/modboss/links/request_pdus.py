@@ -58,7 +58,9 @@ def _parse(pdu: bytes) -> ParsedRequest:
         at, count = struct.unpack_from(">HH", pdu, 5)
         if not (0 < word <= 125 and 0 < count <= 121):
             raise ValueError
-        return ParsedRequest(at, count, _registers(pdu, 9, count), range(address, address + word))
+        return ParsedRequest(
+            at, count, _unpack_registers(pdu, 9, count), range(address, address + word)
+        )
     if function == fc.MASK_WRITE_REGISTER:
         return ParsedRequest(address, 1, struct.unpack_from(">HH", pdu, 3))
     if function == fc.WRITE_SINGLE_COIL:
@@ -70,7 +72,7 @@ def _parse(pdu: bytes) -> ParsedRequest:
     if not 0 < word <= _MAX_QUANTITY[function]:
         raise ValueError
     if function == fc.WRITE_MULTIPLE_REGISTERS:
-        return ParsedRequest(address, word, _registers(pdu, 5, word))
+        return ParsedRequest(address, word, _unpack_registers(pdu, 5, word))
     if function == fc.WRITE_MULTIPLE_COILS:
         size = (word + 7) // 8
         if pdu[5] != size or len(pdu) != 6 + size:
@@ -80,7 +82,7 @@ def _parse(pdu: bytes) -> ParsedRequest:
     return ParsedRequest(address, word)
 
 
-def _registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
+def _unpack_registers(pdu: bytes, at: int, count: int) -> tuple[int, ...]:
     if pdu[at] != 2 * count or len(pdu) != at + 1 + 2 * count:
         raise ValueError
     return struct.unpack_from(f">{count}H", pdu, at + 1)

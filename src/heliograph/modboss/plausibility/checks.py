@@ -93,12 +93,22 @@ class Plausibility:
         named: dict[str, list[str]] = {}
         for name, role in self._roles.items():
             named.setdefault(role.measured, []).append(name)
-        only = {unit: names[0] for unit, names in named.items() if len(names) == 1}
-        if "V" in named and "Hz" in only and not self._roles[only["Hz"]].quantity:
-            self._roles[only["Hz"]] = self._roles[only["Hz"]]._replace(quantity="hertz")
-        if {"W", "V", "A"} <= only.keys() and not self._circuits:
+        sole_name_by_unit = {unit: names[0] for unit, names in named.items() if len(names) == 1}
+        if (
+            "V" in named
+            and "Hz" in sole_name_by_unit
+            and not self._roles[sole_name_by_unit["Hz"]].quantity
+        ):
+            self._roles[sole_name_by_unit["Hz"]] = self._roles[sole_name_by_unit["Hz"]]._replace(
+                quantity="hertz"
+            )
+        if {"W", "V", "A"} <= sole_name_by_unit.keys() and not self._circuits:
             self._circuits.append(
-                Circuit(only["W"], ((only["V"], only["A"]),), MAX_RATIO_UNRELATED)
+                Circuit(
+                    sole_name_by_unit["W"],
+                    ((sole_name_by_unit["V"], sole_name_by_unit["A"]),),
+                    MAX_RATIO_UNRELATED,
+                )
             )
 
     @property
@@ -151,8 +161,8 @@ class Plausibility:
 
     def changed(self, name: str, change: Change, values: MappingOf[str, Any]) -> float | None:
         """Return a value after applying `change`, in base units, or None if it is unknown."""
-        held = registers(self._mappings, values)
-        return self._changed(self.numbers(values), change, [name], held).get(name)
+        raw_registers = registers(self._mappings, values)
+        return self._apply_change(self.numbers(values), change, [name], raw_registers).get(name)
 
     def confirms(self, power: str) -> bool:
         """Return whether voltages and currents would reveal a wrong scale in this power."""
@@ -177,7 +187,9 @@ class Plausibility:
 
     def _score_in_base_units(self, read: MappingOf[str, float]) -> int:
         """Return the consistency score, assuming that unitless values are in W, V and A."""
-        return evaluate_rules(self._base_unit_roles, self._circuits, self._sums, read).proofs
+        return evaluate_rules(
+            self._base_unit_roles, self._circuits, self._sums, read
+        ).strong_evidence
 
     # -- Searching for corrections ----------------------------------------------------------------
 
@@ -186,17 +198,20 @@ class Plausibility:
         read: dict[str, float],
         verdict: Verdict,
         values: MappingOf[str, Any],
-        sound: MappingOf[str, Any] | None,
+        valid_reading: MappingOf[str, Any] | None,
     ) -> list[Doubt]:
         """Greedily apply the changes that reduce violations, and return the resulting warnings."""
-        held = registers(self._mappings, values)
+        raw_registers = registers(self._mappings, values)
         found: dict[str, Doubt] = {}
         now = read
-        while verdict.problems and (best := self._best_change(verdict, now, held)) is not None:
-            change, then, after = best
-            changed = [name for name, value in then.items() if value != now[name]]
+        while (
+            verdict.problems
+            and (best := self._find_best_change(verdict, now, raw_registers)) is not None
+        ):
+            change, corrected, after = best
+            changed = [name for name, value in corrected.items() if value != now[name]]
             resolved = [name for name in verdict.problems if name not in after.problems]
-            if sound and self._would_worsen(change, changed, sound):
+            if valid_reading and self._would_worsen(change, changed, valid_reading):
                 for name in resolved:
                     found[name] = self.doubt(
                         name, read, f"{verdict.problems[name]}, {REASON_PREVIOUSLY_VALID}"
@@ -208,25 +223,33 @@ class Plausibility:
                 else f"it does not fit {resolved[0]}"
             )
             for name in changed:
-                shown = name in verdict.problems or change.factor == 1
-                if name not in found and (shown or self._needs_rescaling(name, now, then, after)):
+                is_reported = name in verdict.problems or change.factor == 1
+                if name not in found and (
+                    is_reported or self._needs_rescaling(name, now, corrected, after)
+                ):
                     reason = verdict.problems.get(name, other)
-                    doubt = self.doubt(name, read, reason, change, then[name])
-                    otherwise = self._alternatives(name, change, now, changed, after)
-                    found[name] = replace(doubt, otherwise=otherwise)
-            now, verdict = then, after
-        for name in verdict.absurd - found.keys():
-            found[name] = self._unconfirmed_warning(name, read, verdict.problems[name], held)
+                    warning = self.doubt(name, read, reason, change, corrected[name])
+                    alternatives = self._describe_alternatives(name, change, now, changed, after)
+                    found[name] = replace(warning, otherwise=alternatives)
+            now, verdict = corrected, after
+        for name in verdict.impossible - found.keys():
+            found[name] = self._unconfirmed_warning(
+                name, read, verdict.problems[name], raw_registers
+            )
         return [found[name] for name in read if name in found]
 
-    def _would_worsen(self, change: Change, names: list[str], sound: MappingOf[str, Any]) -> bool:
+    def _would_worsen(
+        self, change: Change, names: list[str], valid_reading: MappingOf[str, Any]
+    ) -> bool:
         """Return whether `change` would make an earlier, valid reading less plausible."""
-        read = self.numbers(sound)
-        then = self._changed(read, change, names, registers(self._mappings, sound))
-        before = self._evaluate({name: read[name] for name in then})
-        return not self._evaluate(then).is_as_good_as(before)
+        read = self.numbers(valid_reading)
+        corrected = self._apply_change(
+            read, change, names, registers(self._mappings, valid_reading)
+        )
+        before = self._evaluate({name: read[name] for name in corrected})
+        return not self._evaluate(corrected).is_as_good_as(before)
 
-    def _alternatives(
+    def _describe_alternatives(
         self, name: str, change: Change, now: dict[str, float], changed: list[str], after: Verdict
     ) -> str:
         """Describe scale changes to other values that fit as well as this power's or voltage's."""
@@ -234,52 +257,68 @@ class Plausibility:
         if other is None or unit not in {"W", "V"}:
             return ""
         if unit == "V":
-            alone = all(self._roles[each].measured == "V" for each in changed)
-            return self._voltage_alternatives(name, change, other, now, after) if alone else ""
+            only_voltages = all(self._roles[each].measured == "V" for each in changed)
+            return (
+                self._describe_voltage_alternatives(name, change, other, now, after)
+                if only_voltages
+                else ""
+            )
         needs = []
         for circuit in self._circuits:
             if circuit.power == name and (factor := circuit.factor or "") in now:
-                then = self._evaluate(now | {factor: now[factor] * other.factor})
-                if not then.problems and then.proofs > self._evaluate(now).proofs:
+                outcome = self._evaluate(now | {factor: now[factor] * other.factor})
+                if (
+                    not outcome.problems
+                    and outcome.strong_evidence > self._evaluate(now).strong_evidence
+                ):
                     needs.append(f"{factor} needs")
         parts = {self._roles[each].part for each in changed}
         circuits = [each for each in self._circuits if self._roles[each.power].part in parts]
-        own = [each for each in circuits if each.power == name]
+        power_circuits = [each for each in circuits if each.power == name]
         # Only a nominal value can confirm a voltage, and a battery has none.
-        for place, what, least in (
-            (1, "currents", self._evaluate(now).proofs + 1),
-            (0, "voltages", after.proofs),
+        for place, description, min_score in (
+            (1, "currents", self._evaluate(now).strong_evidence + 1),
+            (0, "voltages", after.strong_evidence),
         ):
-            for chosen in (circuits, own):  # all phases or PV strings first, then only this one
+            for chosen in (
+                circuits,
+                power_circuits,
+            ):  # all phases or PV strings first, then only this one
                 names = {pair[place] for each in chosen for pair in each.pairs} & now.keys()
-                then = self._evaluate(now | {each: now[each] * other.factor for each in names})
+                outcome = self._evaluate(now | {each: now[each] * other.factor for each in names})
                 # Ten times a typical current may just be a larger site, but not a thousand times.
-                possible = other.factor < 1e3 or then.signs >= after.signs
-                fits = then.proofs >= least and len(then.problems) <= len(after.problems)
-                if names and possible and fits:
-                    needs.append(f"{min(names)} needs" if len(names) == 1 else f"the {what} need")
+                possible = other.factor < 1e3 or outcome.weak_evidence >= after.weak_evidence
+                is_plausible = outcome.strong_evidence >= min_score and len(
+                    outcome.problems
+                ) <= len(after.problems)
+                if names and possible and is_plausible:
+                    needs.append(
+                        f"{min(names)} needs" if len(names) == 1 else f"the {description} need"
+                    )
                     break
         return ", or ".join(f"{each} {other.text}" for each in needs)
 
-    def _voltage_alternatives(
+    def _describe_voltage_alternatives(
         self, name: str, change: Change, other: Change, now: dict[str, float], after: Verdict
     ) -> str:
         """Describe alternatives to rescaling a voltage. `other` is the inverse of `change`."""
         # Only a nominal value can refute a voltage, and a DC circuit has none.
-        tried = {
+        alternatives = {
             f"{each} needs {scale.text}": now | {each: now[each] * scale.factor}
             for circuit in self._circuits
             for voltage, current in circuit.pairs
             for each, scale in ((current, change), (circuit.power, other))
             if voltage == name and circuit.factor == "" and each in now
         }
-        tried[_ALL_NEED_SCALE] = {each: value * change.factor for each, value in now.items()}
+        alternatives[_ALL_NEED_SCALE] = {each: value * change.factor for each, value in now.items()}
         return ", or ".join(
-            text for text, then in tried.items() if self._evaluate(then).is_as_good_as(after)
+            text
+            for text, corrected in alternatives.items()
+            if self._evaluate(corrected).is_as_good_as(after)
         )
 
     def _unconfirmed_warning(
-        self, name: str, read: dict[str, float], reason: str, held: Registers
+        self, name: str, read: dict[str, float], reason: str, raw_registers: Registers
     ) -> Doubt:
         """Warn about a value whose correction no other value supports, such as a broken sensor's.
 
@@ -287,56 +326,74 @@ class Plausibility:
         """
         role, mapping = self._roles[name], self._mappings[name]
         step = abs(getattr(mapping.codec, "scale", 1)) * role.factor * min(role.units)
-        tenths = role.measured == "1" and isclose(step, 0.1) and not is_stuck(mapping, held)
+        tenths = (
+            role.measured == "1" and isclose(step, 0.1) and not is_stuck(mapping, raw_registers)
+        )
         if not tenths or self._evaluate({name: read[name] / 10}).problems:
             return self.doubt(name, read, reason)
-        doubt = self.doubt(name, read, reason, SCALES[0])
-        then = self._evaluate({other: value / 10 for other, value in read.items()})
-        if then.problems or then.proofs < self._evaluate(read).proofs or len(read) == 1:
-            return doubt
-        return replace(doubt, otherwise=_ALL_NEED_SCALE)
+        warning = self.doubt(name, read, reason, SCALES[0])
+        outcome = self._evaluate({other: value / 10 for other, value in read.items()})
+        if (
+            outcome.problems
+            or outcome.strong_evidence < self._evaluate(read).strong_evidence
+            or len(read) == 1
+        ):
+            return warning
+        return replace(warning, otherwise=_ALL_NEED_SCALE)
 
-    def _best_change(
-        self, verdict: Verdict, now: dict[str, float], held: Registers
+    def _find_best_change(
+        self, verdict: Verdict, now: dict[str, float], raw_registers: Registers
     ) -> tuple[Change, dict[str, float], Verdict] | None:
         """Return the best-supported change, the values after it, and their evaluation."""
         found = []
-        stuck = {name for name in now if is_stuck(self._mappings[name], held)}
-        for change, names in self._candidates(verdict, now, held):
-            then = self._changed(now, change, names, held)
-            after = self._evaluate(then)
+        stuck = {name for name in now if is_stuck(self._mappings[name], raw_registers)}
+        for change, names in self._iter_candidates(verdict, now, raw_registers):
+            corrected = self._apply_change(now, change, names, raw_registers)
+            after = self._evaluate(corrected)
             if not after.problems.keys() < verdict.problems.keys():
                 continue
-            resolved = {why for name, why in verdict.problems.items() if name not in after.problems}
+            resolved = {
+                reason for name, reason in verdict.problems.items() if name not in after.problems
+            }
             if change.factor != 1 and resolved == {REASON_EMPTY_LOW_WORD}:
                 continue
-            changed = [name for name, value in then.items() if value != now[name]]
+            changed = [name for name, value in corrected.items() if value != now[name]]
             # A single bad value may be a broken sensor, so other values must confirm its change.
-            alone = len(changed) == 1
+            is_single_change = len(changed) == 1
             # If most changed values remain implausible, the others were fixed by coincidence.
             if 2 * len(after.problems.keys() & changed) > len(changed):
                 continue
             # Values that are unknown at a shifted address count neither for nor against.
-            easy = alone or change.factor != 1
-            known = [name for name in then if not (easy and name in stuck)]
+            is_simple = is_single_change or change.factor != 1
+            known = [name for name in corrected if not (is_simple and name in stuck)]
             old, new = (
-                self._evaluate({name: each[name] for name in known}) for each in (now, then)
+                self._evaluate({name: each[name] for name in known}) for each in (now, corrected)
             )
-            proofs, signs = new.proofs - old.proofs, new.signs - old.signs
+            strong_gain, weak_gain = (
+                new.strong_evidence - old.strong_evidence,
+                new.weak_evidence - old.weak_evidence,
+            )
             # Two sensors rarely break at the same time.
-            signs += len(verdict.absurd - stuck) > 1 and not after.absurd
+            weak_gain += len(verdict.impossible - stuck) > 1 and not after.impossible
             # Rescaling can make any magnitude typical, so that only counts for other changes.
-            evidence = proofs + (0 if easy else signs)
+            evidence = strong_gain + (0 if is_simple else weak_gain)
             if evidence < _MIN_EVIDENCE:
                 continue
-            plain = self._score_in_base_units(then)
-            if self._may_be_hundredfold(change, changed, now, plain):
+            base_unit_score = self._score_in_base_units(corrected)
+            if self._may_be_hundredfold(change, changed, now, base_unit_score):
                 continue
-            strange = any(name in verdict.problems for name in names)
+            has_problem = any(name in verdict.problems for name in names)
             # Without units, 1000 fits wherever 10 does if the power factor is read as a percentage.
-            near = change.factor not in {1e-3, 1e3}
-            rank = (-len(after.problems), evidence, strange, signs, near, plain)
-            found.append((rank, change, then, after))
+            is_small_factor = change.factor not in {1e-3, 1e3}
+            rank = (
+                -len(after.problems),
+                evidence,
+                has_problem,
+                weak_gain,
+                is_small_factor,
+                base_unit_score,
+            )
+            found.append((rank, change, corrected, after))
         if not found:
             return None
         highest, best, values, after = max(found, key=lambda each: each[0])
@@ -351,21 +408,23 @@ class Plausibility:
         hertz = {
             name: value for name, value in values.items() if self._roles[name].measured == "Hz"
         }
-        movable = (best.swap_words or best.offset) and not self._evaluate(hertz).proofs
-        for rank, change, then, _ in found:
+        may_be_misaligned = (best.swap_words or best.offset) and not self._evaluate(
+            hertz
+        ).strong_evidence
+        for rank, change, corrected, _ in found:
             if not change.offset or (rank[0] < highest[0] and rank[1] < highest[1]):
                 continue
             # Swapping words and shifting the address by one yield the same leading register.
             same = best.swap_words and all(
                 isclose(value, values.get(name, value), rel_tol=_SAME_VALUE_TOLERANCE)
-                for name, value in then.items()
+                for name, value in corrected.items()
             )
-            if same or movable:
+            if same or may_be_misaligned:
                 texts.append(change.text)
         return replace(best, text=" or ".join(dict.fromkeys(texts))), values, after
 
     def _may_be_hundredfold(
-        self, change: Change, changed: list[str], now: dict[str, float], plain: int
+        self, change: Change, changed: list[str], now: dict[str, float], base_unit_score: int
     ) -> bool:
         """Return whether an opposite factor of 100 scores higher than this factor of 10.
 
@@ -374,13 +433,13 @@ class Plausibility:
         groups = ([name for name in changed if self._roles[name].measured == u] for u in "WVA")
         return change.factor in {0.1, 10} and any(
             self._score_in_base_units(now | {name: now[name] / change.factor**2 for name in names})
-            > plain
+            > base_unit_score
             for names in groups
             if names
         )
 
-    def _candidates(
-        self, verdict: Verdict, now: MappingOf[str, float], held: Registers
+    def _iter_candidates(
+        self, verdict: Verdict, now: MappingOf[str, float], raw_registers: Registers
     ) -> Iterator[tuple[Change, Collection[str]]]:
         """Yield candidate changes and the names they apply to, file-wide changes first."""
         lowest = min(self._mappings[name].starting_address for name in verdict.problems)
@@ -391,18 +450,22 @@ class Plausibility:
             names = [name for name in now if self._roles[name].measured == unit]
             for change in (*_CHANGES_BY_UNIT.get(unit, ()), *SCALES):
                 # A unitless voltage is already evaluated as mV and as kV.
-                tried = unit == "V" and any(change.factor in self._roles[n].units for n in names)
-                if 0 < len(names) < len(now) and not tried:
+                already_tried = unit == "V" and any(
+                    change.factor in self._roles[n].units for n in names
+                )
+                if 0 < len(names) < len(now) and not already_tried:
                     yield change, names
-        for alike in dict.fromkeys(self._sibling_names(name, now) for name in verdict.problems):
-            if len(alike) > 1:
-                yield from ((change, alike) for change in SCALES)
+        for siblings in dict.fromkeys(self._sibling_names(name, now) for name in verdict.problems):
+            if len(siblings) > 1:
+                yield from ((change, siblings) for change in SCALES)
         for name in verdict.problems:
-            own = self._mappings[name]
+            mapping = self._mappings[name]
             for change in (*orders, *_CHANGES_BY_UNIT.get(self._roles[name].measured, ()), *SCALES):
-                entered = {each + change.offset for each in own.addresses} - {*own.addresses}
+                new_addresses = {each + change.offset for each in mapping.addresses} - {
+                    *mapping.addresses
+                }
                 # A single value cannot be shifted into its neighbor's registers.
-                if not any((own.object_type, each) in held for each in entered):
+                if not any((mapping.object_type, each) in raw_registers for each in new_addresses):
                     yield change, [name]
         # The total confirms this phase's power, so its voltage or current must be wrong.
         phases = {name for each in self._sums for name in each.phases} & verdict.problems.keys()
@@ -410,38 +473,44 @@ class Plausibility:
             pairs = (each.pairs[0] for each in self._circuits if each.power in phases)
             yield from ((SCALES[2], [name]) for name in chain(*pairs))
 
-    def _changed(
-        self, now: dict[str, float], change: Change, names: Collection[str], held: Registers
+    def _apply_change(
+        self,
+        now: dict[str, float],
+        change: Change,
+        names: Collection[str],
+        raw_registers: Registers,
     ) -> dict[str, float]:
         """Return the values after changing `names`, omitting those that become unknown."""
-        then = {}
+        corrected = {}
         for name, value in now.items():
             if name in names:
                 if change.factor != 1:
-                    then[name] = value * change.factor
-                elif (found := change.value(self._mappings[name], held)) is not None:
-                    then[name] = found * self._roles[name].factor
+                    corrected[name] = value * change.factor
+                elif (found := change.value(self._mappings[name], raw_registers)) is not None:
+                    corrected[name] = found * self._roles[name].factor
             else:
-                then[name] = value
-        return then
+                corrected[name] = value
+        return corrected
 
     def _needs_rescaling(
-        self, name: str, now: dict[str, float], then: dict[str, float], after: Verdict
+        self, name: str, now: dict[str, float], corrected: dict[str, float], after: Verdict
     ) -> bool:
         """Return whether this value and its other phases fit worse without their new scale."""
-        kept = self._evaluate(then | {each: now[each] for each in self._sibling_names(name, now)})
-        return not kept.is_as_good_as(after)
+        partly_reverted = self._evaluate(
+            corrected | {each: now[each] for each in self._sibling_names(name, now)}
+        )
+        return not partly_reverted.is_as_good_as(after)
 
     def _sibling_names(self, name: str, now: MappingOf[str, float]) -> tuple[str, ...]:
         """Return a name and its counterparts on other phases or PV strings, which share a scale."""
-        own = self._roles[name]
-        if own.place is None:
+        own_role = self._roles[name]
+        if own_role.place is None:
             return (name,)
         return tuple(
             each
             for each in now
             if (role := self._roles[each]).place is not None
-            and (role.quantity, role.part) == (own.quantity, own.part)
+            and (role.quantity, role.part) == (own_role.quantity, own_role.part)
         )
 
     def doubt(
@@ -475,17 +544,19 @@ def summaries(found: Iterable[Doubt]) -> list[tuple[Doubt, str]]:
     groups: dict[str, list[Doubt]] = {}
     for each in found:
         groups.setdefault(each.change or each.name, []).append(each)
-    made = []
+    warnings = []
     for group in groups.values():
         first = next((each for each in group if each.reason != _REASON_OTHER_VALUES), group[0])
         others = [each.name for each in group if each is not first]
-        more = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
-        also = f". The same is true of {', '.join(others[:_MAX_LISTED])}{more}" if others else ""
+        overflow = f" and {len(others) - _MAX_LISTED} more" if len(others) > _MAX_LISTED else ""
+        others_note = (
+            f". The same is true of {', '.join(others[:_MAX_LISTED])}{overflow}" if others else ""
+        )
         # The list is incomplete: some values have no rule or are unknown at a shifted address.
         if first.change.startswith(tuple(each.text for each in ORDERS)):
-            also += ". Check the other values for it, too"
-        made.append((first, f"{first}{also}"))
-    return made
+            others_note += ". Check the other values for it, too"
+        warnings.append((first, f"{first}{others_note}"))
+    return warnings
 
 
 _CHANGES_BY_UNIT: Final = {"W": (SIGNED,), "A": (SIGNED,), "1": (PERCENT,), "Hz": (PERCENT,)}

@@ -112,8 +112,8 @@ class Growth:
             else None
         )
         # Sampling error cannot explain a huge power that is 1000 times what the counter implies.
-        obvious = watts >= HUGE_POWER_W and ratio == 1e-3
-        if not obvious and (
+        is_obvious = watts >= HUGE_POWER_W and ratio == 1e-3
+        if not is_obvious and (
             self._increments < _MIN_INCREMENTS
             or seconds < _MIN_WINDOW_S
             or self._samples < _MIN_SAMPLES

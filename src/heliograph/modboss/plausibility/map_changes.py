@@ -51,9 +51,9 @@ class Change:
         start = mapping.starting_address + self.offset
         places = range(start, start + mapping.address_count)
         found = [held.get((mapping.object_type, place)) for place in places]
-        step, little, _ = number_range(mapping)
+        step, is_little_endian, _ = number_range(mapping)
         if step:
-            high, following = (-1, -2) if little else (0, 1)
+            high, following = (-1, -2) if is_little_endian else (0, 1)
             if found[high] is None:  # assume a small number, and sign-extend it
                 negative = mapping.codec_name.startswith("int") and (found[following] or 0) >> 15
                 found[high] = 0xFFFF if negative else 0
@@ -65,13 +65,13 @@ class Change:
         if self.swap_bytes:
             registers = [(each & 0xFF) << 8 | each >> 8 for each in registers]
         if self.signed and mapping.codec_name.startswith("uint"):
-            return _signed(mapping, registers)
+            return _reinterpret_signed(mapping, registers)
         if self.codec:
-            return _read_as(self.codec, mapping, _decoded(mapping, registers))
-        return _decoded(mapping, registers)
+            return _read_as(self.codec, mapping, _decode_number(mapping, registers))
+        return _decode_number(mapping, registers)
 
 
-def _decoded(mapping: Mapping, registers: list[int]) -> float | None:
+def _decode_number(mapping: Mapping, registers: list[int]) -> float | None:
     try:
         return number(mapping.decode(registers))
     except ModbossError:
@@ -92,16 +92,16 @@ def _read_as(codec: str, mapping: Mapping, value: float | None) -> float | None:
     return value
 
 
-def _signed(mapping: Mapping, registers: list[int]) -> float | None:
+def _reinterpret_signed(mapping: Mapping, registers: list[int]) -> float | None:
     """Reinterpret an unsigned integer as two's complement, for any word and byte order."""
-    value = _decoded(mapping, registers)
-    inverted = _decoded(mapping, [each ^ 0xFFFF for each in registers])
+    value = _decode_number(mapping, registers)
+    inverted = _decode_number(mapping, [each ^ 0xFFFF for each in registers])
     # Devices set all bits to indicate a missing value.
     if not value or not inverted or abs(inverted) > abs(value):
         return value
     places = range(len(registers))
     bits = ([bit * (each == place) for each in places] for place in places for bit in (1, 0x100))
-    return -inverted - min((_decoded(mapping, each) or value for each in bits), key=abs)
+    return -inverted - min((_decode_number(mapping, each) or value for each in bits), key=abs)
 
 
 ORDERS: Final = (
@@ -142,7 +142,7 @@ def number(value: Any) -> float | None:
 
 def registers(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) -> Registers:
     """Reconstruct the device's raw registers by re-encoding the decoded values."""
-    held: Registers = {}
+    raw_registers: Registers = {}
     for name, value in values.items():
         mapping = mappings.get(name)
         if mapping is None or value is None:  # several sentinels may decode to None
@@ -153,16 +153,16 @@ def registers(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) ->
             encoded = mapping.encode(value)
         except ModbossError:
             continue
-        held |= {
+        raw_registers |= {
             (mapping.object_type, address): register
             for address, register in zip(mapping.addresses, encoded, strict=True)
         }
-    return held
+    return raw_registers
 
 
-def is_stuck(mapping: Mapping, held: Registers) -> bool:
+def is_stuck(mapping: Mapping, raw_registers: Registers) -> bool:
     """Return whether the registers are saturated at a range limit, as with a broken sensor."""
-    found = {held.get((mapping.object_type, address)) for address in mapping.addresses}
+    found = {raw_registers.get((mapping.object_type, address)) for address in mapping.addresses}
     return found != {0} and found <= {0, 0x7FFF, 0x8000, 0xFFFF}
 
 
@@ -179,28 +179,32 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
 
     def value(first: int, *others: int) -> float | None:
         found = [first, *others * (count - 1)]
-        return _decoded(mapping, found[::-1] if little else found)
+        return _decode_number(mapping, found[::-1] if is_little_endian else found)
 
-    little = False
-    high, little = value(1, 0), True
+    is_little_endian = False
+    high, is_little_endian = value(1, 0), True
     low = value(1, 0)
-    little = high is not None and low is not None and abs(high) < abs(low)
+    is_little_endian = high is not None and low is not None and abs(high) < abs(low)
     # The least significant bit may be in either byte of the first or last register.
-    sizes = (high, low, _decoded(mapping, [0x100, *[0] * (count - 1)][:: 1 if little else -1]))
+    sizes = (
+        high,
+        low,
+        _decode_number(mapping, [0x100, *[0] * (count - 1)][:: 1 if is_little_endian else -1]),
+    )
     step = min(abs(each or 0) for each in sizes)
     # In a signed integer, all ones is -1, which is an ordinary value.
     last = value(0xFFFF, 0xFFFF)
-    ends = {last}
+    range_limits = {last}
     if last is not None and abs(last) <= 1.5 * step:
-        ends = {value(0x7FFF, 0xFFFF), value(0x8000, 0)}
+        range_limits = {value(0x7FFF, 0xFFFF), value(0x8000, 0)}
     return (
         (step if count > 1 else 0.0),
-        little,
-        frozenset(each for each in ends if each is not None),
+        is_little_endian,
+        frozenset(each for each in range_limits if each is not None),
     )
 
 
 def _is_reencodable(mapping: Mapping) -> bool:
     """Return whether a value owns its registers exclusively and can be re-encoded into them."""
-    own = isinstance(mapping.codec, Codec) and not mapping.shares
-    return own and mapping.object_type in REGISTERS
+    is_builtin = isinstance(mapping.codec, Codec) and not mapping.shares
+    return is_builtin and mapping.object_type in REGISTERS

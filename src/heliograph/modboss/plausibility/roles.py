@@ -72,7 +72,7 @@ class Role(NamedTuple):
     """The conversion factor from the value's unit to the base unit."""
     step: float
     """The value of one count, or 0 unless the value is a multi-register integer."""
-    ends: frozenset[float]
+    range_limits: frozenset[float]
     """The decoded limits of the integer range, which devices use to indicate a missing value."""
     units: tuple[float, ...]
     """Possible additional multipliers for `factor`. Only 1 if the value declares a unit."""
@@ -101,18 +101,20 @@ class Sum(NamedTuple):
 
 def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
     """Return the role of each value that a rule applies to."""
-    normalized = {name: _snake_case(name) for name in mappings}
+    normalized = {name: _to_snake_case(name) for name in mappings}
     device = _device_prefix(normalized.values())
     meanings = {name: meaning(each.meaning or normalized[name]) for name, each in mappings.items()}
     guessed = {
-        name: _guess(normalized[name].removeprefix(device)) or _guess(normalized[name])
+        name: _guess_role(normalized[name].removeprefix(device)) or _guess_role(normalized[name])
         for name, each in mappings.items()
         if not (meanings[name] or each.meaning)
     }
     # If two values appear to have the same meaning, neither guess is reliable.
     counts = Counter([*meanings.values(), *guessed.values()])
     meanings |= {name: found for name, found in guessed.items() if counts[found] == 1}
-    roles = {name: _role(each, meanings[name]) for name, each in mappings.items() if each.readable}
+    roles = {
+        name: _derive_role(each, meanings[name]) for name, each in mappings.items() if each.readable
+    }
     return {name: role for name, role in roles.items() if role is not None}
 
 
@@ -123,14 +125,16 @@ def _device_prefix(names: Collection[str]) -> str:
     """Return the prefix shared by all names, limited to words that can only name the device."""
     columns = zip(*(name.split("_") for name in names), strict=False)
     words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
-    own = takewhile(lambda word: word not in PARTS and word not in _NON_MEASUREMENT_WORDS, words)
-    return "" if len(names) < _MIN_NAMES_FOR_PREFIX else "_".join(own)
+    prefix_words = takewhile(
+        lambda word: word not in PARTS and word not in _NON_MEASUREMENT_WORDS, words
+    )
+    return "" if len(names) < _MIN_NAMES_FOR_PREFIX else "_".join(prefix_words)
 
 
-def _guess(name: str) -> Meaning | None:
+def _guess_role(name: str) -> Meaning | None:
     """Infer the meaning of a name such as `l1_inverter_voltage` or `battery_soc`, if certain."""
-    for word, usual in _SYNONYMS.items():
-        name = re.sub(rf"(?<![a-z0-9]){word}(?![a-z0-9])", usual, name)
+    for word, canonical in _SYNONYMS.items():
+        name = re.sub(rf"(?<![a-z0-9]){word}(?![a-z0-9])", canonical, name)
     found = meaning(name.strip("_")) or usual_words(name)
     if found is None or (found.quantity == "charge" and found.part != "battery"):
         return None  # `grid_charge` is a setting
@@ -156,7 +160,7 @@ _NON_MEASUREMENT_WORDS: Final = frozenset(
 """Words that mark a setting, a statistic or an unscaled number instead of a live measurement."""
 
 
-def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
+def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
     """Derive a value's role from its meaning and unit. Return None if no rule applies."""
     if mapping.meaning == "other" or mapping.object_type not in REGISTERS:
         return None
@@ -165,9 +169,13 @@ def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
     if (unit := mapping.unit or known) not in UNITS:
         return None
     measured, factor = UNITS[unit]
-    step, _, ends = number_range(mapping)
+    step, _, range_limits = number_range(mapping)
     role = Role(
-        measured, factor, step, ends, (1,) if mapping.unit else _UNDECLARED_UNIT_FACTORS[measured]
+        measured,
+        factor,
+        step,
+        range_limits,
+        (1,) if mapping.unit else _UNDECLARED_UNIT_FACTORS[measured],
     )
     if found is None or known != measured:
         return role._replace(quantity="misnamed" if misnamed else "")
@@ -185,7 +193,7 @@ def _role(mapping: Mapping, found: Meaning | None) -> Role | None:
 
 def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
     """Return whether this name is also commonly used for values that the rules don't fit."""
-    words = {*_snake_case(mapping.name).split("_")}
+    words = {*_to_snake_case(mapping.name).split("_")}
     if found.quantity == "charge":  # it may be in ampere-hours
         return not (mapping.unit or words & {"soc", "state"})
     # An EV charger's only current is often the limit that it offers to the car.
@@ -195,14 +203,18 @@ def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
 _CHARGERS: Final = frozenset({"evse", "wallbox", "charger", "charging"})
 
 
-def _snake_case(name: str) -> str:
+def _to_snake_case(name: str) -> str:
     """Convert a name such as `PowerFactorL1` or `Power factor L1` to `power_factor_l1`."""
     return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", "_", name).strip("_").lower()
 
 
-def quotients(above: Iterable[float], below: Collection[float]) -> tuple[float, ...]:
+def possible_ratios(
+    numerators: Iterable[float], denominators: Collection[float]
+) -> tuple[float, ...]:
     """Return the possible ratios between two values with undeclared units, starting with 1."""
-    return tuple(dict.fromkeys(10.0 ** round(log10(a / b)) for a in above for b in below))
+    return tuple(
+        dict.fromkeys(10.0 ** round(log10(a / b)) for a in numerators for b in denominators)
+    )
 
 
 def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
@@ -221,12 +233,12 @@ def circuits_of(roles: MappingOf[str, Role]) -> Iterator[Circuit]:
             factor = factors.get(place) if alternating else ""
             if place in voltages and place in currents:
                 pair = voltages[place], currents[place]
-                most = (
+                max_ratio = (
                     _MAX_RATIO_UNKNOWN_PHASES
                     if alternating and place is None
                     else _MAX_RATIO_ONE_PHASE
                 )
-                yield Circuit(power, (pair,), most, factor)
+                yield Circuit(power, (pair,), max_ratio, factor)
             elif place is None and voltages.keys() == currents.keys() in ({"l1"}, {*PHASES}):
                 pairs = tuple((voltages[each], currents[each]) for each in voltages)
                 yield Circuit(power, pairs, MAX_RATIO_ALL_PHASES, factor)
@@ -274,10 +286,10 @@ def flows_of(roles: MappingOf[str, Role]) -> Iterator[tuple[str, Flow]]:
             continue
         if quantity == "energy_produced" and has_battery:
             continue  # a battery stores part of the production and releases it later
-        sign, directed = _FLOWS[quantity]
-        if power := names.get((directed, part, None)):
-            yield name, Flow(power, 1, quotients(roles[name].units, roles[power].units))
+        sign, is_directional = _FLOWS[quantity]
+        if power := names.get((is_directional, part, None)):
+            yield name, Flow(power, 1, possible_ratios(roles[name].units, roles[power].units))
         elif power := names.get(("power", part, None)):
             phases = [names.get(("power", part, phase)) for phase in PHASES]
-            units = quotients(roles[name].units, roles[power].units)
+            units = possible_ratios(roles[name].units, roles[power].units)
             yield name, Flow(power, sign, units, tuple(phase for phase in phases if phase))

@@ -17,7 +17,7 @@ from heliograph.modboss.plausibility.roles import (
     MAX_RATIO_ALL_PHASES,
     MAX_RATIO_UNRELATED,
     PHASES,
-    quotients,
+    possible_ratios,
 )
 
 if TYPE_CHECKING:
@@ -70,34 +70,45 @@ class Verdict:
 
     problems: dict[str, str] = field(default_factory=dict)
     """The reason why each value violates a rule, by name."""
-    absurd: set[str] = field(default_factory=set)
+    impossible: set[str] = field(default_factory=set)
     """The names of values that are impossible regardless of the other values."""
-    signs: int = 0
+    weak_evidence: int = 0
     """Weak evidence: a score for values of a typical magnitude."""
-    proofs: int = 0
+    strong_evidence: int = 0
     """Strong evidence: a score for checks that passed, such as phases that sum to their total."""
 
-    def refuse(self, name: str, reason: str, *, absurd: bool = False) -> None:
+    def refuse(self, name: str, reason: str, *, impossible: bool = False) -> None:
         self.problems.setdefault(name, reason)
-        if absurd:
-            self.absurd.add(name)
+        if impossible:
+            self.impossible.add(name)
 
     def is_as_good_as(self, other: Verdict) -> bool:
-        return len(self.problems) <= len(other.problems) and self.proofs >= other.proofs
+        return (
+            len(self.problems) <= len(other.problems)
+            and self.strong_evidence >= other.strong_evidence
+        )
 
     def take_best(self, rule: Callable[..., None], cases: Sequence[tuple[Any, ...]]) -> None:
         """Apply a rule to each case (one per possible unit), and keep the most favorable result."""
         if len(cases) == 1:
             rule(self, *cases[0])
             return
-        tried = [Verdict() for _ in cases]
-        for verdict, case in zip(tried, cases, strict=True):
-            rule(verdict, *case)
-        best = min(tried, key=lambda v: (len(v.problems), len(v.absurd), -v.proofs, -v.signs))
+        evaluations = [Verdict() for _ in cases]
+        for evaluation, case in zip(evaluations, cases, strict=True):
+            rule(evaluation, *case)
+        best = min(
+            evaluations,
+            key=lambda v: (
+                len(v.problems),
+                len(v.impossible),
+                -v.strong_evidence,
+                -v.weak_evidence,
+            ),
+        )
         for name, reason in best.problems.items():
-            self.refuse(name, reason, absurd=name in best.absurd)
-        self.signs += best.signs
-        self.proofs += best.proofs
+            self.refuse(name, reason, impossible=name in best.impossible)
+        self.weak_evidence += best.weak_evidence
+        self.strong_evidence += best.strong_evidence
 
 
 def evaluate_rules(
@@ -107,15 +118,15 @@ def evaluate_rules(
     read: MappingOf[str, float],
 ) -> Verdict:
     """Evaluate all rules. Values are in base units, or unconverted if they declare no unit."""
-    verdict, shifted = Verdict(), {}
+    evaluation, shifted = Verdict(), {}
     for name, value in read.items():
         if not value:
             continue
         role = roles[name]
-        if role.quantity and value / role.factor in role.ends:
-            verdict.refuse(name, "devices use this number to mean 'no value'", absurd=True)
+        if role.quantity and value / role.factor in role.range_limits:
+            evaluation.refuse(name, "devices use this number to mean 'no value'", impossible=True)
             continue
-        verdict.take_best(_check_value, [(name, role, value * each) for each in role.units])
+        evaluation.take_best(_check_value, [(name, role, value * each) for each in role.units])
         if role.step:
             counts = round(abs(value) / role.factor / role.step)
             if counts >= _REGISTER_MODULUS and counts % _REGISTER_MODULUS in {
@@ -125,18 +136,18 @@ def evaluate_rules(
                 shifted[name] = counts
             # Swapped bytes leave the last byte empty.
             elif counts < _MAX_TYPICAL_COUNTS and counts % 256:
-                verdict.signs += 1
+                evaluation.weak_evidence += 1
     for name in shifted:
         # A counter may rest at such a number by chance, but a power fluctuates.
         if len({*shifted.values()}) > 1 or roles[name].quantity == "power":
-            verdict.refuse(name, REASON_EMPTY_LOW_WORD)
+            evaluation.refuse(name, REASON_EMPTY_LOW_WORD)
     for circuit in circuits:
-        verdict.take_best(_compare_power, _cases_of_circuit(roles, circuit, read))
-    for given in sums:
-        phases = [unit for name in given.phases for unit in roles[name].units]
-        units = quotients(roles[given.total].units, phases)
-        verdict.take_best(_compare_sum, [(given, read, each) for each in units])
-    return verdict
+        evaluation.take_best(_compare_power, _cases_of_circuit(roles, circuit, read))
+    for phase_sum in sums:
+        phases = [unit for name in phase_sum.phases for unit in roles[name].units]
+        units = possible_ratios(roles[phase_sum.total].units, phases)
+        evaluation.take_best(_compare_sum, [(phase_sum, read, each) for each in units])
+    return evaluation
 
 
 def _cases_of_circuit(
@@ -152,7 +163,7 @@ def _cases_of_circuit(
     ]
     return [
         (circuit, read, power, power_factor)
-        for power in quotients(roles[circuit.power].units, apparent)
+        for power in possible_ratios(roles[circuit.power].units, apparent)
         for power_factor in (roles[circuit.factor].units if circuit.factor else (1,))
     ]
 
@@ -173,57 +184,57 @@ MAGNITUDES: Final[dict[str, tuple[float, float, tuple[float, float]]]] = {
 }
 
 
-def _check_value(verdict: Verdict, name: str, role: Role, value: float) -> None:
+def _check_value(evaluation: Verdict, name: str, role: Role, value: float) -> None:
     minimum, maximum, typical = MAGNITUDES[role.measured]
     if abs(value) > maximum:
-        verdict.refuse(name, "it is implausibly large", absurd=True)
-    elif abs(value) < minimum:  # not absurd, because it may be a rounding residue of a sum
-        verdict.refuse(name, "it is implausibly close to 0")
+        evaluation.refuse(name, "it is implausibly large", impossible=True)
+    elif abs(value) < minimum:  # not impossible, because it may be a rounding residue of a sum
+        evaluation.refuse(name, "it is implausibly close to 0")
     elif typical[0] <= abs(value) <= typical[1]:
-        verdict.signs += 1
+        evaluation.weak_evidence += 1
     if role.quantity in _RULES:
-        _RULES[role.quantity](verdict, name, role, value)
+        _RULES[role.quantity](evaluation, name, role, value)
 
 
 def _is_nominal_frequency(hertz: float) -> bool:
     return any(low <= hertz <= high for low, high in _NOMINAL_GRID_RANGES_HZ)
 
 
-def _check_grid_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_grid_frequency(evaluation: Verdict, name: str, _role: Role, value: float) -> None:
     if _is_nominal_frequency(value):
-        verdict.proofs += 3
+        evaluation.strong_evidence += 3
     elif not (
         _MIN_GRID_HZ <= value <= _MAX_GRID_HZ
         or _MIN_ONBOARD_GRID_HZ <= value <= _MAX_ONBOARD_GRID_HZ
     ):
         reason = "a grid has 50 or 60 Hz"
-        verdict.refuse(name, reason, absurd=value < 0 or value > _ABSURD_GRID_HZ)
+        evaluation.refuse(name, reason, impossible=value < 0 or value > _ABSURD_GRID_HZ)
 
 
-def _check_any_frequency(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_any_frequency(evaluation: Verdict, name: str, _role: Role, value: float) -> None:
     """Check a frequency that may not be the grid's. A motor drive can have any low frequency."""
     if _is_nominal_frequency(value):
-        verdict.proofs += 3
+        evaluation.strong_evidence += 3
     elif (
         abs(value) > _MAX_ONBOARD_GRID_HZ
         and not _PILOT_SIGNAL_HZ[0] <= value <= _PILOT_SIGNAL_HZ[1]
     ):
-        verdict.refuse(name, "a grid has 50 or 60 Hz")
+        evaluation.refuse(name, "a grid has 50 or 60 Hz")
 
 
-def _misnamed(verdict: Verdict, name: str, _role: Role, _value: float) -> None:
+def _report_misnamed(evaluation: Verdict, name: str, _role: Role, _value: float) -> None:
     reason = "its `meaning` is not a standard name; use one such as voltage_l1, or other"
-    verdict.refuse(name, reason, absurd=True)
+    evaluation.refuse(name, reason, impossible=True)
 
 
-def _check_voltage(verdict: Verdict, name: str, role: Role, value: float) -> None:
+def _check_voltage(evaluation: Verdict, name: str, role: Role, value: float) -> None:
     if role.part in DC_PARTS:
         return
     if value < 0:
         alternates = bool(role.part or role.place in PHASES)  # a bare `voltage` may be DC
-        verdict.refuse(name, "an AC voltage cannot be negative", absurd=alternates)
+        evaluation.refuse(name, "an AC voltage cannot be negative", impossible=alternates)
     elif _is_nominal(value):
-        verdict.proofs += 1
+        evaluation.strong_evidence += 1
 
 
 def _is_nominal(voltage: float) -> bool:
@@ -233,25 +244,25 @@ def _is_nominal(voltage: float) -> bool:
     )
 
 
-def _check_power_factor(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_power_factor(evaluation: Verdict, name: str, _role: Role, value: float) -> None:
     if abs(value) > _MAX_POWER_FACTOR:
-        verdict.refuse(name, "a power factor is between -1 and 1", absurd=True)
+        evaluation.refuse(name, "a power factor is between -1 and 1", impossible=True)
 
 
-def _check_fraction(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_fraction(evaluation: Verdict, name: str, _role: Role, value: float) -> None:
     if not 0 <= value <= _MAX_FRACTION:
-        verdict.refuse(name, "a percentage is between 0 and 100 %", absurd=True)
+        evaluation.refuse(name, "a percentage is between 0 and 100 %", impossible=True)
 
 
-def _check_temperature(verdict: Verdict, name: str, _role: Role, value: float) -> None:
+def _check_temperature(evaluation: Verdict, name: str, _role: Role, value: float) -> None:
     if not _MIN_TEMPERATURE_C <= value <= _MAX_TEMPERATURE_C:
-        verdict.refuse(name, "this temperature is implausible", absurd=True)
+        evaluation.refuse(name, "this temperature is implausible", impossible=True)
 
 
 _RULES: Final[dict[str, Callable[[Verdict, str, Role, float], None]]] = {
     "frequency": _check_grid_frequency,
     "hertz": _check_any_frequency,
-    "misnamed": _misnamed,
+    "misnamed": _report_misnamed,
     "voltage": _check_voltage,
     "power_factor": _check_power_factor,
     "charge": _check_fraction,
@@ -261,7 +272,7 @@ _RULES: Final[dict[str, Callable[[Verdict, str, Role, float], None]]] = {
 
 
 def _compare_power(
-    verdict: Verdict,
+    evaluation: Verdict,
     circuit: Circuit,
     read: MappingOf[str, float],
     unit: float,
@@ -285,20 +296,23 @@ def _compare_power(
     if abs(ratio - power_factor) <= _POWER_FACTOR_TOLERANCE:
         exact = power_factor > 0 and isclose(ratio, power_factor, rel_tol=_POWER_FACTOR_TOLERANCE)
         # Any two small numbers are close, so they are weaker evidence.
-        verdict.proofs += 2 if exact else (power_factor > 0.01) + (power_factor > 0.1)
+        evaluation.strong_evidence += 2 if exact else (power_factor > 0.01) + (power_factor > 0.1)
     elif (
         power >= _NOISE_FLOOR_W
         and ratio < _TENFOLD_VOLTAGE_MAX_RATIO
         and alternating
         and _is_tenfold(read[first])
     ):
-        verdict.refuse(first, "it matches neither a nominal voltage nor the power and current")
+        evaluation.refuse(first, "it matches neither a nominal voltage nor the power and current")
     elif power_factor > 1:  # the power factor is unknown
         # The device may report only one of its three phases.
-        three = circuit.most == MAX_RATIO_ALL_PHASES and len(circuit.pairs) == 1
-        verdict.proofs += 2 * (
+        is_three_phase = circuit.most == MAX_RATIO_ALL_PHASES and len(circuit.pairs) == 1
+        evaluation.strong_evidence += 2 * (
             _MIN_TYPICAL_POWER_RATIO <= ratio <= _MAX_TYPICAL_POWER_RATIO
-            or (three and _MIN_THREE_PHASE_POWER_RATIO <= ratio <= _MAX_THREE_PHASE_POWER_RATIO)
+            or (
+                is_three_phase
+                and _MIN_THREE_PHASE_POWER_RATIO <= ratio <= _MAX_THREE_PHASE_POWER_RATIO
+            )
         )
     # Some inverters always report a power factor of 1, even when they mostly draw reactive power.
     elif (
@@ -306,39 +320,41 @@ def _compare_power(
         and ratio < _FAR_BELOW_RATIO * power_factor
         and (power_factor < _UNITY_POWER_FACTOR or circuit.factor == "")
     ):
-        verdict.refuse(circuit.power, "it is far below voltage times current")
+        evaluation.refuse(circuit.power, "it is far below voltage times current")
     if ratio > circuit.most and power >= _NOISE_FLOOR_W:
-        verdict.refuse(circuit.power, "it is far above voltage times current")
+        evaluation.refuse(circuit.power, "it is far above voltage times current")
     elif (
         power >= _NOISE_FLOOR_W
         and ratio > _POWER_FACTOR_TOLERANCE
         and isclose(ratio, 1000 * power_factor, rel_tol=_POWER_FACTOR_TOLERANCE)
     ):
-        verdict.refuse(circuit.power, "it is far above what the power factor implies")
+        evaluation.refuse(circuit.power, "it is far above what the power factor implies")
 
 
 def _is_tenfold(voltage: float) -> bool:
     return not _is_nominal(voltage) and _is_nominal(voltage / 10)
 
 
-def _compare_sum(verdict: Verdict, given: Sum, read: MappingOf[str, float], unit: float) -> None:
-    phases = [read[name] for name in given.phases if name in read]
-    total = abs(read.get(given.total, 0.0)) * unit
+def _compare_sum(
+    evaluation: Verdict, phase_sum: Sum, read: MappingOf[str, float], unit: float
+) -> None:
+    phases = [read[name] for name in phase_sum.phases if name in read]
+    total = abs(read.get(phase_sum.total, 0.0)) * unit
     # If one phase exports what another imports, the total is too small to compare.
-    if len(phases) < len(given.phases) or min(phases) < 0 < max(phases) or not total:
+    if len(phases) < len(phase_sum.phases) or min(phases) < 0 < max(phases) or not total:
         return
     added = abs(sum(phases))
     if max(total, added) < _NOISE_FLOOR_W or not added:
         return
     if _MIN_MATCHING_SUM_RATIO <= total / added <= _MAX_MATCHING_SUM_RATIO:
-        verdict.proofs += 2
+        evaluation.strong_evidence += 2
     elif sum(abs(each) < _DEAD_PHASE_POWER_W for each in phases) == 1:
         return  # that phase's sensor may be broken, which no change to the map would fix
     elif (
         max(total, added) >= _MAX_STANDBY_POWER_W
         and not _MIN_PLAUSIBLE_SUM_RATIO <= total / added <= _MAX_PLAUSIBLE_SUM_RATIO
     ):
-        verdict.refuse(given.total, "the phases do not add up to it")
+        evaluation.refuse(phase_sum.total, "the phases do not add up to it")
 
 
 _NOISE_FLOOR_W: Final = 50.0

@@ -69,8 +69,13 @@ def report(
         if before is None or value <= before:
             return
         value -= before
-    about = {"id": f"{device}.{name}", "type": _type(found.part), "name": name, "parent": device}
-    event.execute({measurement: value}, about)
+    identity = {
+        "id": f"{device}.{name}",
+        "type": _hardware_type(found.part),
+        "name": name,
+        "parent": device,
+    }
+    event.execute({measurement: value}, identity)
 
 
 def instead(
@@ -80,6 +85,6 @@ def instead(
     report(event, measurements, metadata, config)
 
 
-def _type(part: str | None) -> str:
+def _hardware_type(part: str | None) -> str:
     """Return the `hw.type` of a part. Only `battery` is defined by the semantic conventions."""
     return "device" if part is None else "battery" if part == "battery" else part

@@ -38,35 +38,35 @@ class Profile:
     @property
     def device(self) -> str:
         """The device's full name."""
-        return str(self._about("device", self.name))
+        return str(self._about_entry("device", self.name))
 
     @property
     def kind(self) -> str:
         """The device category: `meter`, `inverter`, `battery` or `system`."""
-        return str(self._about("kind", ""))
+        return str(self._about_entry("kind", ""))
 
     @property
     def also(self) -> tuple[str, ...]:
         """Aliases for the profile."""
-        return tuple(self._about("also", ()))
+        return tuple(self._about_entry("also", ()))
 
     @property
     def sources(self) -> tuple[str, ...]:
         """The sources of the register map."""
-        return tuple(self._about("sources", ()))
+        return tuple(self._about_entry("sources", ()))
 
     @property
     def tried_on(self) -> str | None:
         """The device whose register values the profile was tested against, or None if untested."""
-        found: str | None = self._about("tried_on", None)
+        found: str | None = self._about_entry("tried_on", None)
         return found
 
     @property
     def doubts(self) -> tuple[str, ...]:
         """Caveats: prerequisites and known uncertainties."""
-        return tuple(self._about("doubts", ()))
+        return tuple(self._about_entry("doubts", ()))
 
-    def _about(self, key: str, default: Any) -> Any:
+    def _about_entry(self, key: str, default: Any) -> Any:
         found = self.schema.schema_settings.about.get(key)
         return default if found is None else found
 
@@ -79,14 +79,14 @@ def _read(path: Path, name: str) -> type[Schema]:
 
 
 @cache
-def _names() -> tuple[str, ...]:
+def _list_profile_names() -> tuple[str, ...]:
     files = _PROFILES_DIR.glob("*/*.yaml")
     return tuple(sorted(f"{each.parent.name}/{each.stem}" for each in files))
 
 
 def profiles(word: str = "") -> list[Profile]:
     """Return the profiles that match a name, part of a name, or a category; by default, all."""
-    found = [Profile(name, _PROFILES_DIR / f"{name}.yaml") for name in _names()]
+    found = [Profile(name, _PROFILES_DIR / f"{name}.yaml") for name in _list_profile_names()]
     if not word:
         return found
     word = word.lower()
@@ -105,18 +105,20 @@ def profile(name: str) -> Profile:
     Raises:
         LookupError: There is no such profile.
     """
-    if name in _names():
+    if name in _list_profile_names():
         return Profile(name, _PROFILES_DIR / f"{name}.yaml")
     for each in profiles():  # it may be an alias
         if name in each.also:
             return each
-    fix = did_you_mean(name, _names(), "`heliograph modbus profiles` lists them")
+    fix = did_you_mean(name, _list_profile_names(), "`heliograph modbus profiles` lists them")
     raise LookupError(f"there is no profile {name!r}; {fix}")
 
 
 def nearest(word: str) -> str:
     """Return a hint with similarly spelled vendors and models, or an empty string."""
-    return did_you_mean(word.lower(), sorted({part for n in _names() for part in n.split("/")}))
+    return did_you_mean(
+        word.lower(), sorted({part for n in _list_profile_names() for part in n.split("/")})
+    )
 
 
 def named_schema(name: str) -> type[Schema] | None:
@@ -138,8 +140,12 @@ def named_schema(name: str) -> type[Schema] | None:
     if _NAME.fullmatch(word):
         return profile(word).schema
     # It may be a model without its vendor, or a typo.
-    near = " or ".join(repr(each.name) for each in profiles(word)[:3])
-    if fix := f"did you mean {near}?" if near else did_you_mean(word, ["sunspec", *_names()]):
+    suggestions = " or ".join(repr(each.name) for each in profiles(word)[:3])
+    if (
+        fix := f"did you mean {suggestions}?"
+        if suggestions
+        else did_you_mean(word, ["sunspec", *_list_profile_names()])
+    ):
         raise LookupError(f"there is no profile {name!r}; {fix}")
     return None
 
@@ -168,8 +174,8 @@ def format_reference() -> str:
     page = _PAGE_HEADER
     for each in found:
         names = ", ".join(f"`{name}`" for name in (each.name, *each.also))
-        tried = each.tried_on or "not tested on a device"
-        page += f"| {names} | {each.device} | {tried} | {len(each.schema.mappings)} |\n"
+        tested_on = each.tried_on or "not tested on a device"
+        page += f"| {names} | {each.device} | {tested_on} | {len(each.schema.mappings)} |\n"
     page += _CAVEATS_HEADER
     for each in found:
         if each.doubts:

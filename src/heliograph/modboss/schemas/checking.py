@@ -72,19 +72,19 @@ def define(
     """
     checks: list[_DefinitionCheck] = []
     faults: list[Fault] = []
-    lacking: list[Fault] = []
+    missing_errors: list[Fault] = []
     for definition in definitions:
         check = _DefinitionCheck(definition, methods, defaults)
         checks.append(check)
         faults += check.faults
-        lacking += check.missing("writable") + check.missing("readable")
-        if len(faults) + len(lacking) >= MAX_FAULTS:
-            rest = len(definitions) - len(checks)
-            text = f"{rest} more mappings were not validated; fix these first"
-            return [], [*faults, *lacking, Fault("too_many_faults", None, text)]
+        missing_errors += check.missing("writable") + check.missing("readable")
+        if len(faults) + len(missing_errors) >= MAX_FAULTS:
+            omitted_count = len(definitions) - len(checks)
+            text = f"{omitted_count} more mappings were not validated; fix these first"
+            return [], [*faults, *missing_errors, Fault("too_many_faults", None, text)]
     faults += _duplicate_names(definitions)
     faults += _duplicate_addresses(checks)
-    faults += sorted(lacking, key=lambda fault: fault.parameters["because"], reverse=True)
+    faults += sorted(missing_errors, key=lambda fault: fault.parameters["because"], reverse=True)
     if faults:
         return [], faults
     composer = Composer(checks, limits)
@@ -149,14 +149,15 @@ class _DefinitionCheck:
             self.fault("reserved_name", "the name 'all' is reserved; choose another")
 
     def _check_type(self) -> None:
-        given = self.definition.object_type
-        if given in OBJECT_TYPES:
-            self.object_type = given
+        raw_type = self.definition.object_type
+        if raw_type in OBJECT_TYPES:
+            self.object_type = raw_type
         else:
             text = (
-                f"{shown(given)} is not an object type; expected one of {', '.join(OBJECT_TYPES)}"
+                f"{shown(raw_type)} is not an object type; "
+                f"expected one of {', '.join(OBJECT_TYPES)}"
             )
-            self.fault("bad_argument", text, value=given)
+            self.fault("bad_argument", text, value=raw_type)
 
     def _check_options(self) -> None:
         for option, value in self.definition.options.items():
@@ -184,9 +185,9 @@ class _DefinitionCheck:
                 text = f"counter is {shown(value)}; expected true or the maximum increase per hour"
                 self.fault("invalid_mapping_option", text, option=option)
         for lower, upper in LIMITS:
-            below, above = (self.definition.options.get(each) for each in (lower, upper))
-            if _is_number(below) and _is_number(above) and below >= above:
-                text = f"{lower} is {shown(below)}, which is not below {upper}, {shown(above)}"
+            low, high = (self.definition.options.get(each) for each in (lower, upper))
+            if _is_number(low) and _is_number(high) and low >= high:
+                text = f"{lower} is {shown(low)}, which is not below {upper}, {shown(high)}"
                 self.fault("invalid_mapping_option", text, option=lower)
 
     def _check_address(self, count: Any) -> None:
@@ -256,8 +257,10 @@ class _DefinitionCheck:
             )
 
     def _check_codec(self, methods: Methods, defaults: MappingOf[str, Any]) -> None:
-        given = self.definition.options
-        options = {option: value for option, value in given.items() if option in CODEC_OPTIONS}
+        declared_options = self.definition.options
+        options = {
+            option: value for option, value in declared_options.items() if option in CODEC_OPTIONS
+        }
         try:
             self.resolved = resolve(self.definition.codec, options, defaults, methods)
         except TypeError as error:
@@ -270,7 +273,7 @@ class _DefinitionCheck:
         codec = self.resolved.codec
         if isinstance(codec, Codec) and not isinstance(codec, _NUMERIC_CODECS):
             for option in ("ignore_below", "ignore_above", "counter"):
-                if given.get(option):
+                if declared_options.get(option):
                     text = f"{option} requires a numeric codec, not {codec.name}"
                     self.fault("invalid_mapping_option", text, option=option)
         if self.mode != "r" and isinstance(codec, Choice | NamedFlags):
@@ -324,7 +327,7 @@ class _DefinitionCheck:
             return []
         name = self.definition.name
         parameters = {"function": function.name, "because": because, "name": name}
-        text = f"it is {because}, but {function.lacking}"
+        text = f"it is {because}, but {function.error_message}"
         mapping = name if isinstance(name, str) else None
         return [Fault("codec_missing", mapping, text, parameters, self.definition.where)]
 
@@ -412,5 +415,7 @@ def _duplicate_addresses(checks: list[_DefinitionCheck]) -> list[Fault]:
 
 def _truncated_list(texts: list[str], total: int | None = None) -> str:
     """Join the first few items, and append the number of omitted ones."""
-    rest = (len(texts) if total is None else total) - _MAX_LISTED
-    return ", ".join(texts[:_MAX_LISTED]) + (f" and {rest} more" if rest > 0 else "")
+    omitted_count = (len(texts) if total is None else total) - _MAX_LISTED
+    return ", ".join(texts[:_MAX_LISTED]) + (
+        f" and {omitted_count} more" if omitted_count > 0 else ""
+    )

@@ -73,24 +73,24 @@ class CombinedCodec(Codec[Any]):
 
     def decode(self, value: Any, metadata: Metadata, /) -> Any:
         registers = value if isinstance(value, list) else [value]
-        own = 0 if self.own is None else self.own.of(registers, metadata.context)
+        own_value = 0 if self.own is None else self.own.of(registers, metadata.context)
         if not self.others:
-            return own
+            return own_value
         found = {
             option: [term.of(registers, metadata.context) for term in terms]
             for option, terms in self.others.items()
         }
-        if own is None or any(each is None for group in found.values() for each in group):
+        if own_value is None or any(each is None for group in found.values() for each in group):
             return None
-        total = _EXACT.multiply(_exact(own), self._factor(found))
+        total = _EXACT.multiply(_to_decimal(own_value), self._factor(found))
         for option, calculate in (("add", _EXACT.add), ("subtract", _EXACT.subtract)):
             for each in found.get(option, ()):
-                total = calculate(total, _exact(each))
-        kinds = {type(own), *[type(each) for group in found.values() for each in group]}
+                total = calculate(total, _to_decimal(each))
+        kinds = {type(own_value), *[type(each) for group in found.values() for each in group]}
         if Decimal in kinds:
             return total
-        whole = float not in kinds and "scale_factor" not in found
-        return int(total) if whole else float(total)
+        is_integer = float not in kinds and "scale_factor" not in found
+        return int(total) if is_integer else float(total)
 
     def encode(self, value: Any, _metadata: Metadata, /) -> Any:
         raise CodecError(f"{shown(value)} cannot be split into the parts of a computed value")
@@ -107,14 +107,14 @@ class CombinedCodec(Codec[Any]):
         if self.own is None or found.keys() & {"add", "subtract"} or not factor:
             text = f"{shown(value)} cannot be split; set the individual parts instead"
             raise CodecError(text)
-        plain = value
+        uncombined = value
         if found:
-            exact = _EXACT.divide(_exact(value), factor)
-            plain = float(exact)
+            exact = _EXACT.divide(_to_decimal(value), factor)
+            uncombined = float(exact)
         try:
-            encoded = self.own.mapping.encode(plain)
+            encoded = self.own.mapping.encode(uncombined)
         except EncodeError:
-            if plain is value:
+            if uncombined is value:
                 raise
             encoded = self.own.mapping.encode(round(exact))  # the codec only accepts integers
         registers = list(held)
@@ -126,7 +126,7 @@ class CombinedCodec(Codec[Any]):
         """Return the multiplier for the mapping's own value."""
         factor = Decimal(-1 if any(found.get("negative_if", ())) else 1)
         for each in found.get("multiply_by", ()):
-            factor = _EXACT.multiply(factor, _exact(each))
+            factor = _EXACT.multiply(factor, _to_decimal(each))
         for each in found.get("scale_factor", ()):
             if type(each) is not int or abs(each) > _MAX_SCALE_EXPONENT:
                 text = f"its scale factor is {shown(each)}, which is not a power of ten up to 10^30"
@@ -135,7 +135,7 @@ class CombinedCodec(Codec[Any]):
         return factor
 
 
-def _exact(value: Any) -> Decimal:
+def _to_decimal(value: Any) -> Decimal:
     if isinstance(value, int | float | Decimal):
         return Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
     raise CodecError(f"{shown(value)} is not a number, so it cannot be summed", "not_a_number")
@@ -163,9 +163,9 @@ class ValidatedDefinition(Protocol):
         """Build the mapping for the definition's own registers."""
 
 
-def normalize_references(given: Any) -> list[Any]:
+def normalize_references(reference_spec: Any) -> list[Any]:
     """Normalize an option that holds names, addresses or fields to a list of names or addresses."""
-    each = given if isinstance(given, list | tuple) else [given]
+    each = reference_spec if isinstance(reference_spec, list | tuple) else [reference_spec]
     return [one if isinstance(one, str | int) else getattr(one, "name", one) for one in each]
 
 
@@ -193,24 +193,27 @@ class Composer:
         definition = check.definition
         name: str = definition.name
         if name not in self._built:
-            plain = check.mapping()
+            base_mapping = check.mapping()
             options = [option for option in JOINING if option in definition.options]
             if options or not isinstance(check.places, range):
                 self._resolving.append(name)
-                plain = self._joined(check, plain, options)
+                base_mapping = self._build_combined_mapping(check, base_mapping, options)
                 self._resolving.pop()
-            if plain.gap_safe and any(
-                (plain.object_type, address) in self._unsafe for address in plain.addresses
+            if base_mapping.gap_safe and any(
+                (base_mapping.object_type, address) in self._unsafe
+                for address in base_mapping.addresses
             ):
-                plain = replace(plain, gap_safe=False)  # it shares addresses with an unsafe one
-            self._built[name] = plain
+                base_mapping = replace(
+                    base_mapping, gap_safe=False
+                )  # it shares addresses with an unsafe one
+            self._built[name] = base_mapping
         return self._built[name]
 
-    def _joined(
-        self, check: ValidatedDefinition, plain: Mapping, options: Sequence[str]
+    def _build_combined_mapping(
+        self, check: ValidatedDefinition, base_mapping: Mapping, options: Sequence[str]
     ) -> Mapping:
         # The ignore rules apply to the computed result, not to the mapping's own part.
-        own = (replace(plain, ignore=NOTHING), check.places) if check.places else None
+        own_value = (replace(base_mapping, ignore=NOTHING), check.places) if check.places else None
         others = {
             option: [
                 found
@@ -219,39 +222,42 @@ class Composer:
             ]
             for option in options
         }
-        parts = [*([own] if own else []), *(each for group in others.values() for each in group)]
+        parts = [
+            *([own_value] if own_value else []),
+            *(each for group in others.values() for each in group),
+        ]
         if len(parts) > MAX_PARTS:
             text = f"it has more than {MAX_PARTS} parts; use intermediate sums"
-            self._fault(check, "too_many_parts", text)
-            return plain
+            self._record_error(check, "too_many_parts", text)
+            return base_mapping
         addresses = {address for _, places in parts for address in places}
         if self.faults or not addresses:
-            return plain
+            return base_mapping
         first, count = min(addresses), max(addresses) - min(addresses) + 1
-        limit = self._limits[plain.object_type]
+        limit = self._limits[base_mapping.object_type]
         if count > limit:
             text = (
                 f"its parts span {count} addresses, but one request reads {limit}; two requests "
                 "could be inconsistent, so map the parts separately"
             )
-            self._fault(check, "too_far_apart", text, count=count, limit=limit)
-            return plain
+            self._record_error(check, "too_far_apart", text, count=count, limit=limit)
+            return base_mapping
         for address in range(first, first + count):
-            if (plain.object_type, address) in self._unsafe and address not in addresses:
+            if (base_mapping.object_type, address) in self._unsafe and address not in addresses:
                 text = f"it would read {address}, which lies between its parts and is not gap_safe"
-                self._fault(check, "too_far_apart", text, address=address)
-                return plain
+                self._record_error(check, "too_far_apart", text, address=address)
+                return base_mapping
 
         def term(part: tuple[Mapping, Sequence[int]]) -> Term:
             return Term(part[0], [address - first for address in part[1]])
 
         codec = CombinedCodec(
-            plain.codec_name if own else "sum",
-            None if own is None else term(own),
+            base_mapping.codec_name if own_value else "sum",
+            None if own_value is None else term(own_value),
             {option: [term(each) for each in group] for option, group in others.items()},
         )
         return replace(
-            plain,
+            base_mapping,
             starting_address=first,
             address_count=count,
             codec=codec,
@@ -265,15 +271,15 @@ class Composer:
         )
 
     def _resolve_reference(
-        self, check: ValidatedDefinition, option: str, given: Any
+        self, check: ValidatedDefinition, option: str, reference_spec: Any
     ) -> tuple[Mapping, Sequence[int]] | None:
         """Resolve a reference to another mapping (by name) or to a register (by address)."""
-        if type(given) is int and option in _CODECS and 0 <= given <= 0xFFFF:
+        if type(reference_spec) is int and option in _CODECS and 0 <= reference_spec <= 0xFFFF:
             codec = _CODECS[option]
-            made = Mapping(
+            combined = Mapping(
                 name=f"{check.definition.name}: {option}",
                 object_type=check.definition.object_type,
-                starting_address=given,
+                starting_address=reference_spec,
                 address_count=1,
                 mode="r",
                 gap_safe=True,
@@ -282,31 +288,39 @@ class Composer:
                 decoder=codec.decode,
                 decoder_takes_metadata=True,
             )
-            return made, made.addresses
-        other = self._checks.get(given) if isinstance(given, str) else None
+            return combined, combined.addresses
+        other = self._checks.get(reference_spec) if isinstance(reference_spec, str) else None
         if other is None:
-            fix = did_you_mean(str(given), self._checks)
-            text = f"{option} names {shown(given)}, which is not a mapping of this schema"
-            self._fault(check, "unknown_part", f"{text}; {fix}" if fix else text, option=option)
+            fix = did_you_mean(str(reference_spec), self._checks)
+            text = f"{option} names {shown(reference_spec)}, which is not a mapping of this schema"
+            self._record_error(
+                check, "unknown_part", f"{text}; {fix}" if fix else text, option=option
+            )
             return None
         depth = self._depths[check.definition.name] = max(
-            self._depths.get(check.definition.name, 0), self._depths.get(given, 0) + 1
+            self._depths.get(check.definition.name, 0), self._depths.get(reference_spec, 0) + 1
         )
-        if given in self._resolving:
-            text = f"{option} names {shown(given)}, which creates a circular reference"
+        if reference_spec in self._resolving:
+            text = f"{option} names {shown(reference_spec)}, which creates a circular reference"
         elif max(depth, len(self._resolving)) > MAX_NESTING_DEPTH:
-            text = f"{option} names {shown(given)}, which is nested too deeply; use its parts"
+            text = (
+                f"{option} names {shown(reference_spec)}, which is nested too deeply; use its parts"
+            )
         elif other.definition.object_type != check.definition.object_type:
-            text = f"{option} names {shown(given)}, which is a {other.definition.object_type}"
+            text = (
+                f"{option} names {shown(reference_spec)}, which is a {other.definition.object_type}"
+            )
         else:
             found = self.mapping(other)
             if found.readable:
                 return found, found.addresses
-            text = f"{option} names {shown(given)}, which is write-only"
-        self._fault(check, "unknown_part", text, option=option)
+            text = f"{option} names {shown(reference_spec)}, which is write-only"
+        self._record_error(check, "unknown_part", text, option=option)
         return None
 
-    def _fault(self, check: ValidatedDefinition, code: str, text: str, **parameters: Any) -> None:
+    def _record_error(
+        self, check: ValidatedDefinition, code: str, text: str, **parameters: Any
+    ) -> None:
         definition = check.definition
         parameters["name"] = definition.name
         self.faults.append(Fault(code, definition.name, text, parameters, definition.where))

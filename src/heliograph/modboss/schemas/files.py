@@ -85,13 +85,13 @@ def _read_tree(file: str, found: DeviceFile) -> None:
     top = None
     with suppress(StopReadingError):
         if file.lower().endswith(".toml"):
-            top = check_values(_toml(file, found), _FILE, problems, Where(file, 0, 0, ""))
+            top = check_values(_parse_toml(file, found), _FILE, problems, Where(file, 0, 0, ""))
         else:
             top = check_file(file, _FILE, problems, "modbus")
     for problem in problems:
         text = f"{problem.message} in {problem.path}" if problem.path else problem.message
         text = f"{text}; {problem.fix}" if problem.fix else text
-        found.faults.append(Fault("unreadable", None, text, where=_location(problem.where)))
+        found.faults.append(Fault("unreadable", None, text, where=_format_location(problem.where)))
     if top is None:
         raise SchemaError(found.name, found.faults)
     found.name = top.get("schema", found.name)
@@ -100,10 +100,10 @@ def _read_tree(file: str, found: DeviceFile) -> None:
             _add_option(key, cell, found)
         elif key in _SECTIONS:
             for name, each in cell.value.cells.items():
-                found.definitions.append(_definition(name, _SECTIONS[key], each, found))
+                found.definitions.append(_parse_definition(name, _SECTIONS[key], each, found))
 
 
-def _toml(file: str, found: DeviceFile) -> Any:
+def _parse_toml(file: str, found: DeviceFile) -> Any:
     try:
         return parse_toml(read_bytes(file))
     except OSError as failure:
@@ -113,46 +113,48 @@ def _toml(file: str, found: DeviceFile) -> Any:
     raise SchemaError(found.name, [Fault("unreadable", None, text, where=file)])
 
 
-def _location(where: Where | None) -> str:
+def _format_location(where: Where | None) -> str:
     assert where is not None, "all problems lie in the file"
     return f"{where.file}:{where.line}" if where.line else where.file
 
 
-def _plain(cell: Cell) -> Any:
+def _to_plain_value(cell: Cell) -> Any:
     return cell.value.plain() if isinstance(cell.value, Entry) else cell.value
 
 
 def _add_option(option: str, cell: Cell, found: DeviceFile) -> None:
-    given = _plain(cell)
-    _, faults = Settings().changed({option: given})
+    parsed = _to_plain_value(cell)
+    _, faults = Settings().changed({option: parsed})
     for fault in faults:
         key = fault.parameters.get("key")
         where = cell.where if key is None else cell.value.where_of(key)
-        found.faults.append(replace(fault, where=_location(where)))
+        found.faults.append(replace(fault, where=_format_location(where)))
     if not faults:
-        found.options[option] = given
+        found.options[option] = parsed
 
 
-def _definition(name: str, object_type: ObjectType, cell: Cell, found: DeviceFile) -> Definition:
-    where = _location(cell.where)
+def _parse_definition(
+    name: str, object_type: ObjectType, cell: Cell, found: DeviceFile
+) -> Definition:
+    where = _format_location(cell.where)
     if not isinstance(cell.value, Entry):
         return Definition(name, object_type, address(cell.value), where=where)
-    given = {}
+    parsed = {}
     for key, each in cell.value.cells.items():
         if is_comment_key(key):
             continue
         try:
-            given[key] = _option(key, each)
+            parsed[key] = _parse_option(key, each)
         except ValueError as error:
             fault = Fault("invalid_codec_option", None, f"{key}: {error}", {"option": key})
-            found.faults.append(replace(fault, where=_location(each.where)))
+            found.faults.append(replace(fault, where=_format_location(each.where)))
     # The file's structure determines the name and type, so they are rejected as options.
-    at, codec = address(given.pop("address", None)), given.pop("codec", None)
-    return Definition(name, object_type, at, codec, given, where)
+    at, codec = address(parsed.pop("address", None)), parsed.pop("codec", None)
+    return Definition(name, object_type, at, codec, parsed, where)
 
 
-def _option(key: str, cell: Cell) -> Any:
-    value = _plain(cell)
+def _parse_option(key: str, cell: Cell) -> Any:
+    value = _to_plain_value(cell)
     if isinstance(cell.value, Entry):
         if key in {"enum", "flags"}:
             # Use the source text, so that labels such as 1 or true remain strings.

@@ -95,8 +95,8 @@ class ImpossibleValueFilter:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._schema = schema
-        self._ignore = ignore
-        self._about = about
+        self._ignore_rules = ignore
+        self._event_metadata = about
         self._clock = clock
         self._levels: dict[str, _Level] = {}
         """The last accepted level of each counter."""
@@ -106,13 +106,13 @@ class ImpossibleValueFilter:
 
     def __bool__(self) -> bool:
         """Return whether there are any rules to apply."""
-        return bool(self._ignore)
+        return bool(self._ignore_rules)
 
     def refuse(
         self, name: str, object_type: ObjectType, address: int, value: Any
     ) -> ImpossibleValueError | None:
         """Return an error and emit an event if `value` is impossible; otherwise return None."""
-        ignore = self._ignore.get(name)
+        ignore = self._ignore_rules.get(name)
         if ignore is None or value is None:
             return None
         reason = ignore.reason(value)
@@ -125,7 +125,7 @@ class ImpossibleValueFilter:
         self._reported.add(name)
         if VALUE_IGNORED.handlers:
             metadata: Any = {"schema": self._schema, "mapping": name, "failure": error}
-            metadata.update(self._about)
+            metadata.update(self._event_metadata)
             VALUE_IGNORED.execute({}, metadata)
         return error
 
@@ -135,8 +135,8 @@ class ImpossibleValueFilter:
         reason = "" if known is None else ignore.jump(known.value, value, now - known.at)
         if known is not None and reason and not _is_dip(known.value, value):
             other = self._candidate_levels.get(name)
-            stays = other is not None and not ignore.jump(other.value, value, now - other.at)
-            readings = other.readings + 1 if other is not None and stays else 1
+            is_stable = other is not None and not ignore.jump(other.value, value, now - other.at)
+            readings = other.readings + 1 if other is not None and is_stable else 1
             self._candidate_levels[name] = _Level(value, now, readings)
             if readings >= _READINGS_TO_ACCEPT_LEVEL:
                 reason = ""

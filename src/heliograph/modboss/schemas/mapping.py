@@ -123,7 +123,7 @@ class Mapping:
             else:
                 encoded = encoder(value)
         except CodecError as error:
-            raise EncodeError(*self._error_args(value), *self._detail(error)) from None
+            raise EncodeError(*self._error_args(value), *self._extract_detail(error)) from None
         except NotAValueError as error:
             raise BadValueError(*self._error_args(value), str(error)) from None
         if encoded is None:
@@ -131,9 +131,9 @@ class Mapping:
         elif not isinstance(encoded, list):
             encoded = list(encoded) if isinstance(encoded, tuple) else [encoded]
         if len(encoded) != self.address_count:
-            given, wanted = len(encoded), self.address_count
-            detail = f"the codec returned {given} values, but the mapping has {wanted} addresses"
-            parameters = {"expected": wanted, "received": given}
+            actual, expected = len(encoded), self.address_count
+            detail = f"the codec returned {actual} values, but the mapping has {expected} addresses"
+            parameters = {"expected": expected, "received": actual}
             raise EncodeError(*self._error_args(value), detail, "value_count_mismatch", parameters)
         return encoded
 
@@ -157,7 +157,7 @@ class Mapping:
         try:
             return put(value, held)  # type: ignore[no-any-return]  # every `put` returns a list
         except CodecError as error:
-            raise EncodeError(*self._error_args(value), *self._detail(error)) from None
+            raise EncodeError(*self._error_args(value), *self._extract_detail(error)) from None
 
     def decode(self, values: Sequence[Any], context: MappingOf[str, Any] = EMPTY_CONTEXT) -> Any:
         """Decode the mapping's registers or bits.
@@ -172,21 +172,21 @@ class Mapping:
             BadValueError: The values are not valid input for this codec, or their count is wrong.
         """
         if len(values) != self.address_count:
-            wanted = f"the mapping has {self.address_count} addresses, not {len(values)}"
-            raise BadValueError(*self._error_args(values), wanted)
-        given = values[0] if self.address_count == 1 else list(values)
+            message = f"the mapping has {self.address_count} addresses, not {len(values)}"
+            raise BadValueError(*self._error_args(values), message)
+        raw_value = values[0] if self.address_count == 1 else list(values)
         decoder = self.decoder
         if decoder is None:
             detail = f"its codec {self.codec_name} cannot decode; give the codec a decode method"
-            raise DecodeError(*self._error_args(given), detail, "codec_missing")
+            raise DecodeError(*self._error_args(raw_value), detail, "codec_missing")
         try:
             if self.decoder_takes_metadata:
-                return decoder(given, self._metadata(context))
-            return decoder(given)
+                return decoder(raw_value, self._metadata(context))
+            return decoder(raw_value)
         except CodecError as error:
-            raise DecodeError(*self._error_args(given), *self._detail(error)) from None
+            raise DecodeError(*self._error_args(raw_value), *self._extract_detail(error)) from None
         except NotAValueError as error:
-            raise BadValueError(*self._error_args(given), str(error)) from None
+            raise BadValueError(*self._error_args(raw_value), str(error)) from None
 
     def _metadata(self, context: MappingOf[str, Any]) -> Metadata:
         return Metadata(self.name, self.object_type, self.address_count, context)
@@ -194,11 +194,11 @@ class Mapping:
     def _error_args(self, value: object) -> tuple[str, ObjectType, int, object]:
         return self.name, self.object_type, self.starting_address, value
 
-    def _detail(self, error: CodecError) -> tuple[str, str | None, MappingOf[str, Any]]:
-        given: object = error.detail
-        if isinstance(given, str):
-            return given, error.code, error.parameters
-        detail = f"codec {self.codec_name} raised CodecError({shown(given)})"
+    def _extract_detail(self, error: CodecError) -> tuple[str, str | None, MappingOf[str, Any]]:
+        raw_detail: object = error.detail
+        if isinstance(raw_detail, str):
+            return raw_detail, error.code, error.parameters
+        detail = f"codec {self.codec_name} raised CodecError({shown(raw_detail)})"
         _log.warning("%s: %s; the detail must be a string", self.name, detail)
         return f"{detail}, whose detail is not a string", "bad_codec_return", {}
 

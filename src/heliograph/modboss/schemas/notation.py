@@ -38,7 +38,7 @@ _HEXADECIMAL: Final = re.compile("[0-9][0-9a-fA-F]{0,15}[hH]")
 _INTEGRAL_FLOAT: Final = re.compile(r"(?:0|[1-9][0-9]{0,39})\.0")
 
 
-def _any_number(text: str) -> Any:
+def _parse_number(text: str) -> Any:
     found = number(text)
     if isinstance(found, str):
         with suppress(ValueError):
@@ -46,19 +46,19 @@ def _any_number(text: str) -> Any:
     return found
 
 
-def references(given: Any) -> Any:
+def references(raw: Any) -> Any:
     """Parse one or more references to other mappings, by name or address."""
-    if isinstance(given, list):
-        return [references(each) for each in given]
-    if isinstance(given, str) and ";" in given:
-        return [number(each.strip()) for each in given.split(";") if each.strip()]
-    return number(given) if isinstance(given, str) else given
+    if isinstance(raw, list):
+        return [references(each) for each in raw]
+    if isinstance(raw, str) and ";" in raw:
+        return [number(each.strip()) for each in raw.split(";") if each.strip()]
+    return number(raw) if isinstance(raw, str) else raw
 
 
-def _missing(text: str) -> Any:
+def _parse_missing(text: str) -> Any:
     """Parse the sentinels that mean "no value". A pair of quotes denotes the empty string."""
     signs = [each.strip() for each in text.split(";")]
-    found = ["" if each in {"''", '""'} else _any_number(each) for each in signs if each]
+    found = ["" if each in {"''", '""'} else _parse_number(each) for each in signs if each]
     return found[0] if len(found) == 1 else found
 
 
@@ -100,9 +100,9 @@ _DATE: Final = re.compile(
 )
 
 
-def address_fix(given: object) -> str:
+def address_fix(raw: object) -> str:
     """Return a hint for correcting an invalid address, or "" if the mistake is not recognized."""
-    text = given.strip() if isinstance(given, str) else ""
+    text = raw.strip() if isinstance(raw, str) else ""
     if _DATE.fullmatch(text):
         return "a spreadsheet converted it to a date; write a range as 10..11"
     if re.fullmatch(r"[1-9][0-9]{0,2}(?:[.,' \xa0\u202f][0-9]{3})+", text):
@@ -110,8 +110,8 @@ def address_fix(given: object) -> str:
     if re.fullmatch(r"[0-9][.,]?[0-9]*[eE][+][0-9]+", text):
         return "a spreadsheet converted it to scientific notation; write all digits"
     if re.fullmatch(r"0[0-9]+", text):
-        plain = text.lstrip("0") or "0"
-        return f"it has a leading zero; write {plain}, or 0x{text} if it is hexadecimal"
+        stripped = text.lstrip("0") or "0"
+        return f"it has a leading zero; write {stripped}, or 0x{text} if it is hexadecimal"
     if hexadecimal := re.fullmatch(r"([0-9a-fA-F]{1,6})[hH]?", text):
         return f"write 0x{hexadecimal[1]} if it is hexadecimal"
     return ""
@@ -137,17 +137,17 @@ def names_by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
     return found
 
 
-def _names(text: str) -> Any:
+def _parse_names(text: str) -> Any:
     """Parse names by number, such as `0=off;1=on`."""
-    return names_by_number(_pairs(_ENTRY_SEPARATOR, text))
+    return names_by_number(_iter_pairs(_ENTRY_SEPARATOR, text))
 
 
-def _parts(text: str) -> Any:
+def _parse_bit_fields(text: str) -> Any:
     """Parse bit fields by name, such as `running=0;stage=1-3`."""
-    return {name: bits(given) for name, given in _pairs(_NAMED_ENTRY_SEPARATOR, text)}
+    return {name: bits(raw) for name, raw in _iter_pairs(_NAMED_ENTRY_SEPARATOR, text)}
 
 
-def _pairs(between: re.Pattern[str], text: str) -> Iterator[tuple[str, str]]:
+def _iter_pairs(between: re.Pattern[str], text: str) -> Iterator[tuple[str, str]]:
     for pair in between.split(text):
         if pair.strip():
             left, _, right = pair.partition("=")
@@ -183,12 +183,12 @@ def decimal(text: str, thousands_separators: str) -> str:
     `thousands_separators`.
     """
     if _THOUSANDS.fullmatch(text) and any(sign in text for sign in thousands_separators):
-        whole = re.sub("[.,]", "", text)
-        raise ValueError(f"{text!r} may be {whole} or {int(whole) / 1000:g}; use one of these")
+        digits = re.sub("[.,]", "", text)
+        raise ValueError(f"{text!r} may be {digits} or {int(digits) / 1000:g}; use one of these")
     return text.replace(",", ".") if has_comma(text) else text
 
 
-def _exact(text: str) -> Any:
+def _parse_if_integer(text: str) -> Any:
     """Convert an integer so that scaled values stay integers. Return other strings unchanged."""
     found = number(text)
     return found if type(found) is int else text
@@ -197,11 +197,11 @@ def _exact(text: str) -> Any:
 def setting(text: str) -> Any:
     """Parse a schema option: a number, a string, or pairs such as `unit=1;port=502`."""
     if "=" not in text:
-        return _any_number(text)
-    return {key: _any_number(value) for key, value in _pairs(_NAMED_ENTRY_SEPARATOR, text)}
+        return _parse_number(text)
+    return {key: _parse_number(value) for key, value in _iter_pairs(_NAMED_ENTRY_SEPARATOR, text)}
 
 
-def _boolean(text: str) -> Any:
+def _parse_boolean(text: str) -> Any:
     return {"true": True, "yes": True, "false": False, "no": False}.get(text.lower(), text)
 
 
@@ -213,23 +213,23 @@ def cell(column: str, text: str) -> Any:
 _CELL_PARSERS: Final[dict[str, Callable[[str], Any]]] = {
     "address": address,
     "count": number,
-    "gap_safe": _boolean,
-    "missing": _missing,
-    "scale": _exact,
-    "offset": _exact,
-    "alarm_below": _any_number,
-    "alarm_above": _any_number,
-    "ignore_below": _any_number,
-    "ignore_above": _any_number,
-    "counter": lambda text: _any_number(text) if text[:1].isdigit() else _boolean(text),
-    "shared": _boolean,
+    "gap_safe": _parse_boolean,
+    "missing": _parse_missing,
+    "scale": _parse_if_integer,
+    "offset": _parse_if_integer,
+    "alarm_below": _parse_number,
+    "alarm_above": _parse_number,
+    "ignore_below": _parse_number,
+    "ignore_above": _parse_number,
+    "counter": lambda text: _parse_number(text) if text[:1].isdigit() else _parse_boolean(text),
+    "shared": _parse_boolean,
     "bit": bits,
     "scale_factor": references,
     "multiply_by": references,
     "negative_if": references,
     "add": references,
     "subtract": references,
-    "enum": _names,
-    "flags": _names,
-    "bits": _parts,
+    "enum": _parse_names,
+    "flags": _parse_names,
+    "bits": _parse_bit_fields,
 }

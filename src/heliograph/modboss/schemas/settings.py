@@ -83,9 +83,9 @@ class Settings:
         for option, check in _CHECKS.items():
             value = options.get(option)
             if value is not None:
-                found, more = check(option, value, settings)
+                found, new_faults = check(option, value, settings)
                 settings = replace(settings, **found)
-                faults += more
+                faults += new_faults
         return settings, faults
 
 
@@ -124,59 +124,59 @@ def limits(
     return result, faults
 
 
-def _reads(option: str, given: Any, settings: Settings) -> _Checked:
-    found, faults = limits(option, given, settings.read_limits)
+def _check_read_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
+    found, faults = limits(option, raw_value, settings.read_limits)
     return {"read_limits": MappingProxyType(found)}, faults
 
 
-def _writes(option: str, given: Any, settings: Settings) -> _Checked:
-    found, faults = limits(option, given, settings.write_limits)
+def _check_write_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
+    found, faults = limits(option, raw_value, settings.write_limits)
     return {"write_limits": MappingProxyType(found)}, faults
 
 
-def _order(option: str, given: Any, settings: Settings) -> _Checked:
+def _check_order(option: str, raw_value: Any, settings: Settings) -> _Checked:
     try:
-        Order(**{option: given})
+        Order(**{option: raw_value})
     except ValueError as error:
-        return _invalid(option, str(error), given)
-    return _codec_option(option, given, settings), []
+        return _invalid_option(option, str(error), raw_value)
+    return _codec_option(option, raw_value, settings), []
 
 
-def _missing(option: str, given: Any, settings: Settings) -> _Checked:
-    if isinstance(given, float) and math.isnan(given):
-        return _codec_option(option, given, settings), []
-    text = f"missing is {shown(given)}; the only schema-wide sentinel is NaN (.nan)"
-    return _invalid(option, text, given)
+def _check_missing(option: str, raw_value: Any, settings: Settings) -> _Checked:
+    if isinstance(raw_value, float) and math.isnan(raw_value):
+        return _codec_option(option, raw_value, settings), []
+    text = f"missing is {shown(raw_value)}; the only schema-wide sentinel is NaN (.nan)"
+    return _invalid_option(option, text, raw_value)
 
 
-def _codec_option(option: str, given: Any, settings: Settings) -> dict[str, Any]:
-    return {"codec_options": MappingProxyType({**settings.codec_options, option: given})}
+def _codec_option(option: str, raw_value: Any, settings: Settings) -> dict[str, Any]:
+    return {"codec_options": MappingProxyType({**settings.codec_options, option: raw_value})}
 
 
-def _first_address(option: str, given: Any, _settings: Settings) -> _Checked:
-    if type(given) is int and given in FIRST_ADDRESSES:
+def _check_first_address(option: str, value: Any, _settings: Settings) -> _Checked:
+    if type(value) is int and value in FIRST_ADDRESSES:
         return {
-            "first": MappingProxyType(dict(zip(OBJECT_TYPES, FIRST_ADDRESSES[given], strict=True)))
+            "first": MappingProxyType(dict(zip(OBJECT_TYPES, FIRST_ADDRESSES[value], strict=True)))
         }, []
     found = dict.fromkeys(OBJECT_TYPES, 0)
-    for key, number in given.items() if isinstance(given, MappingOf) else [(None, None)]:
+    for key, number in value.items() if isinstance(value, MappingOf) else [(None, None)]:
         if key not in _PLURALS or type(number) is not int or number < 0:
             text = (
-                f"{option} is {shown(given)}; expected 0, 1, 40001 or 400001, or a number for each "
+                f"{option} is {shown(value)}; expected 0, 1, 40001 or 400001, or a number for each "
                 "type, such as {'holding_registers': 40000}"
             )
-            return _invalid(option, text, given)
+            return _invalid_option(option, text, value)
         found[_PLURALS[key]] = number
     return {"first": MappingProxyType(found)}, []
 
 
-def _connection(option: str, given: Any, settings: Settings) -> _Checked:
+def _check_connection(option: str, raw_value: Any, settings: Settings) -> _Checked:
     known = [each.name for each in fields(Connection)]
-    if not isinstance(given, MappingOf):
-        text = f"{option} is {shown(given)}; expected a mapping such as {{'unit': 1}}"
-        return _invalid(option, text, given)
+    if not isinstance(raw_value, MappingOf):
+        text = f"{option} is {shown(raw_value)}; expected a mapping such as {{'unit': 1}}"
+        return _invalid_option(option, text, raw_value)
     faults = []
-    for key, value in given.items():
+    for key, value in raw_value.items():
         if key not in known:
             fix = did_you_mean(str(key), known, f"there are {', '.join(known)}")
             text = f"{option} has no {shown(key)}; {fix}"
@@ -195,28 +195,30 @@ def _connection(option: str, given: Any, settings: Settings) -> _Checked:
         faults.append(Fault("invalid_schema_option", None, text, parameters))
     if faults:
         return {}, faults
-    return {"connection": replace(settings.connection, **given)}, []
+    return {"connection": replace(settings.connection, **raw_value)}, []
 
 
-def _about(option: str, given: Any, _settings: Settings) -> _Checked:
-    if isinstance(given, MappingOf):
-        return {"about": MappingProxyType(dict(given))}, []
-    return _invalid(option, f"{option} is {shown(given)}; expected a mapping of notes", given)
+def _check_about(option: str, raw_value: Any, _settings: Settings) -> _Checked:
+    if isinstance(raw_value, MappingOf):
+        return {"about": MappingProxyType(dict(raw_value))}, []
+    return _invalid_option(
+        option, f"{option} is {shown(raw_value)}; expected a mapping of notes", raw_value
+    )
 
 
-def _invalid(option: str, text: str, value: Any) -> _Checked:
+def _invalid_option(option: str, text: str, value: Any) -> _Checked:
     return {}, [Fault("invalid_schema_option", None, text, {"option": option, "value": value})]
 
 
 _CHECKS: Final[dict[str, Callable[[str, Any, Settings], _Checked]]] = {
-    "max_batch_reads": _reads,
-    "max_batch_writes": _writes,
-    "word_order": _order,
-    "byte_order": _order,
-    "missing": _missing,
-    "first_address": _first_address,
-    "connection": _connection,
-    "about": _about,
+    "max_batch_reads": _check_read_limits,
+    "max_batch_writes": _check_write_limits,
+    "word_order": _check_order,
+    "byte_order": _check_order,
+    "missing": _check_missing,
+    "first_address": _check_first_address,
+    "connection": _check_connection,
+    "about": _check_about,
 }
 OPTIONS: Final = tuple(_CHECKS)
 """The options of a schema."""

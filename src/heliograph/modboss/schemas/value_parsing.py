@@ -40,7 +40,7 @@ def parse_for_mapping(mapping: Mapping, text: str) -> Any:
     """
     first = parse_value(text)
     nearest = None
-    for value in (first, *_alternatives(first, text)):
+    for value in (first, *_iter_alternatives(first, text)):
         try:
             mapping.encode(value)
         except BadValueError:
@@ -54,7 +54,7 @@ def parse_for_mapping(mapping: Mapping, text: str) -> Any:
     return first if nearest is None else nearest
 
 
-def _alternatives(first: Any, text: str) -> Iterator[Any]:
+def _iter_alternatives(first: Any, text: str) -> Iterator[Any]:
     if type(first) is int and first in {0, 1}:
         yield bool(first)
     yield text

@@ -79,11 +79,11 @@ class Chain:
 
     base: int
     models: list[FoundModel] = field(default_factory=list)
-    maker: str | None = None
+    manufacturer: str | None = None
     """The manufacturer that the device reports."""
     notes: dict[str, str] = field(default_factory=dict)
     """Why each unreadable model cannot be read, by model key."""
-    unready: bool = False
+    is_starting_up: bool = False
     """Whether a repeat count was unavailable because the device was still starting."""
 
     @property
@@ -126,7 +126,7 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
     places: dict[int, int] = {}
     while address < 0xFFFF and len(chain.models) < _MAX_MODELS:
         try:
-            number, length = await _header(fetch, address)
+            number, length = await _read_header(fetch, address)
         except ModbossError as error:
             # The specification requires an end model (0xFFFF), but some devices reject that read.
             if not (chain.models and await is_register_specific(error, fetch, chain.base)):
@@ -140,9 +140,9 @@ async def walk(fetch: Fetch, bases: tuple[int, ...] = BASES) -> Chain:
         chain.models.append(found)
         if reason := await _validate_model(fetch, found, chain.base):
             chain.notes[found.key] = reason
-            chain.unready |= _STARTUP_VALUE in found.counts.values()
-        if number == 1 and chain.maker is None:
-            chain.maker = await _read_manufacturer(fetch, found, chain.base)
+            chain.is_starting_up |= _STARTUP_VALUE in found.counts.values()
+        if number == 1 and chain.manufacturer is None:
+            chain.manufacturer = await _read_manufacturer(fetch, found, chain.base)
         address += 2 + length
     return chain
 
@@ -185,7 +185,7 @@ async def _find_base(fetch: Fetch, bases: tuple[int, ...]) -> int:
     )
 
 
-async def _header(fetch: Fetch, address: int) -> tuple[int, int]:
+async def _read_header(fetch: Fetch, address: int) -> tuple[int, int]:
     """Read a model's ID and length."""
     try:
         number, length = await fetch(address, 2)
@@ -203,15 +203,15 @@ async def _read_manufacturer(fetch: Fetch, found: FoundModel, base: int) -> str 
     if not point.size:
         return None
     try:
-        held = await fetch(found.address + 2, point.size)
+        registers = await fetch(found.address + 2, point.size)
     except ModbossError as error:
         if not await is_register_specific(error, fetch, base):
             raise
         return None
-    if {*held} == {_STARTUP_VALUE}:  # the signs of some values depend on the maker
+    if {*registers} == {_STARTUP_VALUE}:  # the signs of some values depend on the maker
         raise DeviceError("the device is starting: it has not identified itself yet")
-    maker: str | None = decoded(point, held)
-    return maker
+    manufacturer: str | None = decoded(point, registers)
+    return manufacturer
 
 
 async def _validate_model(fetch: Fetch, found: FoundModel, base: int) -> str:
@@ -238,7 +238,7 @@ async def _validate_model(fetch: Fetch, found: FoundModel, base: int) -> str:
         if not await is_register_specific(error, fetch, base):
             raise
         return f"the model's repeat counts could not be read: {error}"
-    needed = group.size + sum(_span(each, found) for each in group.groups)
+    needed = group.size + sum(_group_size(each, found) for each in group.groups)
     if needed > available and found.number != 1:
         counts = ", ".join(f"{name} is {count}" for name, count in found.counts.items())
         return f"model {found.key} has {found.length} registers, but {counts}: that does not fit"
@@ -251,7 +251,7 @@ def _count_points(group: Group) -> set[str]:
     return names.union(*(_count_points(each) for each in group.groups))
 
 
-def _span(group: Group, found: FoundModel) -> int:
+def _group_size(group: Group, found: FoundModel) -> int:
     """Return a group's size in registers, including repeats and nested groups."""
     count = found.counts.get(group.repeats, 0) if isinstance(group.repeats, str) else group.repeats
-    return count * (group.size + sum(_span(each, found) for each in group.groups))
+    return count * (group.size + sum(_group_size(each, found) for each in group.groups))

@@ -60,15 +60,18 @@ class Model(NamedTuple):
     group: Group
 
 
-def _group(given: Any) -> Group:
-    name, count, points, groups = given
+def _parse_group(raw: Any) -> Group:
+    name, count, points, groups = raw
     return Group(
-        name, count, tuple(Point(*each) for each in points), tuple(_group(each) for each in groups)
+        name,
+        count,
+        tuple(Point(*each) for each in points),
+        tuple(_parse_group(each) for each in groups),
     )
 
 
 @cache
-def _all() -> dict[str, Any]:
+def _load_models() -> dict[str, Any]:
     found: dict[str, Any] = json.loads(files(__package__).joinpath("models.json").read_bytes())
     return found
 
@@ -76,16 +79,16 @@ def _all() -> dict[str, Any]:
 @cache
 def model(number: int) -> Model | None:
     """Return the model with this ID, or None if the SunSpec Alliance has not published one."""
-    given = _all().get(str(number))
-    if given is None:
+    raw = _load_models().get(str(number))
+    if raw is None:
         return None
-    label, group = given
-    return Model(number, label or group[0], _group(group))
+    label, group = raw
+    return Model(number, label or group[0], _parse_group(group))
 
 
 def numbers() -> tuple[int, ...]:
     """Return the IDs of all known models."""
-    return tuple(map(int, _all()))
+    return tuple(map(int, _load_models()))
 
 
 SETTINGS: Final = frozenset({*range(2, 20), 120, 121, 123, *range(125, 160), *range(702, 713), 715})
@@ -111,12 +114,12 @@ def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> 
     """
     kind = point.type
     data = struct.pack(f">{len(registers)}H", *registers)
-    nothing = 0 if _is_lifetime_counter(point) else None
+    sentinel = 0 if _is_lifetime_counter(point) else None
     if kind == "string":
-        return _text(data)
+        return _decode_string(data)
     if kind in {"float32", "float64"}:
         [number] = struct.unpack(">f" if kind == "float32" else ">d", data)
-        return number if number != nothing and abs(number) < _FLOAT32_LIMIT else None
+        return number if number != sentinel and abs(number) < _FLOAT32_LIMIT else None
     if kind in {"ipaddr", "ipv6addr"}:
         return str(ipaddress.ip_address(data)) if any(data) else None
     if kind == "eui48":
@@ -124,21 +127,21 @@ def decoded(point: Point, registers: Sequence[int], *, signed: bool = False) -> 
     bits = 8 * len(data)
     number = int.from_bytes(data, "big")
     if kind.startswith("acc"):
-        return _counter(number, bits, signed=signed)
+        return _decode_counter(number, bits, signed=signed)
     if kind.startswith(("int", "sunssf")):
         number = int.from_bytes(data, "big", signed=True)
         return None if number == -1 << bits - 1 else number
-    if number in {nothing, (1 << bits) - 1}:
+    if number in {sentinel, (1 << bits) - 1}:
         return None
     if kind.startswith("bitfield"):
         # If the highest bit is set, the other bits are meaningless.
-        return None if number >> bits - 1 else _flags(number, point)
+        return None if number >> bits - 1 else _decode_flags(number, point)
     if kind.startswith("enum"):
         return next((name for name, value in point.symbols.items() if value == number), number)
     return number
 
 
-def _text(data: bytes) -> str | None:
+def _decode_string(data: bytes) -> str | None:
     text = data.partition(b"\0")[0].rstrip(b"\xff")  # 0xFF is erased memory
     try:
         found = text.decode("utf-8")
@@ -156,7 +159,7 @@ def _is_lifetime_counter(point: Point) -> bool:
     return point.type.startswith("acc") or (energy and point.size > 1)
 
 
-def _counter(number: int, bits: int, *, signed: bool) -> int | None:
+def _decode_counter(number: int, bits: int, *, signed: bool) -> int | None:
     half = 1 << bits - 1
     if number in {0, half, 2 * half - 1}:  # the last two are other types' "not implemented" values
         return None
@@ -165,7 +168,7 @@ def _counter(number: int, bits: int, *, signed: bool) -> int | None:
     return number if bits < 64 or number < half else None
 
 
-def _flags(number: int, point: Point) -> frozenset[str]:
+def _decode_flags(number: int, point: Point) -> frozenset[str]:
     """Return the names of the set bits, like the `flags` codec."""
     names = {bit: name for name, bit in point.symbols.items()}
     set_bits = [bit for bit in range(number.bit_length()) if number >> bit & 1]

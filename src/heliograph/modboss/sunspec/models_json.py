@@ -53,47 +53,47 @@ _UCUM_UNITS: Final = frozenset(
 )
 
 
-def _unit(given: str | None) -> str | None:
-    if given is None or given in _UCUM_UNITS:
-        return given
-    if given in _UNITS:
-        return _UNITS[given]
-    return "%" if re.search("%|Pct", given) else None
+def _convert_unit(raw_unit: str | None) -> str | None:
+    if raw_unit is None or raw_unit in _UCUM_UNITS:
+        return raw_unit
+    if raw_unit in _UNITS:
+        return _UNITS[raw_unit]
+    return "%" if re.search("%|Pct", raw_unit) else None
 
 
-def _point(point: Mapping[str, Any]) -> list[Any]:
+def _compact_point(point: Mapping[str, Any]) -> list[Any]:
     symbols = {each["name"]: each["value"] for each in point.get("symbols", ())}
-    made = [
+    fields = [
         point["name"],
         point["type"],
         point["size"],
         point.get("sf"),
-        _unit(point.get("units")),
+        _convert_unit(point.get("units")),
         point.get("mandatory") == "M",
         point.get("label"),
         symbols,
         point.get("access") == "RW",
     ]
-    while not made[-1] and len(made) > 3:
-        made.pop()
-    return made
+    while not fields[-1] and len(fields) > 3:
+        fields.pop()
+    return fields
 
 
-def _group(group: Mapping[str, Any]) -> list[Any]:
+def _compact_group(group: Mapping[str, Any]) -> list[Any]:
     return [
         group["name"],
         group.get("count", 1),
-        [_point(each) for each in group.get("points", ())],
-        [_group(each) for each in group.get("groups", ())],
+        [_compact_point(each) for each in group.get("points", ())],
+        [_compact_group(each) for each in group.get("groups", ())],
     ]
 
 
-def compact(folder: Path) -> str:
+def compact(directory: Path) -> str:
     """Return a directory's models as JSON, one per line, sorted by ID."""
     models = {}
-    for path in folder.glob("model_*.json"):
+    for path in directory.glob("model_*.json"):
         read = json.loads(path.read_text("utf-8"))
-        models[int(read["id"])] = [read["group"].get("label"), _group(read["group"])]
+        models[int(read["id"])] = [read["group"].get("label"), _compact_group(read["group"])]
     lines = [
         f'"{number}": {json.dumps(models[number], ensure_ascii=False, separators=(",", ":"))}'
         for number in sorted(models)

@@ -58,7 +58,7 @@ _NAMES: Final[dict[str, tuple[str | None, int]]] = {
 }
 
 
-def _phased(*pairs: tuple[str, str]) -> dict[str, tuple[str, ...]]:
+def _build_phase_names(*pairs: tuple[str, str]) -> dict[str, tuple[str, ...]]:
     return {
         f"{name}_{phase}": (f"{point}ph{letter}",)
         for name, point in pairs
@@ -77,7 +77,7 @@ _INVERTER: Final = {
     "apparent_power": ("VA",),
     "reactive_power": ("VAr",),
     "power_factor": ("PF",),
-    **_phased(("voltage", "PhV"), ("current", "A")),
+    **_build_phase_names(("voltage", "PhV"), ("current", "A")),
     "current": ("A",),
     "frequency": ("Hz",),
     "energy_produced": ("WH",),
@@ -94,7 +94,9 @@ METER: Final[dict[str, tuple[str, ...]]] = {
     "power_factor": ("PF",),
     "voltage": ("PhV",),
     "current": ("A",),
-    **_phased(("voltage", "PhV"), ("current", "A"), ("active_power", "W"), ("power_factor", "PF")),
+    **_build_phase_names(
+        ("voltage", "PhV"), ("current", "A"), ("active_power", "W"), ("power_factor", "PF")
+    ),
     "frequency": ("Hz",),
     "energy_import": ("TotWhImp",),
     "energy_export": ("TotWhExp",),
@@ -143,7 +145,7 @@ _SIGNED: Final = ("active_power",)
 """Quantities whose sign convention differs between meters."""
 
 
-def _without_phase(name: str) -> str:
+def _strip_phase(name: str) -> str:
     """Return a name without its phase."""
     head, _, tail = name.rpartition("_")
     return head if tail in {"l1", "l2", "l3"} else name
@@ -154,17 +156,19 @@ def units(name: str) -> str | None:
     for part in ("grid_", "meter_"):
         if name.startswith(part):
             name = name.removeprefix(part).lstrip("0123456789_")
-    return _NAMES[_without_phase(name)][0]
+    return _NAMES[_strip_phase(name)][0]
 
 
-def names_of(models: Sequence[FoundModel], maker: str | None) -> dict[str, list[PointSource]]:
+def names_of(
+    models: Sequence[FoundModel], manufacturer: str | None
+) -> dict[str, list[PointSource]]:
     """Return the standard names that a device provides, each with its sources by preference.
 
     On an inverter, the first meter is assumed to measure the grid, and later meters are numbered.
-    `maker` selects the sign convention; see `vendor_quirks`.
+    `manufacturer` selects the sign convention; see `vendor_quirks`.
     """
     inverter = any(found.number in _INVERTERS for found in models)
-    reversed_meter = exports_positive(maker)
+    reversed_meter = exports_positive(manufacturer)
     names: dict[str, list[PointSource]] = {}
     meters: list[int] = []
     for found in models:
@@ -178,12 +182,12 @@ def names_of(models: Sequence[FoundModel], maker: str | None) -> dict[str, list[
         elif found.place > 1:
             continue  # another inverter, or a meter's common model: `103#2.W`, `1#2.Mn`
         for name, points in _POINTS_BY_MODEL.get(found.number, {}).items():
-            plain = _without_phase(name)
+            base_name = _strip_phase(name)
             for point in points:
                 source = PointSource(
                     f"{found.key}.{point}",
-                    _NAMES[plain][1],
-                    plain in _SIGNED and found.number in _METERS and reversed_meter,
+                    _NAMES[base_name][1],
+                    base_name in _SIGNED and found.number in _METERS and reversed_meter,
                 )
                 names.setdefault(prefix + name, []).append(source)
     return names

@@ -49,7 +49,7 @@ class Port(Protocol):
     async def fetch(self, address: int, count: int) -> list[int]:
         """Read holding registers outside of an operation."""
 
-    async def ask(self, schema: type[Schema], options: Mapping[str, Any]) -> list[int]:
+    async def read_request(self, schema: type[Schema], options: Mapping[str, Any]) -> list[int]:
         """Read the only mapping of a schema, undecoded."""
 
     def connection(self) -> object:
@@ -62,7 +62,7 @@ class Port(Protocol):
 class _Plan(NamedTuple):
     names: tuple[str, ...]
     requests: tuple[tuple[Window, type[Schema]], ...]
-    distant: tuple[Window, ...]
+    distant_factor_windows: tuple[Window, ...]
 
 
 class _Refused(NamedTuple):
@@ -96,12 +96,12 @@ class SunSpecReader:
         self._port = port
         self._connection: object = None
         self._rediscover_at = math.inf
-        self._apart: frozenset[str] = frozenset()
-        self._headless: frozenset[str] = frozenset()
+        self._separate_models: frozenset[str] = frozenset()
+        self._headerless_models: frozenset[str] = frozenset()
         self._refused: dict[str, _Refused] = {}
         self._timeout_counts: dict[str, int] = {}
-        self._limit = MAX_REQUEST_REGISTERS
-        self._constant: dict[int, int] = {}
+        self._max_request_registers = MAX_REQUEST_REGISTERS
+        self._constant_registers: dict[int, int] = {}
         self._plans: dict[tuple[str, ...] | None, _Plan] = {}
 
     async def find(self) -> Layout:
@@ -113,17 +113,17 @@ class SunSpecReader:
             or self._rediscover_at < now
         ):
             bases = () if before is None else (before.chain.base,)
-            self.layout = Layout(await self._walk(bases))
+            self.layout = Layout(await self._walk_chain(bases))
             # Discovery may have opened the connection.
             self._connection = self._port.connection()
             self._rediscover_at = (
-                now + _TIMEOUT_BACKOFF_S[0] if self.layout.chain.unready else math.inf
+                now + _TIMEOUT_BACKOFF_S[0] if self.layout.chain.is_starting_up else math.inf
             )
-            self._constant = {}
+            self._constant_registers = {}
             self._plans = {}
             # Keep the workarounds for an unchanged device, or it would disconnect us again.
             if before is None or before.chain.models != self.layout.chain.models:
-                self._apart = self._headless = frozenset()
+                self._separate_models = self._headerless_models = frozenset()
                 self._refused = {}
         if any(each.until < now for each in self._refused.values()):
             # Retry rejected models, because some inverters only reject them at night.
@@ -131,7 +131,7 @@ class SunSpecReader:
             self._plans = {}
         return self.layout  # type: ignore[return-value]  # never None at this point
 
-    async def _walk(self, bases: tuple[int, ...]) -> Chain:
+    async def _walk_chain(self, bases: tuple[int, ...]) -> Chain:
         if bases:
             try:
                 return await walk(self._port.fetch, bases)
@@ -146,21 +146,21 @@ class SunSpecReader:
             layout = await self.find()
             plan = self._plan(layout, names)
             try:
-                registers = await self._registers(layout, plan, options)
+                registers = await self._read_registers(layout, plan, options)
             except _LayoutChangedError:
                 self.layout = None
                 continue
-            return self._reading(layout, plan, names, registers, options.get("judge"))
+            return self._build_reading(layout, plan, names, registers, options.get("judge"))
         raise DeviceError("the device kept changing its SunSpec models during the read")
 
     def _plan(self, layout: Layout, names: tuple[str, ...] | None) -> _Plan:
         cached = self._plans.get(names)
         if cached is not None:
             return cached
-        wanted = layout.usual if names is None else layout.expanded(names)
+        selected = layout.default_names if names is None else layout.expand_names(names)
         known = tuple(
             each
-            for each in wanted
+            for each in selected
             if each in layout.values
             and any(
                 source.point.partition(".")[0] not in self._refused
@@ -168,19 +168,28 @@ class SunSpecReader:
             )
         )
         # The common model is cached, because it cannot change until the device restarts.
-        needed = [name for name in known if not layout.within(name, self._constant)]
+        needed = [name for name in known if not layout.within(name, self._constant_registers)]
         requests = tuple(
-            (window, _schema(window))
-            for window in layout.windows(needed or known, self._apart, self._headless, self._limit)
+            (window, _build_request_schema(window))
+            for window in layout.plan_windows(
+                needed or known,
+                self._separate_models,
+                self._headerless_models,
+                self._max_request_registers,
+            )
             if not all(model in self._refused for model in window.models)
         )
         if len(self._plans) >= _MAX_CACHED_PLANS:
             self._plans.clear()
-        plan = _Plan(tuple(wanted), requests, tuple(layout.distant_factors(known, self._limit)))
+        plan = _Plan(
+            tuple(selected),
+            requests,
+            tuple(layout.distant_factors(known, self._max_request_registers)),
+        )
         self._plans[names] = plan
         return plan
 
-    async def _registers(
+    async def _read_registers(
         self, layout: Layout, plan: _Plan, options: Mapping[str, Any]
     ) -> _Registers:
         registers = _Registers()
@@ -188,9 +197,9 @@ class SunSpecReader:
         constant = layout.constant()
         for window, schema in plan.requests:
             try:
-                found = await self._port.ask(schema, options)
+                found = await self._port.read_request(schema, options)
             except ModbossError as error:
-                if not await self._about_registers(layout, error):
+                if not await self._is_register_error(layout, error):
                     raise
                 failure = error
                 await self._split_request(layout, window, registers, options, error)
@@ -202,16 +211,16 @@ class SunSpecReader:
                 self._timeout_counts.pop(model, None)
         if not registers and failure is not None:
             raise failure
-        for window in plan.distant:
+        for window in plan.distant_factor_windows:
             addresses = range(window.first, window.end)
             found = await self._port.fetch(window.first, len(addresses))
             factors = zip(addresses, found, strict=True)
             if any(registers.get(address, factor) != factor for address, factor in factors):
                 raise _LayoutChangedError  # the factor changed, so it is unclear which one applies
-        if not self._constant and all(address in registers for address in constant):
-            self._constant = {address: registers[address] for address in constant}
+        if not self._constant_registers and all(address in registers for address in constant):
+            self._constant_registers = {address: registers[address] for address in constant}
             self._plans = {}
-        for address, value in self._constant.items():
+        for address, value in self._constant_registers.items():
             registers.setdefault(address, value)
         return registers
 
@@ -237,7 +246,7 @@ class SunSpecReader:
             registers.times.update(found.times)
             return
         if len(window.models) > 1:
-            self._apart |= {*window.models}
+            self._separate_models |= {*window.models}
             parts = [
                 _clip_to_model(layout, window, model)
                 for model in window.models
@@ -246,22 +255,22 @@ class SunSpecReader:
         else:
             [model] = window.models
             address = layout.models[model].address
-            if (model in self._headless or window.first > address) if refused else again:
+            if (model in self._headerless_models or window.first > address) if refused else again:
                 self._suspend_model(model, error, silent=not refused)
                 return
             parts = [window]
             if refused:
-                self._headless |= {model}
+                self._headerless_models |= {model}
                 parts = [window._replace(first=address + 2)]
         for part in parts:
             try:
-                given = await self._port.ask(_schema(part), options)
+                response = await self._port.read_request(_build_request_schema(part), options)
             except ModbossError as another:
-                if not await self._about_registers(layout, another):
+                if not await self._is_register_error(layout, another):
                     raise
                 await self._split_request(layout, part, registers, options, another, again=True)
                 continue
-            registers.take(part.first, given)
+            registers.take(part.first, response)
 
     def _suspend_model(self, model: str, error: Exception, *, silent: bool) -> None:
         """Stop requesting a model until its backoff expires."""
@@ -272,14 +281,14 @@ class SunSpecReader:
             delay = _TIMEOUT_BACKOFF_S[min(times, len(_TIMEOUT_BACKOFF_S) - 1)]
         self._refused[model] = _Refused(str(error), self._port.now() + delay)
 
-    async def _about_registers(self, layout: Layout, error: Exception) -> bool:
+    async def _is_register_error(self, layout: Layout, error: Exception) -> bool:
         return await is_register_specific(error, self._port.fetch, layout.chain.base)
 
     async def _read_in_chunks(self, window: Window) -> _Registers:
         """Try to read a window with smaller requests. The result is empty if that doesn't help."""
         length = window.end - window.first
-        for limit in (self._limit, *_FALLBACK_REQUEST_SIZES):
-            if not (limit < length and limit <= self._limit):
+        for limit in (self._max_request_registers, *_FALLBACK_REQUEST_SIZES):
+            if not (limit < length and limit <= self._max_request_registers):
                 continue
             found = _Registers()
             try:
@@ -292,17 +301,17 @@ class SunSpecReader:
                 if found:  # this size works, so the registers are rejected for another reason
                     return _Registers()
                 continue
-            self._limit = limit
+            self._max_request_registers = limit
             return found
         return _Registers()
 
-    def _reading(
+    def _build_reading(
         self,
         layout: Layout,
         plan: _Plan,
         names: tuple[str, ...] | None,
         registers: _Registers,
-        judge: ImpossibleValueFilter | None,
+        value_filter: ImpossibleValueFilter | None,
     ) -> Reading:
         values: dict[str, Any] = {}
         times: dict[str, float] = {}
@@ -312,7 +321,7 @@ class SunSpecReader:
             self._check(layout, plan.names)
         else:
             refused.update(layout.chain.misfits)
-        blank = layout.blank(registers)
+        blank = layout.find_blank_models(registers)
         for name in plan.names:
             if name not in layout.values:
                 refused[name] = layout.chain.notes.get(
@@ -335,10 +344,10 @@ class SunSpecReader:
                 undecoded[name] = DecodeError(
                     name, "holding_register", place.address, None, str(error)
                 )
-        if judge:
+        if value_filter:
             for name, value in [*values.items()]:
                 address = layout.first(name).address
-                impossible = judge.refuse(name, "holding_register", address, value)
+                impossible = value_filter.refuse(name, "holding_register", address, value)
                 if impossible is not None:
                     undecoded[name] = impossible
                     del values[name]
@@ -362,7 +371,7 @@ def _clip_to_model(layout: Layout, window: Window, model: str) -> Window:
     return Window(max(window.first, found.address), end, (model,))
 
 
-def _schema(window: Window) -> type[Schema]:
+def _build_request_schema(window: Window) -> type[Schema]:
     """Wrap a request in a schema, so that it is retried and instrumented like any other read."""
     return Schema.from_mappings(
         "sunspec",

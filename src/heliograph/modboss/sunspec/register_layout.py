@@ -65,40 +65,42 @@ class Layout:
 
     def __init__(self, chain: Chain) -> None:
         self.chain = chain
-        self._counts_down = counts_exports_down(chain.maker)
+        self._counts_exports_down = counts_exports_down(chain.manufacturer)
         readable = [each for each in chain.models if each.key not in chain.notes]
         self.models: dict[str, FoundModel] = {each.key: each for each in readable}
         self.places: dict[str, PointPlace] = {
-            place.name: place for found in readable for place in _places(found)
+            place.name: place for found in readable for place in _iter_point_places(found)
         }
-        named = names_of(readable, chain.maker)
+        named = names_of(readable, chain.manufacturer)
         self.values: dict[str, _Value] = {}
-        taken: set[str] = set()
+        used_names: set[str] = set()
         for name, sources in named.items():
             known = tuple(each for each in sources if each.point in self.places)
             if known:
                 self.values[name] = _Value(known, units(name))
-                taken.update(each.point for each in known)
-        self.usual: list[str] = list(self.values)
+                used_names.update(each.point for each in known)
+        self.default_names: list[str] = list(self.values)
         """The names that are read if none are given."""
         for place in self.places.values():
             if place.point.type in _HIDDEN_POINT_TYPES or place.point.name in {"ID", "L"}:
                 continue
             self.values[place.name] = _Value((PointSource(place.name),), place.point.unit)
-            if place.name not in taken and place.found.number not in SETTINGS:
-                self.usual.append(place.name)
+            if place.name not in used_names and place.found.number not in SETTINGS:
+                self.default_names.append(place.name)
 
-    def expanded(self, names: Iterable[str]) -> list[str]:
+    def expand_names(self, names: Iterable[str]) -> list[str]:
         """Return `names` with each model key replaced by the names of that model's points."""
         found: dict[str, None] = {}
         for name in names:
             if name in self.models:
-                found.update(dict.fromkeys(each for each in self.values if _model(each) == name))
+                found.update(
+                    dict.fromkeys(each for each in self.values if _model_key_of(each) == name)
+                )
             else:
                 found[name] = None
         return list(found)
 
-    def windows(
+    def plan_windows(
         self,
         names: Iterable[str],
         apart: frozenset[str] = frozenset(),
@@ -114,7 +116,7 @@ class Layout:
         for name in names:
             for source in self.values[name].sources:
                 place = self.places[source.point]
-                spans.setdefault(place.found.key, []).extend(_spans(place, limit))
+                spans.setdefault(place.found.key, []).extend(_iter_spans(place, limit))
         together: list[tuple[int, int, str]] = []
         windows: list[Window] = []
         for key, each in spans.items():
@@ -142,18 +144,18 @@ class Layout:
         for key in window.models:
             found = self.models[key]
             if window.first <= found.address and found.address + 2 <= window.end:
-                here = registers[found.address], registers[found.address + 1]
-                if here != (found.number, found.length):
+                header = registers[found.address], registers[found.address + 1]
+                if header != (found.number, found.length):
                     return False
         return True
 
-    def blank(self, registers: Mapping[int, int]) -> frozenset[str]:
+    def find_blank_models(self, registers: Mapping[int, int]) -> frozenset[str]:
         """Return the models that hold only "not implemented" values, as during startup."""
-        held = {
+        raw_values = {
             key: {registers[at] for at in found.points if at in registers}
             for key, found in self.models.items()
         }
-        return frozenset(key for key, each in held.items() if each and each <= BLANK)
+        return frozenset(key for key, each in raw_values.items() if each and each <= BLANK)
 
     def value(
         self, name: str, registers: Mapping[int, int], blank: Container[str] = frozenset()
@@ -168,7 +170,7 @@ class Layout:
             if self.places[source.point].found.key in blank:
                 continue
             try:
-                value = self._scaled(source, registers, "power_factor" in name)
+                value = self._scale_point(source, registers, "power_factor" in name)
             except KeyError as error:
                 failure = error
                 continue
@@ -178,13 +180,13 @@ class Layout:
             raise failure
         return None
 
-    def _scaled(
+    def _scale_point(
         self, source: PointSource, registers: Mapping[int, int], is_power_factor: bool
     ) -> Any:
         place = self.places[source.point]
-        held = [registers[at] for at in range(place.address, place.end)]
-        signed = self._counts_down and "Exp" in place.point.name
-        value = decoded(place.point, held, signed=signed)
+        raw_values = [registers[at] for at in range(place.address, place.end)]
+        signed = self._counts_exports_down and "Exp" in place.point.name
+        value = decoded(place.point, raw_values, signed=signed)
         if value is None:
             return None
         exponent = place.point.factor if isinstance(place.point.factor, int) else 0
@@ -208,7 +210,7 @@ class Layout:
         for name in names:
             for source in self.values[name].sources:
                 place = self.places[source.point]
-                if place.factor is not None and len([*_spans(place, limit)]) > 1:
+                if place.factor is not None and len([*_iter_spans(place, limit)]) > 1:
                     found.add(place.factor)
         return _cover_spans([(address, address + 1, "") for address in found], limit)
 
@@ -220,45 +222,45 @@ class Layout:
         return self.places[self.values[name].sources[0].point]
 
 
-def _model(name: str) -> str:
+def _model_key_of(name: str) -> str:
     return name.partition(".")[0]
 
 
-def _spans(place: PointPlace, limit: int) -> Iterator[tuple[int, int]]:
+def _iter_spans(place: PointPlace, limit: int) -> Iterator[tuple[int, int]]:
     """Yield the address ranges of a point, each of which must be read in a single request."""
-    own, factor = (place.address, place.end), place.factor
+    point_span, factor = (place.address, place.end), place.factor
     if factor is None:
-        for first in range(*own, limit):  # some strings exceed the request size
+        for first in range(*point_span, limit):  # some strings exceed the request size
             yield first, min(first + limit, place.end)
         return
-    both = min(place.address, factor), max(place.end, factor + 1)
-    if both[1] - both[0] <= limit:
-        yield both
+    combined_span = min(place.address, factor), max(place.end, factor + 1)
+    if combined_span[1] - combined_span[0] <= limit:
+        yield combined_span
     else:  # its model is longer than a request
-        yield own
+        yield point_span
         yield factor, factor + 1
 
 
 def _cover_spans(spans: Sequence[tuple[int, int, str]], limit: int) -> list[Window]:
     """Cover the spans with as few windows as possible, without splitting any span."""
     windows: list[Window] = []
-    left = sorted(spans)
-    while left:
+    remaining = sorted(spans)
+    while remaining:
         # Greedy: the lowest remaining span must be covered, so the next window starts there.
-        begin = left[0][0]
-        inside = [each for each in left if each[1] <= begin + limit]
-        models = tuple(dict.fromkeys(key for _, _, key in inside))
-        windows.append(Window(begin, max(end for _, end, _ in inside), models))
-        left = [each for each in left if each[1] > begin + limit]
+        begin = remaining[0][0]
+        covered = [each for each in remaining if each[1] <= begin + limit]
+        models = tuple(dict.fromkeys(key for _, _, key in covered))
+        windows.append(Window(begin, max(end for _, end, _ in covered), models))
+        remaining = [each for each in remaining if each[1] > begin + limit]
     return windows
 
 
-def _places(found: FoundModel) -> Iterator[PointPlace]:
+def _iter_point_places(found: FoundModel) -> Iterator[PointPlace]:
     """Yield the points of a model that fit within its reported length."""
     known = model(found.number)
     assert known is not None, "the walk notes unknown models"
     end = min(found.points.stop, 0x10000)
-    for place, _ in _group_places(known.group, found, found.key, found.address, end, {}):
+    for place, _ in _iter_group_places(known.group, found, found.key, found.address, end, {}):
         if place.end <= end and (place.factor is None or place.factor < end):
             yield place
         elif place.point.type == "string" and place.address < end:
@@ -266,7 +268,7 @@ def _places(found: FoundModel) -> Iterator[PointPlace]:
             yield place._replace(point=place.point._replace(size=end - place.address))
 
 
-def _group_places(
+def _iter_group_places(
     group: Group, found: FoundModel, prefix: str, address: int, end: int, factors: dict[str, int]
 ) -> Iterator[tuple[PointPlace, int]]:
     """Yield the points of a group and its nested groups, each with its end address."""
@@ -285,9 +287,9 @@ def _group_places(
         while number < count or (each.repeats == 0 and at + each.size <= end):
             number += 1
             name = f"{prefix}.{each.name}" + ("" if each.repeats == 1 else f".{number}")
-            began = at
-            for place, after in _group_places(each, found, name, at, end, places):
+            start_address = at
+            for place, after in _iter_group_places(each, found, name, at, end, places):
                 yield place, after
                 at = after
-            if at == began:
+            if at == start_address:
                 break

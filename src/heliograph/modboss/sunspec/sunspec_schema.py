@@ -33,7 +33,7 @@ class SunSpec(Schema):
     """Returns the device class for this schema. Set by `sunspec_device`."""
 
 
-def _mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Mapping:
+def _build_mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Mapping:
     return Mapping(
         name=name,
         object_type="holding_register",
@@ -51,13 +51,13 @@ def _mapping(name: str, point: Point, unit: str | None, address: int = 0) -> Map
 def schema_of(layout: Layout) -> type[SunSpec]:
     """Build the schema for a discovered layout."""
     kind: Any = type(SunSpec)
-    made: Any = kind("sunspec", (SunSpec,), {})
+    schema_type: Any = kind("sunspec", (SunSpec,), {})
     mappings = {}
-    for name in dict.fromkeys([*layout.usual, *layout.values]):
+    for name in dict.fromkeys([*layout.default_names, *layout.values]):
         place = layout.first(name)
-        mappings[name] = _mapping(name, place.point, layout.unit(name), place.address)
-    made.mappings = MappingProxyType(mappings)
-    return made  # type: ignore[no-any-return]  # the new class derives from SunSpec
+        mappings[name] = _build_mapping(name, place.point, layout.unit(name), place.address)
+    schema_type.mappings = MappingProxyType(mappings)
+    return schema_type  # type: ignore[no-any-return]  # the new class derives from SunSpec
 
 
 _MAX_NAMED_REPEATS: Final = 8
@@ -68,7 +68,7 @@ more."""
 def _possible_mappings() -> dict[str, Mapping]:
     """Return all mappings that a device might have, so that files can be validated offline."""
     any_point = Point("", "sunspec", 1)
-    found = {name: _mapping(name, any_point, units(name)) for name in all_names()}
+    found = {name: _build_mapping(name, any_point, units(name)) for name in all_names()}
     for number in numbers():
         known = model(number)
         if known is None or number in SETTINGS:
@@ -77,16 +77,16 @@ def _possible_mappings() -> dict[str, Mapping]:
         if number in REPEATED:
             models += [f"{number}#{place}" for place in range(2, _MAX_NAMED_REPEATS // 2 + 1)]
         for key in models:
-            found |= _points(key, known.group.points[2:])
+            found |= _build_point_mappings(key, known.group.points[2:])
         for group in known.group.groups:
             for place in range(1, _MAX_NAMED_REPEATS + 1):
-                found |= _points(f"{number}.{group.name}.{place}", group.points)
+                found |= _build_point_mappings(f"{number}.{group.name}.{place}", group.points)
     return found
 
 
-def _points(prefix: str, points: Iterable[Point]) -> dict[str, Mapping]:
+def _build_point_mappings(prefix: str, points: Iterable[Point]) -> dict[str, Mapping]:
     return {
-        f"{prefix}.{point.name}": _mapping(f"{prefix}.{point.name}", point, point.unit)
+        f"{prefix}.{point.name}": _build_mapping(f"{prefix}.{point.name}", point, point.unit)
         for point in points
         if point.type not in {"pad", "sunssf", "count"}
     }

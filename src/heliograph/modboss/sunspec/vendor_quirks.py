@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 
-def counts_exports_down(maker: str | None) -> bool:
+def counts_exports_down(manufacturer: str | None) -> bool:
     """Return whether this vendor's meters count exported energy down from 0."""
-    return maker is not None and maker.lower().startswith("kostal")
+    return manufacturer is not None and manufacturer.lower().startswith("kostal")
 
 
-def exports_positive(maker: str | None) -> bool:
+def exports_positive(manufacturer: str | None) -> bool:
     """Return whether this vendor's meters report export, instead of import, as positive power."""
-    return maker is not None and maker.lower().startswith("solaredge")
+    return manufacturer is not None and manufacturer.lower().startswith("solaredge")

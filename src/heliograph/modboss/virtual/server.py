@@ -156,14 +156,14 @@ class VirtualServer:
             path = self._path if self._line is None else self._line.client
             if path is None:
                 raise RuntimeError(f"{self!r} has no line; start it")
-            return Serial(path, framing=_serial(framing), baudrate=self._baudrate)
+            return Serial(path, framing=_serial_framing(framing), baudrate=self._baudrate)
         if self._over == "udp":
             return Udp(self._host, self.port)
         if self._over == "tls":
             return Tls(self._host, self.port)
         if framing == "mbap":
             return Tcp(self._host, self.port)
-        return RtuOverTcp(self._host, self.port, framing=_serial(framing))
+        return RtuOverTcp(self._host, self.port, framing=_serial_framing(framing))
 
     @property
     def url(self) -> str:
@@ -273,9 +273,9 @@ class VirtualServer:
                 for sock in listening.sockets:
                     asyncio.get_running_loop().remove_reader(sock)
             await _yield_to_loop()
-        ending = [asyncio.create_task(each.ended()) for each in served.handlers]
+        close_tasks = [asyncio.create_task(each.ended()) for each in served.handlers]
         listening.close()
-        await asyncio.gather(*ending)
+        await asyncio.gather(*close_tasks)
         if streams:
             await listening.wait_closed()
         await _yield_to_loop()
@@ -299,7 +299,7 @@ class VirtualServer:
         """Start serving in a background thread. Raises the same exceptions as `start`."""
         if self._server is not None:
             raise RuntimeError(f"{self!r} is already running")
-        ready: list[BaseException | None] = []
+        startup_result: list[BaseException | None] = []
         started = threading.Event()
         stopping = asyncio.Event()
 
@@ -307,10 +307,10 @@ class VirtualServer:
             try:
                 await self.start()
             except BaseException as error:
-                ready.append(error)
+                startup_result.append(error)
                 started.set()
                 raise
-            ready.append(None)
+            startup_result.append(None)
             started.set()
             await stopping.wait()
             await self.stop()
@@ -319,16 +319,16 @@ class VirtualServer:
             try:
                 asyncio.run(serve())
             except BaseException:
-                if ready and ready[0] is not None:
+                if startup_result and startup_result[0] is not None:
                     return  # `start_thread` re-raises the error in the calling thread
                 raise
 
         thread = threading.Thread(target=run, name="modbus-virtual-server", daemon=True)
         thread.start()
         started.wait()
-        if ready[0] is not None:
+        if startup_result[0] is not None:
             thread.join()
-            raise ready[0]
+            raise startup_result[0]
         self._thread = thread
         self._stopping = stopping
 
@@ -356,6 +356,6 @@ async def _yield_to_loop() -> None:
         await asyncio.sleep(0)
 
 
-def _serial(framing: Framing) -> Literal["rtu", "ascii"]:
+def _serial_framing(framing: Framing) -> Literal["rtu", "ascii"]:
     assert framing != "mbap"  # serial lines never use MBAP framing
     return framing

@@ -100,10 +100,10 @@ async def start(
     if network == "serial":
         return await open_serial(lambda: _ClientConnection(served), **line)
     if network == "udp":
-        opened = await loop.create_datagram_endpoint(
+        endpoint = await loop.create_datagram_endpoint(
             lambda: _ClientConnection(served), local_addr=address
         )
-        return opened[0]
+        return endpoint[0]
     return await loop.create_server(lambda: _ClientConnection(served), *address, ssl=context)
 
 
@@ -118,7 +118,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         self._responses: list[bytes] = []  # the responses sent for the current request
         self._connected_at = 0.0  # when the connection was established
         self._queue: asyncio.Queue[tuple[Frame, Any]] = asyncio.Queue(_MAX_QUEUED_REQUESTS)
-        self._worker = asyncio.create_task(self._work(), name="modbus-connection")
+        self._worker = asyncio.create_task(self._process_requests(), name="modbus-connection")
         served.handlers.add(self)
 
     # asyncio protocol callbacks.
@@ -181,7 +181,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
 
     # Request processing.
 
-    async def _work(self) -> None:
+    async def _process_requests(self) -> None:
         while True:
             frame, addr = await self._queue.get()
             place = self._served.place
@@ -200,14 +200,14 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         if frame.unit == 0 and self._served.serial:
             # A broadcast: every device executes it, and none responds.
             for each in self._served.devices.values():
-                self._carry_out(frame.pdu, each)
+                self._execute_on_device(frame.pdu, each)
             return
         device = self._served.devices.get(frame.unit)
         if device is None:
             if not self._served.serial:
                 self._send(frame, exception_response(frame.pdu, _GATEWAY_TARGET_FAILED), addr)
             return
-        response, faults = self._carry_out(frame.pdu, device)
+        response, faults = self._execute_on_device(frame.pdu, device)
         kinds = {type(fault): fault for fault in faults}
         if isinstance(delay := kinds.get(Delay), Delay):
             await asyncio.sleep(delay.seconds)
@@ -217,26 +217,28 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         connected = asyncio.get_running_loop().time() - self._connected_at
         if isinstance(early, Early) and self._served.connected and connected < early.seconds:
             close = kinds[Close] = Close()
-        ends = close == Close() or Reset in kinds
-        if not ends or Cut in kinds or Garbage in kinds:
+        closes_connection = close == Close() or Reset in kinds
+        if not closes_connection or Cut in kinds or Garbage in kinds:
             self._send(frame, response, addr, kinds)
         if Reset in kinds:
             self.reset()
         elif Close in kinds and self._served.connected:
             self._transport.close()
 
-    def _carry_out(self, pdu: bytes, device: VirtualDevice) -> tuple[bytes, tuple[Fault, ...]]:
+    def _execute_on_device(
+        self, pdu: bytes, device: VirtualDevice
+    ) -> tuple[bytes, tuple[Fault, ...]]:
         """Execute a request on a device, and return the response PDU and the faults to inject."""
         try:
-            asked = parse(pdu) if pdu[0] in FUNCTIONS else ParsedRequest()
+            parsed = parse(pdu) if pdu[0] in FUNCTIONS else ParsedRequest()
         except ValueError:
             return exception_response(pdu, _ILLEGAL_VALUE), ()
         request, faults = device.admit(
             pdu[0],
-            asked.address,
-            asked.size,
-            asked.values,
-            also_read=asked.read,
+            parsed.address,
+            parsed.size,
+            parsed.values,
+            also_read=parsed.read,
             plan=self._served.plan,
         )
         if request.refused is not None:
@@ -248,7 +250,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         if any(isinstance(each, Silence) and each.deaf for each in faults):
             return b"", faults
         lengths = [each.count for each in faults if isinstance(each, WrongCount)]
-        return _execute(pdu, asked, device, lengths), faults
+        return _execute(pdu, parsed, device, lengths), faults
 
     def _send(
         self,
@@ -259,8 +261,8 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     ) -> None:
         faults = faults or {}
         unit, number, _ = request
-        if isinstance(wrong := faults.get(WrongUnit), WrongUnit):
-            unit = (unit + 1) % 248 if wrong.unit is None else wrong.unit
+        if isinstance(wrong_unit := faults.get(WrongUnit), WrongUnit):
+            unit = (unit + 1) % 248 if wrong_unit.unit is None else wrong_unit.unit
         if isinstance(other := faults.get(WrongTransaction), WrongTransaction):
             number = (number + other.offset) % 0x10000 if other.number is None else other.number
         frame = bytearray(self._frames.encode(unit, number, response))
@@ -269,8 +271,8 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         if isinstance(corrupt := faults.get(Corrupt), Corrupt):
             place = max(-len(frame), min(corrupt.index, len(frame) - 1))
             frame[place] ^= 0xFF
-        if isinstance(cut := faults.get(Cut), Cut):
-            frame = frame[: cut.keep]
+        if isinstance(truncation := faults.get(Cut), Cut):
+            frame = frame[: truncation.keep]
         if not frame:
             return
         self._responses.append(response)
@@ -298,19 +300,21 @@ def _request_size(pdu: bytes) -> int:
 
 
 def _execute(
-    pdu: bytes, asked: ParsedRequest, device: VirtualDevice, lengths: Sequence[int]
+    pdu: bytes, request: ParsedRequest, device: VirtualDevice, lengths: Sequence[int]
 ) -> bytes:
     """Execute a request and build its response. `lengths` overrides the count of values read."""
-    function, (address, count, values, read) = pdu[0], asked
+    function, (address, count, values, read) = pdu[0], request
     kind = FUNCTIONS[function].object_type
     if values is not None:
         if function == 22:
-            [old], (keep, put) = device.fetch(kind, address, 1), values
-            values = [old & keep | put & ~keep]
+            [old], (and_mask, or_mask) = device.fetch(kind, address, 1), values
+            values = [old & and_mask | or_mask & ~and_mask]
         device.store(kind, address, values)
         if function in {5, 6}:  # echo the stored value, which may differ from the request
-            [held] = device.fetch(kind, address, 1)
-            return struct.pack(">BHH", function, address, held * COIL_ON if function == 5 else held)
+            [current] = device.fetch(kind, address, 1)
+            return struct.pack(
+                ">BHH", function, address, current * COIL_ON if function == 5 else current
+            )
         if read is None:
             return pdu if function == 22 else pdu[:5]
         address, count = read.start, len(read)
