@@ -73,8 +73,8 @@ def read(given: Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[st
     """
     if isinstance(given, Catalog):
         return given
-    wanted = [given] if isinstance(given, str | os.PathLike) else [*given]
-    return load_any(*[_resolve(each) for each in dict.fromkeys([*wanted, _OBSERVER_CATALOG])])
+    entries = [given] if isinstance(given, str | os.PathLike) else [*given]
+    return load_any(*[_resolve(each) for each in dict.fromkeys([*entries, _OBSERVER_CATALOG])])
 
 
 def select(catalog: Catalog, patterns: Iterable[str], names: Mapping[str, str]) -> list[str]:

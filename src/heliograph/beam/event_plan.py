@@ -110,7 +110,7 @@ class Plan:
         self.native: Convert = nanoseconds(frequency)
         """Converts the node's native time units to nanoseconds."""
         self._values = values
-        self._dated = dated
+        self._include_system_time = dated
         self.failures: dict[str, frozenset[str]] = {
             name: frozenset([use.key for use in span.exception.metadata])
             for name, span in catalog.spans.items()
@@ -134,7 +134,7 @@ class Plan:
                     remote_name, catalog.spans[catalog_name].stop, catalog.spans[catalog_name]
                 )
 
-    def _add(self, remote_name: str, event: EventSpec, whole: SpanSpec | None = None) -> None:
+    def _add(self, remote_name: str, event: EventSpec, whole_span: SpanSpec | None = None) -> None:
         native = nanoseconds(1000) if remote_name in _HEARTBEAT_EVENTS else self.native
         numbers = [
             (
@@ -145,38 +145,42 @@ class Plan:
             )
             for use in event.measurements
         ]
-        if (whole or self._dated or event.kind in {"point", "start"}) and not any(
-            key == "system_time" for key, *_ in numbers
-        ):
+        if (
+            whole_span or self._include_system_time or event.kind in {"point", "start"}
+        ) and not any(key == "system_time" for key, *_ in numbers):
             numbers.append(("system_time", "system_time", self.native, _ABSENT))
         fields = [
             (
                 use.key,
                 kind,
-                _converter(use, kind),
+                _build_converter(use, kind),
                 _absent_atoms(use),
             )
             for use in event.metadata
             if (kind := self._extraction_kind(use, event)) is not None
         ]
         route = Route(
-            names=(event.name,) if whole is None else (whole.start.name, whole.stop.name),
-            kind=event.kind if whole is None else "whole",
+            names=(event.name,)
+            if whole_span is None
+            else (whole_span.start.name, whole_span.stop.name),
+            kind=event.kind if whole_span is None else "whole",
             span=event.span,
             measurements=tuple([(key, convert, absent) for key, _, convert, absent in numbers]),
             metadata=tuple([(key, convert, absent) for key, _, convert, absent in fields]),
-            at_start=frozenset([] if whole is None else [use.key for use in whole.start.metadata]),
+            at_start=frozenset(
+                [] if whole_span is None else [use.key for use in whole_span.start.metadata]
+            ),
         )
         renames = {"peer": _HEARTBEAT_PEER_KEY} if remote_name in _HEARTBEAT_EVENTS else {}
-        if whole is not None:
+        if whole_span is not None:
             renames["duration"] = "total_time"
-        extractors = [_extractor(kind, renames.get(key, key)) for key, kind, *_ in fields]
+        extractors = [_build_extractor(kind, renames.get(key, key)) for key, kind, *_ in fields]
         if route.kind == "start":
             extractors.append((Atom("headers"), ABSENT, [name.encode() for name in HEADERS]))
         self._add_route(
             remote_name,
             route,
-            [_extractor(kind, renames.get(key, key)) for key, kind, *_ in numbers],
+            [_build_extractor(kind, renames.get(key, key)) for key, kind, *_ in numbers],
             extractors,
         )
 
@@ -188,7 +192,7 @@ class Plan:
         self.routes.append(route)
 
     def _add_undeclared(self, name: str, what: str) -> None:
-        numbers = [_extractor("numbers"), _extractor("system_time", "system_time")]
+        numbers = [_build_extractor("numbers"), _build_extractor("system_time", "system_time")]
         keys = (
             (
                 ("numbers", packed(converter("map")), _ABSENT),
@@ -197,7 +201,7 @@ class Plan:
             ((what, packed(samples if what == "samples" else converter("any")), _ABSENT),),
         )
         self._add_route(
-            name, Route((name,), "undeclared", None, *keys), numbers, [_extractor(what)]
+            name, Route((name,), "undeclared", None, *keys), numbers, [_build_extractor(what)]
         )
 
     def _extraction_kind(self, use: Use, event: EventSpec) -> str | None:
@@ -206,8 +210,8 @@ class Plan:
         if use.key == SPAN_CONTEXT:
             return "raw"
         if field.type == "exception":  # the message may contain user input
-            withheld = field.sensitive or event.class_only
-            return "reason" if self._values and not withheld else "class"
+            redacted = field.sensitive or event.class_only
+            return "reason" if self._values and not redacted else "class"
         if field.type == "result":
             return "raw" if self._values else "result"
         if field.sensitive:
@@ -232,11 +236,11 @@ _CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
 _SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
 
 
-def _converter(use: Use, kind: str) -> Convert:
+def _build_converter(use: Use, kind: str) -> Convert:
     convert = operation if use.key == SPAN_CONTEXT else converter(use.field.type)
     return packed(convert) if kind == "raw" else convert
 
 
-def _extractor(kind: str, key: str = "") -> Extractor:
+def _build_extractor(kind: str, key: str = "") -> Extractor:
     first, *path = [Atom(part) for part in key.split("__")]
     return Atom(kind), first, path

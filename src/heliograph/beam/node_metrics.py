@@ -56,7 +56,7 @@ class MetricPoller:
         self._groups = groups
         self._progress = progress
         self._id = -next(_poller_ids)  # negative, because event relays use the positive IDs
-        self._keeper: Term = None
+        self._counter_process: Term = None
         self._since = _EARLIEST_TIME_MS
         self._rows: list[Any] = []
         self._unexported: dict[bytes, Term] = {}
@@ -68,7 +68,7 @@ class MetricPoller:
         if self._groups.terms:
             self._connection.taps[self._id] = self._receive
             terms = self._groups.terms
-            self._keeper = await self._connection.call(self._tap, "counting", terms)
+            self._counter_process = await self._connection.call(self._tap, "counting", terms)
 
     async def run(self) -> None:
         """Poll until canceled. Return immediately if there are no metrics to aggregate."""
@@ -101,11 +101,11 @@ class MetricPoller:
             await self._fetched.wait()
 
     async def _send(self, *message: Term) -> None:
-        await self._connection.call("erlang", "send", self._keeper, message)
+        await self._connection.call("erlang", "send", self._counter_process, message)
 
     async def stop(self) -> None:
         """Fetch one last time, unless the connection was lost."""
-        if self._keeper is not None:
+        if self._counter_process is not None:
             with anyio.move_on_after(2, shield=True), suppress(UnreachableError, RemoteCallError):
                 await self.fetch()
 
@@ -115,7 +115,7 @@ class MetricPoller:
                 self._rows += rows
             case ("counted", int(started), int(until)):
                 found, self._rows = self._rows, []
-                self._groups.begin((self._keeper, started), started)
+                self._groups.begin((self._counter_process, started), started)
                 if self._progress.differences:  # skip what an earlier exporter has exported
                     for key, _, *numbers in found:
                         match key:

@@ -57,14 +57,14 @@ class Process:
     Attributes:
         context: The context in which the process's events are emitted. It holds the current span.
         open: The open spans, oldest first.
-        outside: A snapshot of the context from before the first span started.
-        inside: A snapshot of the context from just after each start, by span name and
+        root_context: A snapshot of the context from before the first span started.
+        span_contexts: A snapshot of the context from just after each start, by span name and
             `telemetry_span_context`. Only includes spans that may become parents.
-        outlived: The names of spans that ended before one of their children.
+        ended_parents: The names of spans that ended before one of their children.
         drop_epoch: The number of drop reports that had been received when the context was created.
     """
 
-    __slots__ = ("context", "drop_epoch", "inside", "open", "outlived", "outside")
+    __slots__ = ("context", "drop_epoch", "ended_parents", "open", "root_context", "span_contexts")
 
     def __init__(self, drop_epoch: int, context: Context) -> None:
         self.open: list[OpenSpan] = []
@@ -73,15 +73,15 @@ class Process:
     def reset_context(self, drop_epoch: int, context: Context) -> None:
         """Switch to a new context, so that no open span becomes the parent of later spans."""
         self.context: Context = context
-        self.outside: Context = context.copy()
-        self.inside: dict[tuple[str, Hashable], Context] = {}
-        self.outlived: set[str] = set()
+        self.root_context: Context = context.copy()
+        self.span_contexts: dict[tuple[str, Hashable], Context] = {}
+        self.ended_parents: set[str] = set()
         self.drop_epoch: int = drop_epoch
 
     def leave(self, span: str) -> bool:
         """Exclude spans with this name as parents, and return whether another parent remains."""
-        enclosing = [context for (name, _), context in self.inside.items() if name != span]
-        self.context = (enclosing[-1] if enclosing else self.outside).copy()
+        enclosing = [context for (name, _), context in self.span_contexts.items() if name != span]
+        self.context = (enclosing[-1] if enclosing else self.root_context).copy()
         return bool(enclosing)
 
 
@@ -146,10 +146,12 @@ class EventReceiver:
             context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
         elif kind == "start":
-            given = values[-1]
+            raw_value = values[-1]
             headers = {
                 name: value.decode("latin-1")
-                for name, value in zip(HEADERS, given if type(given) is list else (), strict=False)
+                for name, value in zip(
+                    HEADERS, raw_value if type(raw_value) is list else (), strict=False
+                )
                 if type(value) is bytes
             }
             self._start(pid, callers, route, measurements, metadata, headers)
@@ -204,7 +206,7 @@ class EventReceiver:
             caller = self._context_for(*callers)
             context = Context() if caller is None else caller.copy()
             process = self.processes[pid] = Process(self._drop_epoch, context)
-        elif process.drop_epoch != self._drop_epoch or route.span in process.outlived:
+        elif process.drop_epoch != self._drop_epoch or route.span in process.ended_parents:
             # The current span may never end, and would wrongly become the parent of all others.
             process.reset_context(self._drop_epoch, Context())
         if SPAN_CONTEXT in metadata:
@@ -212,22 +214,22 @@ class EventReceiver:
         else:
             metadata[SPAN_CONTEXT] = next(_span_ids)
         # Jobs that a process hands off run concurrently, so they are siblings rather than nested.
-        has_parent = process.leave(route.span) if handed_off else bool(process.inside)
+        has_parent = process.leave(route.span) if handed_off else bool(process.span_contexts)
         carrier = {} if has_parent else headers  # a local parent takes precedence over the headers
         time = measurements.get("system_time")
         started_ns = time if type(time) is int else 0
         process.open.append(OpenSpan(route.span, metadata[SPAN_CONTEXT], metadata, started_ns))
         process.context.run(self._emit_start, carrier, route.names[0], measurements, metadata)
-        process.inside[route.span, metadata[SPAN_CONTEXT]] = process.context.copy()
+        process.span_contexts[route.span, metadata[SPAN_CONTEXT]] = process.context.copy()
 
     def _emit_start(
-        self, headers: Mapping[str, str], event: str, *given: Mapping[str, Any]
+        self, headers: Mapping[str, str], event: str, *start_metadata: Mapping[str, Any]
     ) -> None:
         if not headers:
-            self._execute(event, *given)
+            self._execute(event, *start_metadata)
             return
         with self._telemetry.propagator.extract(headers):
-            self._execute(event, *given)
+            self._execute(event, *start_metadata)
 
     def ended(self, pid: bytes, time: int, reason: BaseException) -> None:
         """Record that a process crashed while it had open spans.
@@ -245,8 +247,8 @@ class EventReceiver:
 
     def fail_late(self, waiting: float) -> None:
         """Fail the remaining spans of processes that crashed at least `waiting` seconds ago."""
-        for pid, (noted, _, _) in [*self._crashed.items()]:
-            if monotonic() - noted < waiting:
+        for pid, (crashed_at, _, _) in [*self._crashed.items()]:
+            if monotonic() - crashed_at < waiting:
                 break
             self._fail(pid, lambda _: True)
             self._crashed.pop(pid, None)
@@ -275,7 +277,7 @@ class EventReceiver:
         """Stop tracking a span."""
         process = self.processes[pid]
         process.open.remove(operation)
-        process.inside.pop((operation.span, operation.context), None)
+        process.span_contexts.pop((operation.span, operation.context), None)
         self._owners.pop((operation.span, operation.context), None)
         if not process.open:
             self.forget(pid)
@@ -307,16 +309,16 @@ class EventReceiver:
                 # The exception has no Python traceback, so attach the node's stack trace as a note.
                 text = "".join(frames.format()).rstrip()
                 reason.add_note(f"On the node (most recent call last):\n{text}")
-        given = metadata.get(SPAN_CONTEXT)
+        raw_value = metadata.get(SPAN_CONTEXT)
         # A span may be ended by another process, even after the one that started it has exited.
-        ending_pid, pid = pid, self._owners.get((route.span, given), pid)
+        ending_pid, pid = pid, self._owners.get((route.span, raw_value), pid)
         process = self.processes.get(pid)
         if process is None:
             metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
             self._default_context.run(self._execute, route.names[0], measurements, metadata)
             return
         for each in reversed(process.open):
-            if each.span == route.span and given in {None, each.context}:
+            if each.span == route.span and raw_value in {None, each.context}:
                 metadata[SPAN_CONTEXT] = each.context
                 # Emitters don't have to repeat the start event's metadata in the end event.
                 for key, _, _ in route.metadata:
@@ -325,7 +327,7 @@ class EventReceiver:
                 if ending_pid != pid:
                     self._handed_off.add(each.span)
                 elif each is not process.open[-1]:
-                    process.outlived.add(each.span)
+                    process.ended_parents.add(each.span)
                 self._close(pid, each)
                 break
         else:

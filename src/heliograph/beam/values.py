@@ -194,10 +194,10 @@ def packed(convert: Convert) -> Convert:
 
 def samples(term: Term) -> Mapping[str, Any]:
     """Convert the metadata samples that the tap collects for drafting a catalog."""
-    given = term if isinstance(term, Mapping) else {}
+    fields = term if isinstance(term, Mapping) else {}
     return {
         str(key): _to_result(value) if isinstance(value, tuple) else _to_builtin(value)
-        for key, value in given.items()
+        for key, value in fields.items()
     }
 
 

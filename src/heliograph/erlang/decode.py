@@ -174,7 +174,7 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
         try:
             name = _ATOM_CACHE[raw]
         except KeyError:
-            name, _ = _atom(data, pos)
+            name, _ = _read_atom(data, pos)
         if type(name) is not Atom:
             return None
         if data[after] == BINARY:
@@ -228,7 +228,7 @@ def _decode_compressed(data: bytes, limits: Limits) -> Term:
     return term
 
 
-def _atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
+def _read_atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
     """Read the atom whose tag is at `pos`."""
     tag = data[pos]
     if tag in _SHORT_ATOMS:
@@ -257,9 +257,9 @@ def _atom(data: bytes, pos: int) -> tuple[Atom | bool, int]:
     return atom, end
 
 
-def _plain_atom(data: bytes, pos: int) -> tuple[Atom, int]:
+def _read_plain_atom(data: bytes, pos: int) -> tuple[Atom, int]:
     """Read an atom without converting `true` and `false` to booleans."""
-    atom, end = _atom(data, pos)
+    atom, end = _read_atom(data, pos)
     return (atom if isinstance(atom, Atom) else Atom("true" if atom else "false")), end
 
 
@@ -339,7 +339,7 @@ class _TermReader:
                         term = atoms[data[pos:after]]
                         pos = after
                     except KeyError:
-                        term, pos = _atom(data, pos)
+                        term, pos = _read_atom(data, pos)
                 else:
                     term, pos = terms[inner](self, data, pos, depth_left)
                 if not atom_keys_only:
@@ -387,7 +387,7 @@ class _TermReader:
             raise self.too_deep(pos)
         end = pos + 1 + _u32(data, pos + 1)[0]
         index, free = _u32(data, pos + 22)[0], _u32(data, pos + 26)[0]
-        module, after = _plain_atom(data, pos + 30)
+        module, after = _read_plain_atom(data, pos + 30)
         # OldIndex, OldUniq, the creator's pid and the free variables follow. Only OldUniq is used,
         # but all of them must be valid terms.
         if self.counts:
@@ -420,25 +420,25 @@ def _build_map(items: list[Term], amount: int, pos: int) -> Term:
         raise DecodeError(str(error), pos) from None
 
 
-def _unknown(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _reject_unknown_tag(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     raise DecodeError(f"unknown tag {data[pos]}", pos)
 
 
-def _any_atom(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_any_atom(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     if data.startswith(_ENCODED_NONE, pos):
         return None, pos + len(_ENCODED_NONE)
-    return _atom(data, pos)
+    return _read_atom(data, pos)
 
 
-def _small_integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_small_integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     return data[pos + 1], pos + 2
 
 
-def _integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_integer(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     return _i32(data, pos + 1)[0], pos + 5
 
 
-def _big(reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_big_integer(reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     if data[pos] == SMALL_BIG:
         size, start = data[pos + 1], pos + 3
     else:
@@ -454,14 +454,14 @@ def _big(reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decode
     return -number if sign else number, after
 
 
-def _float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     number = _double(data, pos + 1)[0]
     if not isfinite(number):
         raise DecodeError("a float is infinite or not a number", pos)
     return number, pos + 9
 
 
-def _old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     written = _FLOAT_TEXT.fullmatch(data, pos + 1, pos + 32)
     number = float(written[1]) if written else inf
     if not isfinite(number):
@@ -469,16 +469,16 @@ def _old_float(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) ->
     return number, pos + 32
 
 
-def _nil(_reader: _TermReader, _data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_nil(_reader: _TermReader, _data: bytes, pos: int, _depth_left: int) -> Decoded:
     return [], pos + 1
 
 
-def _binary(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_binary(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     after = pos + 5 + _u32(data, pos + 1)[0]
     return data[pos + 5 : after], after
 
 
-def _bit_string(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_bit_string(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     size, bits = _u32(data, pos + 1)[0], data[pos + 5]
     after = pos + 6 + size
     if bits > 8 or (bits == 0) != (size == 0):
@@ -491,16 +491,16 @@ def _bit_string(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -
     return BitString(body, bits), after
 
 
-def _pid(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
-    node, after = _plain_atom(data, pos + 1)
+def _read_pid(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    node, after = _read_plain_atom(data, pos + 1)
     number, serial = _u32(data, after)[0], _u32(data, after + 4)[0]
     if data[pos] == PID:
         return Pid(node, number, serial, data[after + 8]), after + 9
     return Pid(node, number, serial, _u32(data, after + 8)[0]), after + 12
 
 
-def _port(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
-    node, after = _plain_atom(data, pos + 1)
+def _read_port(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    node, after = _read_plain_atom(data, pos + 1)
     if data[pos] == V4_PORT:
         return Port(node, _u64(data, after)[0], _u32(data, after + 8)[0]), after + 12
     number = _u32(data, after)[0]
@@ -509,11 +509,11 @@ def _port(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Deco
     return Port(node, number, _u32(data, after + 4)[0]), after + 8
 
 
-def _reference(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+def _read_reference(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
     amount = _u16(data, pos + 1)[0]
     if not 1 <= amount <= 5:
         raise DecodeError(f"a reference has 1 to 5 words, not {amount}", pos)
-    node, after = _plain_atom(data, pos + 3)
+    node, after = _read_plain_atom(data, pos + 3)
     if data[pos] == NEW_REFERENCE:
         creation, after = data[after], after + 1
     else:
@@ -522,9 +522,9 @@ def _reference(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) ->
     return Reference(node, creation, words), after + 4 * amount
 
 
-def _export(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
-    module, after = _plain_atom(data, pos + 1)
-    function, after = _plain_atom(data, after)
+def _read_export(_reader: _TermReader, data: bytes, pos: int, _depth_left: int) -> Decoded:
+    module, after = _read_plain_atom(data, pos + 1)
+    function, after = _read_plain_atom(data, after)
     if data[after] != SMALL_INTEGER:
         raise DecodeError("expected the arity of a function", after)
     return Export(module, function, data[after + 1]), after + 2
@@ -537,29 +537,29 @@ _BY_TAG: Final[dict[int, ReadFunction]] = {
     MAP: _TermReader.read_nested,
     STRING: _TermReader.read_string,
     NEW_FUN: _TermReader.read_fun,
-    ATOM: _any_atom,
-    ATOM_UTF8: _any_atom,
-    SMALL_ATOM: _any_atom,
-    SMALL_ATOM_UTF8: _any_atom,
-    SMALL_INTEGER: _small_integer,
-    INTEGER: _integer,
-    SMALL_BIG: _big,
-    LARGE_BIG: _big,
-    NEW_FLOAT: _float,
-    FLOAT: _old_float,
-    NIL: _nil,
-    BINARY: _binary,
-    BIT_BINARY: _bit_string,
-    NEW_PID: _pid,
-    PID: _pid,
-    NEW_PORT: _port,
-    PORT: _port,
-    V4_PORT: _port,
-    NEWER_REFERENCE: _reference,
-    NEW_REFERENCE: _reference,
-    EXPORT: _export,
+    ATOM: _read_any_atom,
+    ATOM_UTF8: _read_any_atom,
+    SMALL_ATOM: _read_any_atom,
+    SMALL_ATOM_UTF8: _read_any_atom,
+    SMALL_INTEGER: _read_small_integer,
+    INTEGER: _read_integer,
+    SMALL_BIG: _read_big_integer,
+    LARGE_BIG: _read_big_integer,
+    NEW_FLOAT: _read_float,
+    FLOAT: _read_old_float,
+    NIL: _read_nil,
+    BINARY: _read_binary,
+    BIT_BINARY: _read_bit_string,
+    NEW_PID: _read_pid,
+    PID: _read_pid,
+    NEW_PORT: _read_port,
+    PORT: _read_port,
+    V4_PORT: _read_port,
+    NEWER_REFERENCE: _read_reference,
+    NEW_REFERENCE: _read_reference,
+    EXPORT: _read_export,
 }
-_READERS: Final = tuple([_BY_TAG.get(tag, _unknown) for tag in range(256)])
+_READERS: Final = tuple([_BY_TAG.get(tag, _reject_unknown_tag) for tag in range(256)])
 
 _NON_COUNTING_READER: Final = _TermReader(DEFAULT_LIMITS, counts=False)
 

@@ -80,12 +80,12 @@ def encode(term: Term, *, compression: int = 0, within: int = 0) -> bytes:
         EncodeError: The term contains an unsupported type or a non-finite float, is too large for
             the format or for the default decoding limits, or is nested deeper than 128 levels.
     """
-    plain = b"".join(pieces(term, within=within))
+    uncompressed = b"".join(pieces(term, within=within))
     if compression:
-        packed = zlib.compress(memoryview(plain)[1:], compression)
-        if len(packed) + 5 < len(plain) - 1:
-            return b"\x83P" + _u32(len(plain) - 1) + packed
-    return plain
+        packed = zlib.compress(memoryview(uncompressed)[1:], compression)
+        if len(packed) + 5 < len(uncompressed) - 1:
+            return b"\x83P" + _u32(len(uncompressed) - 1) + packed
+    return uncompressed
 
 
 def pieces(term: Term, *, within: int = 0) -> list[bytes]:
@@ -113,7 +113,7 @@ def encode_forward(name: Atom, message: Term) -> bytes:
     try:
         prefix = _FORWARD_PREFIX_CACHE[name]
     except KeyError:
-        prefix = _FORWARD + _atom(name)
+        prefix = _FORWARD + _encode_atom(name)
         if len(_FORWARD_PREFIX_CACHE) >= _MAX_CACHE_SIZE:
             _FORWARD_PREFIX_CACHE.clear()
         _FORWARD_PREFIX_CACHE[name] = prefix
@@ -127,7 +127,7 @@ def encode_forward(name: Atom, message: Term) -> bytes:
     return b"".join(parts)
 
 
-def _atom(atom: Atom) -> bytes:
+def _encode_atom(atom: Atom) -> bytes:
     encoded = _ATOM_CACHE.get(atom)
     if encoded is None:
         if len(atom) > 255:
@@ -181,7 +181,7 @@ def _write(term: Any, add: Add, depth_left: int) -> None:
             try:
                 add(_ATOM_CACHE[each])
             except KeyError:
-                add(_atom(each))
+                add(_encode_atom(each))
         elif inner is int and 0 <= each < 256:
             add(_SMALL_INTEGERS[each])
         elif inner is bytes and len(each) < 256:
@@ -208,7 +208,7 @@ def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
             try:
                 add(_ATOM_CACHE[key])
             except KeyError:
-                add(_atom(key))
+                add(_encode_atom(key))
         else:
             _write(key, add, depth_left)
         inner = type(value)
@@ -217,7 +217,7 @@ def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
         elif inner is int and 0 <= value < 256:
             add(_SMALL_INTEGERS[value])
         elif inner is Atom:
-            add(_ATOM_CACHE.get(value) or _atom(value))
+            add(_ATOM_CACHE.get(value) or _encode_atom(value))
         elif inner is dict:
             _write_map(value, add, depth_left)
         else:
@@ -226,7 +226,7 @@ def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
 
 def _write_leaf(term: Any, kind: type, add: Add, depth_left: int) -> None:
     if kind is Atom:
-        add(_atom(term))
+        add(_encode_atom(term))
     elif kind is int:
         _write_integer(term, add)
     elif kind is bytes:
@@ -301,7 +301,7 @@ def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
         except StructError:
             raise EncodeError(f"a number is too large for the format: {term!r}") from None
     elif isinstance(term, Atom):
-        add(_atom(term))
+        add(_encode_atom(term))
     elif isinstance(term, int):
         _write_integer(int(term), add)
     elif isinstance(term, bytes | bytearray | memoryview):
@@ -327,8 +327,10 @@ def _encode_special(term: Pid | Reference | Port | Export | BitString | Fun) -> 
     if isinstance(term, BitString):
         return _tag_u32(77, len(term.data)) + bytes([term.bits]) + term.data
     if isinstance(term, Export):
-        return b"q" + _atom(term.module) + _atom(term.function) + _u8x2(97, term.arity)
-    node = _atom(term.node)
+        return (
+            b"q" + _encode_atom(term.module) + _encode_atom(term.function) + _u8x2(97, term.arity)
+        )
+    node = _encode_atom(term.node)
     if isinstance(term, Pid):
         return b"X" + node + _u32x3(term.id, term.serial, term.creation)
     if isinstance(term, Port):

@@ -42,14 +42,14 @@ class FrameReader:
         limit: The maximum frame size, in bytes.
     """
 
-    __slots__ = ("_head", "_missing", "_pieces", "_small_pieces", "limit")
+    __slots__ = ("_head", "_missing_bytes", "_pieces", "_small_pieces", "limit")
 
     def __init__(self, limit: int = FRAME_LIMIT) -> None:
         if limit < 1:
             raise ValueError(f"the limit of a frame must be at least 1 byte, not {limit}")
         self.limit: int = limit
         self._head = b""  # an incomplete length prefix
-        self._missing = 0  # bytes still needed to complete the current frame
+        self._missing_bytes = 0  # bytes still needed to complete the current frame
         self._pieces: list[bytes | memoryview] = []
         # Small pieces are coalesced, because their per-object overhead could exceed the frame size.
         self._small_pieces = bytearray()
@@ -65,7 +65,7 @@ class FrameReader:
         size = len(chunk)
         pos = 0
         while pos < size:
-            if not self._missing:
+            if not self._missing_bytes:
                 if self._head or size - pos < 4:
                     after = pos + 4 - len(self._head)
                     self._head += chunk[pos:after]
@@ -84,13 +84,13 @@ class FrameReader:
                     yield chunk[pos:after]
                     pos = after
                     continue
-                self._missing = length
+                self._missing_bytes = length
                 continue
-            after = min(pos + self._missing, size)
-            self._missing -= after - pos
+            after = min(pos + self._missing_bytes, size)
+            self._missing_bytes -= after - pos
             self._buffer_piece(view[pos:after])
             pos = after
-            if not self._missing:
+            if not self._missing_bytes:
                 yield b"".join([*self._pieces, self._small_pieces])
                 self._pieces.clear()
                 self._small_pieces.clear()

@@ -84,7 +84,7 @@ def _compare(a: Any, b: Any, as_map_key: bool) -> int:
     if rank == _ATOM:
         return _sign(_atom_text(a), _atom_text(b))
     if rank == _BITS:
-        return _sign(_bits(a), _bits(b))
+        return _sign(_bit_string_key(a), _bit_string_key(b))
     if rank == _MAP:
         return _sign(len(a), len(b)) or _compare_maps(a, b, as_map_key)
     tail: Term = []
@@ -98,9 +98,9 @@ def _compare(a: Any, b: Any, as_map_key: bool) -> int:
         if isinstance(b, ImproperList):
             b, other_tail = b.elements, b.tail
     else:
-        return _sign(_identity(a), _identity(b))
-    for one, two in zip(a, b, strict=False):
-        if order := _compare(one, two, as_map_key):
+        return _sign(_identifier_key(a), _identifier_key(b))
+    for left_item, right_item in zip(a, b, strict=False):
+        if order := _compare(left_item, right_item, as_map_key):
             return order
     if len(a) == len(b):
         return 0 if tail == other_tail == [] else _compare(tail, other_tail, as_map_key)
@@ -121,11 +121,11 @@ def _compare_maps(a: Mapping[Term, Term], b: Mapping[Term, Term], as_map_key: bo
     """Compare the keys in ascending order, then the values in key order."""
     left = sorted(a.items(), key=_pair_key)
     right = sorted(b.items(), key=_pair_key)
-    for one, two in zip(left, right, strict=True):
-        if order := _compare(one[0], two[0], True):
+    for left_item, right_item in zip(left, right, strict=True):
+        if order := _compare(left_item[0], right_item[0], True):
             return order
-    for one, two in zip(left, right, strict=True):
-        if order := _compare(one[1], two[1], as_map_key):
+    for left_item, right_item in zip(left, right, strict=True):
+        if order := _compare(left_item[1], right_item[1], as_map_key):
             return order
     return 0
 
@@ -137,11 +137,11 @@ def _compare_keys(a: tuple[Term, Term], b: tuple[Term, Term]) -> int:
 _pair_key: Final = cmp_to_key(_compare_keys)
 
 
-def _bits(term: bytes | bytearray | memoryview | BitString) -> tuple[bytes, int]:
+def _bit_string_key(term: bytes | bytearray | memoryview | BitString) -> tuple[bytes, int]:
     return (term.data, term.bits) if isinstance(term, BitString) else (bytes(term), 8)
 
 
-def _identity(term: Any) -> tuple[Any, ...]:
+def _identifier_key(term: Any) -> tuple[Any, ...]:
     if isinstance(term, Pid):
         return term.serial, term.id, term.node, term.creation
     if isinstance(term, Port):

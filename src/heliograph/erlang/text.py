@@ -120,7 +120,7 @@ class Parser:
 
     def whole(self) -> Term:
         """Parse the entire text as one term."""
-        term = self._term()
+        term = self._parse_term()
         self._skip_whitespace()
         if self._text[self._pos : self._pos + 1] == ".":
             self._pos += 1
@@ -170,66 +170,66 @@ class Parser:
             self._pos = found.end()
         return found
 
-    def _term(self) -> Term:
+    def _parse_term(self) -> Term:
         self._skip_whitespace()
         first = self._text[self._pos : self._pos + 1]
         if first in "+-" and first:
             self._pos += 1
-            number = self._number()
+            number = self._parse_number()
             return -number if first == "-" else number
         if first.isdecimal() or first == "$":
-            return self._number()
+            return self._parse_number()
         if first == '"':
-            return [*map(ord, self._strings())]
+            return [*map(ord, self._parse_strings())]
         if self._accept("<<"):
-            return self._binary()
+            return self._parse_binary()
         if found := self._match(_OPAQUE):
             return self.opaque(found["kind"] or "Pid", found["pid"] or found["rest"])
         if self._accept("..."):
             return self.cut()
         if first and first in "{[#":
-            return self._compound()
-        name = self._name()
+            return self._parse_compound()
+        name = self._parse_name()
         if name == "fun" and self._text[self._pos - 1] != "'":
-            return self._fun()
+            return self._parse_fun()
         return name == "true" if name in {"true", "false"} else name
 
-    def _compound(self) -> Term:
+    def _parse_compound(self) -> Term:
         if not self._depth_left:
             self._fail(f"terms are nested deeper than {DEFAULT_LIMITS.depth} levels")
         self._depth_left -= 1
         try:
             if self._accept("{"):
-                return tuple(self._elements("}"))
+                return tuple(self._parse_elements("}"))
             if self._accept("["):
-                return self._list()
+                return self._parse_list()
             self._expect("#{")
-            return self._map()
+            return self._parse_map()
         finally:
             self._depth_left += 1
 
-    def _elements(self, end: str) -> list[Term]:
+    def _parse_elements(self, end: str) -> list[Term]:
         elements: list[Term] = []
         if self._accept(end):
             return elements
         while True:
-            elements.append(self._term())
+            elements.append(self._parse_term())
             if self._accept(end):
                 return elements
             self._expect(",")
 
-    def _list(self) -> Term:
+    def _parse_list(self) -> Term:
         elements: list[Term] = []
         if self._accept("]"):
             return elements
         while True:
-            elements.append(self._term())
+            elements.append(self._parse_term())
             if self._accept("]"):
                 return elements
             if self._accept("|"):
                 break
             self._expect(",")
-        tail = self._term()
+        tail = self._parse_term()
         self._expect("]")
         if isinstance(tail, list):
             return elements + tail
@@ -237,33 +237,33 @@ class Parser:
             return ImproperList((*elements, *tail.elements), tail.tail)
         return ImproperList(tuple(elements), tail)
 
-    def _map(self) -> Term:
+    def _parse_map(self) -> Term:
         pairs: list[tuple[Term, Term]] = []
         while not self._accept("}"):
             if pairs:
                 self._expect(",")
-            key = self._term()
+            key = self._parse_term()
             self._expect("=>")
-            pairs.append((key, self._term()))
+            pairs.append((key, self._parse_term()))
         try:
             return self.mapping(pairs)
         except ValueError as error:
             self._fail(str(error))
 
-    def _binary(self) -> Term:
+    def _parse_binary(self) -> Term:
         data = bytearray()
         held = count = 0  # the value and number of the bits that don't fill a byte yet
         if self._accept(">>"):
             return b""
         while True:
-            for value, size in self._segment():
+            for value, size in self._parse_segment():
                 if size == 8 and not count:
                     data.append(value & 255)
                     continue
                 held = held << size | value & ((1 << size) - 1)
                 count += size
-                whole, count = divmod(count, 8)
-                data += (held >> count).to_bytes(whole)
+                whole_bytes, count = divmod(count, 8)
+                data += (held >> count).to_bytes(whole_bytes)
                 held &= (1 << count) - 1
             if self._accept(">>"):
                 break
@@ -272,11 +272,11 @@ class Parser:
             return bytes(data)
         return BitString(bytes(data) + bytes([held << 8 - count]), count)
 
-    def _segment(self) -> Iterable[tuple[int, int]]:
+    def _parse_segment(self) -> Iterable[tuple[int, int]]:
         """Parse one segment of a binary into pairs of a value and its size in bits."""
         self._skip_whitespace()
         if self._text.startswith('"', self._pos):
-            text = self._strings()
+            text = self._parse_strings()
             if self._accept("/utf8"):
                 try:
                     return [(byte, 8) for byte in text.encode()]
@@ -285,31 +285,31 @@ class Parser:
             return [(ord(character), 8) for character in text]
         negative = self._accept("-")
         self._skip_whitespace()
-        value = self._number()
+        value = self._parse_number()
         if isinstance(value, float):
             self._fail("floats in binaries are not supported")
         size: int | float = 8
         if self._accept(":"):
             self._skip_whitespace()
-            size = self._number()
+            size = self._parse_number()
         if isinstance(size, float) or size > _MAX_SEGMENT_BITS:
             self._fail(f"a segment of a binary has at most {_MAX_SEGMENT_BITS} bits")
         return [(-value if negative else value, size)]
 
-    def _fun(self) -> Term:
-        module = self._name()
+    def _parse_fun(self) -> Term:
+        module = self._parse_name()
         self._expect(":")
-        function = self._name()
+        function = self._parse_name()
         self._expect("/")
-        arity = self._number()
+        arity = self._parse_number()
         if type(arity) is not int or arity > 255:
             self._fail("the arity of a function is 0 to 255")
         return Export(module, function, arity)
 
-    def _name(self) -> Atom:
+    def _parse_name(self) -> Atom:
         self._skip_whitespace()
         if self._text.startswith("'", self._pos):
-            name = self._quoted("'")
+            name = self._parse_quoted("'")
         else:
             found = self._match(_PLAIN_ATOM)
             if found is None:
@@ -321,11 +321,11 @@ class Parser:
             self._fail(f"an atom has at most 255 characters, not {len(name)}")
         return Atom(name)
 
-    def _number(self) -> int | float:
+    def _parse_number(self) -> int | float:
         if self._accept("$"):
             if self._text.startswith("\\", self._pos):
                 self._pos += 1
-                return ord(self._escaped())
+                return ord(self._parse_escape())
             if self._pos == len(self._text):
                 self._fail("expected a character")
             self._pos += 1
@@ -348,16 +348,16 @@ class Parser:
         except ValueError as error:
             self._fail(f"invalid number: {error}")
 
-    def _strings(self) -> str:
+    def _parse_strings(self) -> str:
         """Parse adjacent string literals and concatenate them."""
-        text = self._quoted('"')
+        text = self._parse_quoted('"')
         self._skip_whitespace()
         while self._text.startswith('"', self._pos):
-            text += self._quoted('"')
+            text += self._parse_quoted('"')
             self._skip_whitespace()
         return text
 
-    def _quoted(self, quote: str) -> str:
+    def _parse_quoted(self, quote: str) -> str:
         start = self._pos
         self._pos += 1
         parts: list[str] = []
@@ -372,13 +372,13 @@ class Parser:
                 self._fail(f"the closing {quote} is missing")
             if self._text[at] == quote:
                 return "".join(parts)
-            parts.append(self._escaped())
+            parts.append(self._parse_escape())
 
-    def _escaped(self) -> str:
+    def _parse_escape(self) -> str:
         found = self._match(_ESCAPED)
         if found is None:
             self._fail("expected an escape sequence")
-        braced, pair, octal, control, plain = found.groups()
+        braced, pair, octal, control, literal = found.groups()
         if braced or pair:
             point = int(braced or pair, 16)
         elif octal:
@@ -386,7 +386,7 @@ class Parser:
         elif control:
             point = ord(control) & 31
         else:
-            return _UNESCAPED.get(plain, plain)
+            return _UNESCAPED.get(literal, literal)
         if point > 0x10FFFF:
             self._fail(f"invalid code point {point:#x}")
         return chr(point)
@@ -431,13 +431,13 @@ class _Writer:
         elif isinstance(term, Atom):
             self._add(_format_atom(term))
         elif isinstance(term, str):
-            self._binary(term.encode("utf-8", "surrogatepass"))
+            self._parse_binary(term.encode("utf-8", "surrogatepass"))
         elif isinstance(term, int):
-            self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _hexadecimal(term))
+            self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _format_hex(term))
         elif isinstance(term, float):
             self._add(_format_float(term))
         elif isinstance(term, bytes):
-            self._binary(term)
+            self._parse_binary(term)
         elif isinstance(term, tuple):
             self._write_sequence("{", term, "}")
         elif isinstance(term, list):
@@ -449,7 +449,7 @@ class _Writer:
             else:
                 self._write_sequence("[", term, "]")
         elif isinstance(term, Mapping):
-            self._map(term)
+            self._parse_map(term)
         elif isinstance(term, ImproperList):
             self._write_sequence("[", term.elements, "|")
             self.write(term.tail)
@@ -457,8 +457,8 @@ class _Writer:
         else:
             self._add(_format_other(term))
 
-    def _write_sequence(self, begin: str, elements: Iterable[Term], end: str) -> None:
-        self._add(begin)
+    def _write_sequence(self, opening: str, elements: Iterable[Term], end: str) -> None:
+        self._add(opening)
         separator = ""
         for each in elements:
             self._add(separator)
@@ -466,7 +466,7 @@ class _Writer:
             separator = ","
         self._add(end)
 
-    def _map(self, term: Mapping[Term, Term]) -> None:
+    def _parse_map(self, term: Mapping[Term, Term]) -> None:
         separator = "#{"
         for key, value in term.items():
             self._add(separator)
@@ -476,7 +476,7 @@ class _Writer:
             separator = ","
         self._add("}" if term else "#{}")
 
-    def _binary(self, data: bytes) -> None:
+    def _parse_binary(self, data: bytes) -> None:
         if not data:
             self._add("<<>>")
             return
@@ -510,7 +510,7 @@ def _format_character(character: str, quote: str) -> str:
 def _format_atom(text: str) -> str:
     if _PLAIN_ATOM.fullmatch(text) and text not in _RESERVED:
         return text
-    shown = "".join(
+    escaped = "".join(
         [
             _format_character(each, "'")
             if each.isprintable() or each in _ESCAPE_SEQUENCES
@@ -518,10 +518,10 @@ def _format_atom(text: str) -> str:
             for each in text
         ]
     )
-    return f"'{shown}'"
+    return f"'{escaped}'"
 
 
-def _hexadecimal(number: int) -> str:
+def _format_hex(number: int) -> str:
     return f"{'-' if number < 0 else ''}16#{abs(number):X}"
 
 

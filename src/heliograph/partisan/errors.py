@@ -128,10 +128,10 @@ class StateError(RemoteError, ValueError):
     """
 
     def __init__(self, reason: str, term: object) -> None:
-        shown = repr(term)
-        if len(shown) > _MAX_TERM_REPR_CHARS:
-            shown = shown[:_MAX_TERM_REPR_CHARS] + "..."
-        super().__init__(f"{reason}: {shown}")
+        term_repr = repr(term)
+        if len(term_repr) > _MAX_TERM_REPR_CHARS:
+            term_repr = term_repr[:_MAX_TERM_REPR_CHARS] + "..."
+        super().__init__(f"{reason}: {term_repr}")
         self.reason = reason
         self.term = term
 

@@ -208,9 +208,9 @@ class Faults:
 
     def changes(self) -> list[int]:
         """Return the times at which a fault starts or ends, in nanoseconds. Call `begin` first."""
-        begin = self._started_at or 0
+        started_at = self._started_at or 0
         times = {at for each in self.faults for at in (each.begin, each.end) if at != float("inf")}
-        return [begin + round(at * _NS_PER_S) for at in sorted(times)]
+        return [started_at + round(at * _NS_PER_S) for at in sorted(times)]
 
     def apart(self, one: str, other: str, now: int) -> bool:
         """Return whether a network partition separates two nodes."""
@@ -228,7 +228,7 @@ class Faults:
             now: The current time in nanoseconds.
             message: Whether the frame is an application message.
         """
-        delay, copies, overtaken = 0, 1, False
+        delay, copies, reordered = 0, 1, False
         for fault in self._active_at(now):
             if (
                 fault.kind == "partition"
@@ -243,10 +243,10 @@ class Faults:
                 copies += 1
             else:
                 delay += round(self._random.random() * fault.time * _NS_PER_S)
-                overtaken = overtaken or fault.kind == "reorder"
+                reordered = reordered or fault.kind == "reorder"
         if not delay and copies == 1:
             return _UNAFFECTED
-        return Way((delay,) * copies, overtaken)
+        return Way((delay,) * copies, reordered)
 
     def _active_at(self, now: int) -> list[Fault]:
         at = (now - (now if self._started_at is None else self._started_at)) / _NS_PER_S

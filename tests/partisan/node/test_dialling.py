@@ -15,7 +15,7 @@ import pytest
 
 from heliograph.partisan import JoinError, Limits, Node
 from heliograph.partisan.discovery.discoverer import query_node_name
-from heliograph.partisan.transport.framing import framed
+from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import Atom, ListenAddr, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 from heliograph.testing import Captured
@@ -23,7 +23,7 @@ from tests.partisan.node.clusters import make, until
 from tests.partisan.node.conftest import Run
 
 PEER = "b@127.0.0.1"
-HELLO = framed(encode((Atom("hello"), Atom(PEER))))
+HELLO = build_frame(encode((Atom("hello"), Atom(PEER))))
 
 
 class Listening:
@@ -199,7 +199,7 @@ def test_silent_peer_receives_a_hello_before_the_close(run: Run, do: Doing) -> N
     async def main() -> None:
         async with listening(greets=False) as peer:
             await do(peer)
-            hello = framed(encode(ClientHello(Atom("a@127.0.0.1"), UNDEFINED).term()))
+            hello = build_frame(encode(ClientHello(Atom("a@127.0.0.1"), UNDEFINED).term()))
             assert peer.ended == [(hello, False)]
 
     run(main)
@@ -228,7 +228,7 @@ def test_and_then_says_something_itself(run: Run) -> None:
     async def main() -> None:
         async with listening(greets=False) as peer:
             await look(peer)
-            assert peer.ended == [(framed(b""), False)]
+            assert peer.ended == [(build_frame(b""), False)]
 
     run(main)
 

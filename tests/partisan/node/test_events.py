@@ -417,13 +417,13 @@ def test_frames_are_not_counted_without_handlers(
     run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, unwatched: None
 ) -> None:
     counted: list[int] = []
-    count = EventReporter._frames
+    count = EventReporter._report_frames
 
     def counting(self: EventReporter, *arguments: Any) -> None:
         counted.append(1)
         count(self, *arguments)
 
-    monkeypatch.setattr(EventReporter, "_frames", counting)
+    monkeypatch.setattr(EventReporter, "_report_frames", counting)
 
     async def main() -> None:
         async with cluster("a", "b", protocol=QUICK) as (a, b):

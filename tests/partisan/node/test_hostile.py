@@ -11,7 +11,7 @@ import pytest
 from anyio.abc import SocketStream
 
 from heliograph.partisan import CallError, EncodeError, Limits, Node
-from heliograph.partisan.transport.framing import framed
+from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link
 from heliograph.partisan.wire import Atom, encode
 from heliograph.testing import Captured
@@ -35,16 +35,16 @@ async def read_all(stream: SocketStream) -> bytes:
 
 
 def frame(*parts: object) -> bytes:
-    return framed(encode(tuple(parts)))
+    return build_frame(encode(tuple(parts)))
 
 
 HELLO = frame(Atom("hello"), Atom("x@127.0.0.1"), Atom("undefined"))
 
 GARBAGE = {
     "another protocol": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
-    "no term": framed(b"\x00\x01\x02"),
-    "half a term": framed(b"\x83h\x03"),
-    "an empty frame": framed(b""),
+    "no term": build_frame(b"\x00\x01\x02"),
+    "half a term": build_frame(b"\x83h\x03"),
+    "an empty frame": build_frame(b""),
     "an oversize frame": b"\xff\xff\xff\xff",
     "chance": os.urandom(4096),
     "a message of the protocol that is none": frame(Atom("hello"), 1),
@@ -89,7 +89,7 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
                 # As the original sends a tuple of more than 255 elements.
-                broken = framed(b"\x83h\x03w\x0fforward_messagew\x04sinkh\x00\x00\x01\x2c")
+                broken = build_frame(b"\x83h\x03w\x0fforward_messagew\x04sinkh\x00\x00\x01\x2c")
                 await stream.send(HELLO + good + broken + good)
                 assert await inbox.receive() == b"good"
                 assert await inbox.receive() == b"good"
@@ -109,7 +109,7 @@ def test_so_are_thousands_of_them_in_one_read(run_asyncio: Run, telemetry_events
                 good = a._driver.routes.framing.plain("sink", b"good")
                 await stream.send(HELLO + good)
                 assert await inbox.receive() == b"good"
-                await stream.send(framed(b"?") * 10_000 + good)
+                await stream.send(build_frame(b"?") * 10_000 + good)
                 assert await inbox.receive() == b"good"
                 assert len(a.connections()) == 1
 

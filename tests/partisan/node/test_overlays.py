@@ -39,7 +39,7 @@ from heliograph.partisan.protocol.overlay.scamp import ScampConfig
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.protocol.relay import RelayConfig
-from heliograph.partisan.transport.framing import framed
+from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import ListenAddr, Message, NodeSpec, encode
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
@@ -515,7 +515,7 @@ class TestHostility:
             await until(lambda: all(map(connected, made.nodes)))
 
             def send(*messages: Message) -> None:
-                frames = b"".join([framed(encode(each.term())) for each in messages])
+                frames = b"".join([build_frame(encode(each.term())) for each in messages])
                 attacker._driver.link_to(victim.name, None).write(frames)
 
             yield victim, send
@@ -572,11 +572,11 @@ class TestHostility:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a:
                 liar = NodeSpec(Atom("liar@h"), (ListenAddr("127.0.0.1", 9),), ())
-                frames = framed(encode(Join(liar, UNDEFINED, 1).term()))
+                frames = build_frame(encode(Join(liar, UNDEFINED, 1).term()))
                 host, _, port = a.listen_addrs[0].rpartition(":")
                 async with await anyio.connect_tcp(host, int(port)) as stream:
                     await stream.send(frames * 1_000)
-                    await stream.send(framed(encode((Atom("ping"), Atom("liar@h"), 1, 1))))
+                    await stream.send(build_frame(encode((Atom("ping"), Atom("liar@h"), 1, 1))))
                     await until(a.connections)
                     assert neighbors(a) == set()
 
@@ -594,7 +594,7 @@ class TestHostility:
                 for last in ((), (ClientHello(Atom("x@h"), UNDEFINED),)):
                     async with await anyio.connect_tcp(host, int(port)) as stream:
                         for message in (gossip, *last):
-                            await stream.send(framed(encode(message.term())))
+                            await stream.send(build_frame(encode(message.term())))
                         await until(a.connections)
                         if last:
                             await until(lambda: not a.connections())

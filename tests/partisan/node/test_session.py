@@ -25,7 +25,7 @@ from heliograph.partisan.faults import Fault, Faults
 from heliograph.partisan.protocol.inputs import Fired, TimerKey
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.transport import statefile
-from heliograph.partisan.transport.framing import framed
+from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import NodeSpec, encode
 from heliograph.partisan.wire.messages import Shuffle
 from heliograph.telemetry import set_propagator
@@ -104,7 +104,7 @@ async def partial_views() -> None:
         with capture("partisan.protocol.dropped") as events:
             nonsense = Shuffle((), -1, first._core.spec)
             # A neighbor may just have lost its connection.
-            next(filter(None, links)).write(framed(encode(nonsense.term())))
+            next(filter(None, links)).write(build_frame(encode(nonsense.term())))
             await events.until("partisan.protocol.dropped", {"count": 1}, {"reason": "malformed"})
 
 
@@ -265,7 +265,7 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                         for event in telemetry_events.named(outstanding)
                     )
                 )
-                b._driver.do(Fired(TimerKey("lazy")))
+                b._driver.dispatch(Fired(TimerKey("lazy")))
                 await until(lambda: not b._core.trees.plumtree.outstanding)
                 telemetry_events.clear()
                 await seen(outstanding, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)

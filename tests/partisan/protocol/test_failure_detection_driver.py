@@ -189,13 +189,13 @@ def test_and_judge_sooner() -> None:
     detector = play.core.detecting.detector  # type: ignore[union-attr]
     miss(play, connections[N2])
     longest = detector.deadline(N2)
-    play.core.detecting._due[HEALTH] = play.now  # type: ignore[union-attr]
+    play.core.detecting._timer_deadlines[HEALTH] = play.now  # type: ignore[union-attr]
     health, suspect = play.do(inputs.Fired(HEALTH))
     assert isinstance(health, SetTimer)
     assert suspect == SetTimer(inputs.TimerKey("suspect", N2), detector.deadline(N2))
     assert detector.deadline(N2) < longest
     # Nothing more to gain.
-    play.core.detecting._due[HEALTH] = play.now  # type: ignore[union-attr]
+    play.core.detecting._timer_deadlines[HEALTH] = play.now  # type: ignore[union-attr]
     assert len(play.do(inputs.Fired(HEALTH))) == 1
 
 

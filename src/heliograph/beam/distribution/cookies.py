@@ -28,9 +28,9 @@ class Cookie:
 
     __slots__ = ("_text",)
 
-    def __init__(self, text: str, where: str = "the cookie") -> None:
+    def __init__(self, text: str, source: str = "the cookie") -> None:
         if not 1 <= len(text) <= _MAX_LENGTH:
-            raise CookieError(f"{where} must have 1 to {_MAX_LENGTH} characters, not {len(text)}")
+            raise CookieError(f"{source} must have 1 to {_MAX_LENGTH} characters, not {len(text)}")
         self._text = text
 
     def __repr__(self) -> str:
@@ -74,9 +74,13 @@ def find_cookie(file: str | os.PathLike[str] | None = None) -> Cookie:
 
 def _default_cookie_file() -> Path:
     """Return Erlang's cookie file: in the home directory, else in the user's config directory."""
-    home = Path("~/.erlang.cookie").expanduser()
+    home_cookie_path = Path("~/.erlang.cookie").expanduser()
     config_dir = os.environ.get("XDG_CONFIG_HOME") or "~/.config"
     if sys.platform == "darwin":
         config_dir = "~/Library/Application Support"
     in_config_dir = Path(config_dir, "erlang", ".erlang.cookie").expanduser()
-    return in_config_dir if in_config_dir.exists() and not home.exists() else home
+    return (
+        in_config_dir
+        if in_config_dir.exists() and not home_cookie_path.exists()
+        else home_cookie_path
+    )

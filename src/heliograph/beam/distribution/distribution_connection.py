@@ -83,7 +83,7 @@ class Link:
         self._calls: dict[Reference, tuple[anyio.Event, list[Term]]] = {}
         self._monitors: dict[Reference, Callable[[Term], None]] = {}
         self.taps: dict[int, RelayCallback] = {}
-        self._rest = rest  # bytes that were received along with the last handshake packet
+        self._leftover_bytes = rest  # bytes that were received along with the last handshake packet
         self._idle_timeout_s = _MIN_IDLE_TIMEOUT_S
         self._read_scope = anyio.CancelScope()
 
@@ -100,7 +100,7 @@ class Link:
     async def run(self) -> BeamError:
         """Read frames until the connection closes, and return the reason."""
         try:
-            chunk = self._rest
+            chunk = self._leftover_bytes
             while True:
                 for payload in self._frames.feed(chunk):
                     await self._handle_frame(payload)
@@ -303,15 +303,15 @@ def _tls_error(node: str, error: ssl.SSLError) -> RefusedError:
 
 
 def _default_epmd_port() -> int:
-    given = os.environ.get("ERL_EPMD_PORT", str(EPMD_PORT))
-    if not given.isdecimal() or not 0 < int(given) < 65536:
-        raise UnreachableError(f"invalid ERL_EPMD_PORT {given!r}: expected a port number")
-    return int(given)
+    port_text = os.environ.get("ERL_EPMD_PORT", str(EPMD_PORT))
+    if not port_text.isdecimal() or not 0 < int(port_text) < 65536:
+        raise UnreachableError(f"invalid ERL_EPMD_PORT {port_text!r}: expected a port number")
+    return int(port_text)
 
 
 async def _look_up_port(name: str, host: str, port: int) -> int:
     """Look up a node's distribution port in EPMD."""
-    where = f"EPMD at {host}:{port}"
+    epmd = f"EPMD at {host}:{port}"
     response = b""
     try:
         async with await _open_stream(host, port) as stream:
@@ -322,13 +322,13 @@ async def _look_up_port(name: str, host: str, port: int) -> int:
     except OSError as error:
         reason = _describe_error(error)
         raise UnreachableError(
-            f"cannot query {where} for the node {name}: {reason}; is the node running with a name?"
+            f"cannot query {epmd} for the node {name}: {reason}; is the node running with a name?"
         ) from None
     except anyio.BrokenResourceError:
         pass
     found = node_port(response)
     if found is None:
-        raise UnreachableError(f"{where} has no node {name!r}; run `epmd -names` to list its nodes")
+        raise UnreachableError(f"{epmd} has no node {name!r}; run `epmd -names` to list its nodes")
     return found
 
 

@@ -164,10 +164,10 @@ class _DnsClient:
         import dns.exception
 
         try:
-            answer = self._resolver().resolve(name, kind, lifetime=_QUERY_TIMEOUT_S)
+            response = self._resolver().resolve(name, kind, lifetime=_QUERY_TIMEOUT_S)
         except dns.exception.DNSException as error:
             raise OSError(f"{kind} of {name}: {error}") from error
-        return [*answer]
+        return [*response]
 
     def _resolver(self) -> Resolver:
         import dns.nameserver

@@ -80,13 +80,13 @@ class ListSource(Source):
 
     def __init__(self, nodes: Iterable[str]) -> None:
         nodes = [each.strip() for each in as_tuple(nodes)]
-        self._found = [parse_found(each) for each in nodes]
+        self._nodes = [parse_found(each) for each in nodes]
         if not nodes:
             raise ValueError("the list of nodes is empty: add a host:port entry or omit the source")
         self.text: str = f"list:{','.join(nodes)}"
 
     async def find(self) -> list[Found]:
-        return [*self._found]
+        return [*self._nodes]
 
 
 class FileSource(Source):

@@ -23,20 +23,22 @@ class Tally:
         self._statistics = statistics
         self._names = found
         # Repeat the first name, because `attrgetter` only returns a tuple for two or more.
-        self._get: Callable[[object], tuple[int, ...]] | None
-        self._get = attrgetter(*found, found[0]) if found else None
-        self._before: tuple[int, ...] = () if self._get is None else self._get(statistics)
+        self._read_counters: Callable[[object], tuple[int, ...]] | None
+        self._read_counters = attrgetter(*found, found[0]) if found else None
+        self._previous_values: tuple[int, ...] = (
+            () if self._read_counters is None else self._read_counters(statistics)
+        )
 
     def changes(self) -> list[tuple[str, int]]:
         """Return the name and delta of each counter that changed since the previous call."""
-        if self._get is None:
+        if self._read_counters is None:
             return []
-        now = self._get(self._statistics)
-        if now == self._before:
+        now = self._read_counters(self._statistics)
+        if now == self._previous_values:
             return []
-        before, self._before = self._before, now
+        before, self._previous_values = self._previous_values, now
         return [
-            (name, after - was)
-            for name, was, after in zip(self._names, before, now, strict=False)
-            if after != was
+            (name, after - old_value)
+            for name, old_value, after in zip(self._names, before, now, strict=False)
+            if after != old_value
         ]

@@ -65,15 +65,17 @@ def other_channels(own: NodeSpec, theirs: NodeSpec) -> list[Mismatched]:
     declares, and messages for a channel that the peer lacks use the default channel.
     """
     names = sorted({each.name for each in (*own.channels, *theirs.channels)})
-    here = [_describe_channel(own.channel(name), name) for name in names]
-    there = [_describe_channel(theirs.channel(name), name) for name in names]
-    differing = [pair for pair in zip(here, there, strict=True) if pair[0] != pair[1]]
+    local_channels = [_describe_channel(own.channel(name), name) for name in names]
+    remote_channels = [_describe_channel(theirs.channel(name), name) for name in names]
+    differing = [
+        pair for pair in zip(local_channels, remote_channels, strict=True) if pair[0] != pair[1]
+    ]
     if not differing:
         return []
-    mine, others = (
+    local_text, remote_text = (
         ", ".join(texts)[:_MAX_CHANNEL_LIST_LENGTH] for texts in zip(*differing, strict=True)
     )
-    return [Mismatched(theirs.name, "channels", mine, others)]
+    return [Mismatched(theirs.name, "channels", local_text, remote_text)]
 
 
 def _describe_channel(channel: ChannelSpec | None, name: Atom) -> str:

@@ -212,26 +212,26 @@ class OverlayCore(BaseCore):
 
     def joined(self, name: Atom) -> bool:
         """Return whether the contact has responded and a neighbor is connected."""
-        _, met = self._joins.get(name, (None, True))
-        return met and any(peer.neighbor and peer.connected for peer in self.peers.values())
+        _, contacted = self._joins.get(name, (None, True))
+        return contacted and any(peer.neighbor and peer.connected for peer in self.peers.values())
 
     # --- inputs ---
 
     def _start(self, now: int) -> list[Effect]:
-        again = now + self.config.delivery.retransmit_interval
+        retransmit_at = now + self.config.delivery.retransmit_interval
         return [
-            out.SetTimer(RETRANSMIT, again),
+            out.SetTimer(RETRANSMIT, retransmit_at),
             *([] if self.detecting is None else self.detecting.start(now)),
             *self._notify_overlay(on.Start(), now),
         ]
 
     def _stop(self, now: int) -> list[Effect]:
         neighbors = [partner.spec for partner in self.peers.values() if partner.neighbor]
-        with self._closing():
-            gone = self.hang_up(list(self.connections.values()), "shutdown", now)
+        with self._intentional_close():
+            close_effects = self.hang_up(list(self.connections.values()), "shutdown", now)
         unwatched = [] if self.detecting is None else self.detecting.stop()
         downs = [out.NeighborDown(spec, "shutdown") for spec in neighbors]
-        return [out.CancelTimer(RETRANSMIT), *unwatched, *gone, *downs]
+        return [out.CancelTimer(RETRANSMIT), *unwatched, *close_effects, *downs]
 
     def _join(self, join: inputs.Join, now: int) -> list[Effect]:
         known = self.peers.get(join.name)
@@ -242,8 +242,10 @@ class OverlayCore(BaseCore):
         return self._attempt_join(contact, now)
 
     def _attempt_join(self, contact: NodeSpec, now: int) -> list[Effect]:
-        again = out.SetTimer(TimerKey("join", contact.name), now + self.config.connection_interval)
-        return [again, *self._notify_overlay(on.Join(contact), now)]
+        retry_timer = out.SetTimer(
+            TimerKey("join", contact.name), now + self.config.connection_interval
+        )
+        return [retry_timer, *self._notify_overlay(on.Join(contact), now)]
 
     def _leave(self, name: Atom, now: int) -> list[Effect]:
         if name == self.name:
@@ -260,17 +262,17 @@ class OverlayCore(BaseCore):
         partner = self.peers.get(name)
         return [] if partner is None else self._disconnect_peer(partner, "leave", now)
 
-    def _fired(self, key: TimerKey, now: int) -> list[Effect]:
+    def _on_timer(self, key: TimerKey, now: int) -> list[Effect]:
         if key == _LEAVE_TIMER:
             return self._on_leave_timeout(now)
         if key.kind == "overlay":
             return self._notify_overlay(on.Fired(str(key.of)), now)
         if key.kind == "connect":
-            wanted = self.peers.get(Atom(str(key.of)))
-            if wanted is None or not (wanted.neighbor or wanted.outbox):
+            partner = self.peers.get(Atom(str(key.of)))
+            if partner is None or not (partner.neighbor or partner.outbox):
                 return []
         if key.kind not in {"join", "lost", "linger", "forget", "evicted"}:
-            return super()._fired(key, now)
+            return super()._on_timer(key, now)
         return self._on_peer_timer(Atom(str(key.of)), key.kind, now)
 
     def _on_peer_timer(self, name: Atom, kind: str, now: int) -> list[Effect]:
@@ -311,9 +313,9 @@ class OverlayCore(BaseCore):
 
     # --- incoming messages ---
 
-    def _received(self, number: int, messages: tuple[Message, ...], now: int) -> list[Effect]:
+    def _on_received(self, number: int, messages: tuple[Message, ...], now: int) -> list[Effect]:
         connection = self.connections.get(number)
-        effects = super()._received(number, messages, now)
+        effects = super()._on_received(number, messages, now)
         if connection is not None and connection.peer is not None:
             for each in effects:
                 if isinstance(each, out.Heartbeat):
@@ -331,18 +333,18 @@ class OverlayCore(BaseCore):
         if connection.peer is None:
             connection.early += messages[: self.config.early - len(connection.early)]
             return []
-        early, connection.early = connection.early, []
-        return [*early, *messages]
+        early_messages, connection.early = connection.early, []
+        return [*early_messages, *messages]
 
-    def _message(self, connection: Connection, message: Message, now: int) -> list[Effect]:
+    def _on_message(self, connection: Connection, message: Message, now: int) -> list[Effect]:
         if isinstance(message, _COMMON_MESSAGES):
-            return super()._message(connection, message, now)
+            return super()._on_message(connection, message, now)
         if isinstance(message, Gossip):
             self.statistics.ignored += 1  # full-mesh gossip doesn't apply to overlays
             return []
         return self._apply_effects(self.overlay.received(connection.peer, message, now), now)
 
-    def _established(self, connection: Connection, now: int) -> list[Effect]:
+    def _on_established(self, connection: Connection, now: int) -> list[Effect]:
         name, channel = connection.peer, connection.channel
         assert name is not None
         assert channel is not None
@@ -358,13 +360,13 @@ class OverlayCore(BaseCore):
         if connection.number in self._peeks:
             return [connected, *self.hang_up([connection], "closed", now)]
         assert partner is not None
-        theirs = manager_of(connection.state)
-        if theirs != self._kind:
-            mismatch = out.Mismatched(name, "manager", self._kind, theirs)
+        peer_manager = manager_of(connection.state)
+        if peer_manager != self._kind:
+            mismatch = out.Mismatched(name, "manager", self._kind, peer_manager)
             return [mismatch, *connection.hangup("protocol_error")]
         run = run_of(connection.state)
         effects = self._close_stale_connections(partner, run, now)
-        again = self.delivery.met(name, run)
+        retransmissions = self.delivery.met(name, run)
         known = partner.connected
         if not known:
             # The handshake takes two round trips: one for the hello and one for the state.
@@ -391,8 +393,8 @@ class OverlayCore(BaseCore):
         if not known:
             effects += self.trees.reached(name, now)
         effects += self._connect(partner, now)
-        if first or again:
-            effects += self._resend(name, None if again else channel, now)
+        if first or retransmissions:
+            effects += self._resend(name, None if retransmissions else channel, now)
         return effects
 
     def _schedule_reconnect(self, peer: Peer, reason: str, now: int) -> list[Effect]:
@@ -424,13 +426,13 @@ class OverlayCore(BaseCore):
 
     # --- overlay effects ---
 
-    def _notify_overlay(self, happened: on.Input, now: int) -> list[Effect]:
+    def _notify_overlay(self, event: on.Input, now: int) -> list[Effect]:
         """Pass an input to the overlay, and carry out its effects."""
-        return self._apply_effects(self.overlay.handle(happened, now), now)
+        return self._apply_effects(self.overlay.handle(event, now), now)
 
-    def _apply_effects(self, wanted: list[on.Effect], now: int) -> list[Effect]:
+    def _apply_effects(self, overlay_effects: list[on.Effect], now: int) -> list[Effect]:
         effects: list[Effect] = []
-        for each in wanted:
+        for each in overlay_effects:
             effects += self._apply_effect(each, now)
         for name, count in self._overlay_tally.changes():
             if name == "shuffles":
@@ -441,8 +443,8 @@ class OverlayCore(BaseCore):
                 effects.append(out.Promoted(_PROMOTION[name], count))
         return effects
 
-    def _apply_effect(self, wanted: on.Effect, now: int) -> list[Effect]:
-        match wanted:
+    def _apply_effect(self, overlay_effect: on.Effect, now: int) -> list[Effect]:
+        match overlay_effect:
             case on.Send(to, message):
                 return [
                     effect
@@ -476,7 +478,7 @@ class OverlayCore(BaseCore):
             case on.Dropped(peer, message, why):
                 return [out.Dropped("membership", why, 1, peer, message)]
             case _:
-                return self._on_left(removed=wanted.removed, now=now)
+                return self._on_left(removed=overlay_effect.removed, now=now)
 
     def _disconnect_after_flush(self, name: Atom, reason: str, now: int) -> list[Effect]:
         effects: list[Effect] = []
@@ -554,9 +556,11 @@ class OverlayCore(BaseCore):
 
     def _dial_peer(self, partner: Partner, now: int) -> list[Effect]:
         dials = partner.dialling.items()
-        moved = [self.connections[each] for each, (_, at) in dials if at not in partner.addresses]
-        with self._closing():  # cancel dials to the peer's old addresses
-            effects = self.hang_up(moved, "failure", now)
+        stale_dials = [
+            self.connections[each] for each, (_, at) in dials if at not in partner.addresses
+        ]
+        with self._intentional_close():  # cancel dials to the peer's old addresses
+            effects = self.hang_up(stale_dials, "failure", now)
         if partner.dialling:
             return effects
         if not partner.addresses:
@@ -625,13 +629,13 @@ class OverlayCore(BaseCore):
 
     def _close(self, partner: Partner, reason: str, now: int) -> list[Effect]:
         numbers = [*partner.dialling, *(each for slot in partner.slots.values() for each in slot)]
-        with self._closing():
+        with self._intentional_close():
             return self.hang_up([self.connections[each] for each in numbers], reason, now)
 
     def _retain(self, partner: Partner, now: int) -> list[Effect]:
         """Retain a peer's unacknowledged messages for a while, in case it returns."""
-        owed = any(len(stream) for stream in self.delivery.streams_to(partner.name))
-        if not owed:
+        has_unacknowledged = any(len(stream) for stream in self.delivery.streams_to(partner.name))
+        if not has_unacknowledged:
             return self._remove_peer(partner)
         partner.kept = partner.kept or now + self.config.retain
         return [out.SetTimer(TimerKey("forget", partner.name), partner.kept)]
@@ -665,7 +669,7 @@ class OverlayCore(BaseCore):
         return self.latencies.get(spec.name)
 
     @contextmanager
-    def _closing(self) -> Iterator[None]:
+    def _intentional_close(self) -> Iterator[None]:
         """Mark connection closures as intentional, so that the overlay receives no `Lost`."""
         self._closing_locally = True
         try:

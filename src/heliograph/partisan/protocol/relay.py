@@ -176,8 +176,8 @@ class Relays:
         if node in connected:
             self.statistics.passed += 1
             return Sent(node, message)
-        onward = [each for each in eager if each != peer] if ttl else []
-        return self._forward(node, message, ttl - 1, onward)
+        next_hops = [each for each in eager if each != peer] if ttl else []
+        return self._forward(node, message, ttl - 1, next_hops)
 
     def _forward(self, node: Atom, message: Term, ttl: int, to: Sequence[Atom]) -> Step | None:
         if not to:

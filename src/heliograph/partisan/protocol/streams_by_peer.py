@@ -140,19 +140,19 @@ class Delivery(Generic[_T]):
         if stream is None or not stream.refuse(number, now) or stream.shared is not None:
             return [], 0
         name = self.name_of(stream.oldest)
-        apart = stream.apart.get(name)
-        if apart is None and stream.spare:
-            apart = stream.apart[name] = stream.spare.pop()
-        elif apart is None and len(stream.apart) < self._config.names_apart:
-            apart = stream.apart[name] = self._new_per_name_stream(stream)
-        count = stream.part(lambda payload: self.name_of(payload) == name, apart, now)
-        if apart is not None:
-            apart.refused = apart.refused or apart.name is None  # send only the first message
-            apart.name = name
+        split = stream.apart.get(name)
+        if split is None and stream.spare:
+            split = stream.apart[name] = stream.spare.pop()
+        elif split is None and len(stream.apart) < self._config.names_apart:
+            split = stream.apart[name] = self._new_per_name_stream(stream)
+        count = stream.part(lambda payload: self.name_of(payload) == name, split, now)
+        if split is not None:
+            split.refused = split.refused or split.name is None  # send only the first message
+            split.name = name
         del self._by_key[stream_key(stream.base)]
         stream.renumber(self._new_base(), cumulative=True)
         self._by_key[stream_key(stream.base)] = stream
-        return ([stream], count) if apart is None else ([stream, apart], 0)
+        return ([stream], count) if split is None else ([stream, split], 0)
 
     def _new_per_name_stream(self, shared: OutgoingStream[_T]) -> OutgoingStream[_T]:
         base = self._new_base(apart=True)

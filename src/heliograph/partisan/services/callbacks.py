@@ -38,10 +38,10 @@ async def call_guarded(
             raise
         except BaseException as error:
             # Cancellation by a shutdown or by the timeout is not a failure of the function.
-            if isinstance(error, anyio.get_cancelled_exc_class()) and _cancelled():
+            if isinstance(error, anyio.get_cancelled_exc_class()) and _is_canceled():
                 raise
             wrapped = Error(error)
-        if not _cancelled():
+        if not _is_canceled():
             await _uncancel_current_task()
     if limit.cancel_called or anyio.current_time() >= limit.deadline:
         return None
@@ -57,7 +57,7 @@ def describe_error(error: BaseException) -> str:
         return f"{name}: <str() failed>"
 
 
-def _cancelled() -> bool:
+def _is_canceled() -> bool:
     """Return whether an enclosing cancel scope has been canceled."""
     return anyio.current_effective_deadline() == float("-inf")
 

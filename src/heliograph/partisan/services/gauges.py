@@ -37,8 +37,8 @@ class Gauges:
 
     def __init__(self, driver: Callable[[], Driver]) -> None:
         self._driver = driver
-        self._reported: set[_Series] = set()
-        self._opened = 0
+        self._reported_series: set[_Series] = set()
+        self._last_opened_count = 0
 
     def poll_with(self, poller: Poller, period: float | None) -> str:
         """Add the gauges to a poller, and return the name of the measurement."""
@@ -51,15 +51,15 @@ class Gauges:
         for attempt in range(_MAX_SNAPSHOT_ATTEMPTS):
             opened = self._driver().opened
             try:
-                values = self._snapshot(opened - self._opened)
+                values = self._snapshot(opened - self._last_opened_count)
                 break
             except RuntimeError:  # a dictionary changed during iteration
                 if attempt == _MAX_SNAPSHOT_ATTEMPTS - 1:
                     raise
-        self._opened = opened
-        ended = dict.fromkeys(self._reported - values.keys(), 0)
-        self._reported = {each for each in values if each[0] not in _TOTALS}
-        for (event, measurement, metadata), value in {**values, **ended}.items():
+        self._last_opened_count = opened
+        removed_series = dict.fromkeys(self._reported_series - values.keys(), 0)
+        self._reported_series = {each for each in values if each[0] not in _TOTALS}
+        for (event, measurement, metadata), value in {**values, **removed_series}.items():
             event.execute({measurement: value}, dict(metadata))
 
     def _snapshot(self, opened: int) -> Counter[_Series]:

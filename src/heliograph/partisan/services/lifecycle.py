@@ -152,7 +152,7 @@ class PendingJoins:
         try:
             with anyio.move_on_after(seconds):
                 await anyio.lowlevel.checkpoint()  # don't connect if the deadline has passed
-                driver.do(inputs.Join(atom, found))
+                driver.dispatch(inputs.Join(atom, found))
                 while not _is_joined(driver, atom, until):
                     if isinstance(driver.dialer.failures.get(name), MismatchError):
                         break
@@ -206,7 +206,7 @@ def _abandon_join(driver: Driver, name: Atom) -> None:
     if driver.stopped or name not in driver.core.peers or driver.core.is_member(name):
         return
     with suppress(UnknownNodeError):  # already removed
-        driver.do(inputs.Leave(name))
+        driver.dispatch(inputs.Leave(name))
 
 
 def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
@@ -224,9 +224,9 @@ def _is_joined(driver: Driver, name: Atom, until: ChangeKind) -> bool:
         # Replies travel over the peer's outgoing connections, so wait for those too. An Erlang node
         # needs a second for each connection of a channel, and one is enough for it to reply.
         is_heliograph = core.delivery.run(spec.name) is not None
-        wanted = sum(each.parallelism for each in driver.channels) if is_heliograph else 1
+        expected_links = sum(each.parallelism for each in driver.channels) if is_heliograph else 1
         incoming = [each for each in connections if (each.side, each.peer) == ("server", spec.name)]
-        if not peer.up or len(incoming) < wanted:
+        if not peer.up or len(incoming) < expected_links:
             return False
     return True
 
@@ -238,23 +238,23 @@ async def flush(driver: Driver, seconds: float) -> int:
     """Wait until the currently queued messages are acknowledged. Return how many remain."""
     driver.unacknowledged_count()
     streams = [*driver.core.delivery.streams()]
-    wanted = {stream: stream.accepted for stream in streams if len(stream)}
+    accepted_by_stream = {stream: stream.accepted for stream in streams if len(stream)}
     with anyio.move_on_after(seconds):
-        while wanted:
+        while accepted_by_stream:
             await driver.wait_for_progress()
             current = {*driver.core.delivery.streams()}  # removed streams are reported as dropped
             # Rejected messages may have moved to a dedicated stream for their name.
             new = [stream for stream in current.difference(streams) if stream.shared is not None]
-            wanted |= {stream: stream.accepted for stream in new}
+            accepted_by_stream |= {stream: stream.accepted for stream in new}
             streams += new
-            wanted = {
+            accepted_by_stream = {
                 stream: accepted
-                for stream, accepted in wanted.items()
+                for stream, accepted in accepted_by_stream.items()
                 if stream.delivered - stream.recovered < accepted
                 and len(stream)
                 and stream in current
             }
-    return sum(map(len, wanted))
+    return sum(map(len, accepted_by_stream))
 
 
 async def _wait_until_read(driver: Driver) -> None:
@@ -265,7 +265,7 @@ async def _wait_until_read(driver: Driver) -> None:
     """
     with anyio.move_on_after(driver.limits.closing):
         since = driver.now()
-        driver.do(inputs.PingAll())
+        driver.dispatch(inputs.PingAll())
         while driver.core.unread(since):
             await driver.wait_for_progress()
 
@@ -284,7 +284,7 @@ async def leave(driver: Driver, seconds: float) -> int:
         lost: Counter[str] = Counter()
         for stream in driver.core.delivery.streams():
             lost[str(stream.peer)] += len(stream)
-        driver.do(inputs.Leave(None))
+        driver.dispatch(inputs.Leave(None))
     finally:
         driver.leaving = False
     if lost.total():

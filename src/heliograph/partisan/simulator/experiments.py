@@ -83,48 +83,48 @@ def run(scenario: Scenario, progress: Progress | None = None) -> Result:
         return _RUNNERS[scenario.kind](scenario, progress or _ignore_progress)
 
 
-def _ignore_progress(what: str, done: int, total: int) -> None:
+def _ignore_progress(message: str, done: int, total: int) -> None:
     pass
 
 
 # --- clusters ---
 
 
-def _rng_for(scenario: Scenario, *what: object) -> Random:
+def _rng_for(scenario: Scenario, *labels: object) -> Random:
     """Return a generator for one part of a run. String seeds are stable across machines."""
-    return random.Random("/".join(map(str, (scenario.seed, *what))))  # noqa: S311 - not cryptographic
+    return random.Random("/".join(map(str, (scenario.seed, *labels))))  # noqa: S311 - not cryptographic
 
 
 def _config(scenario: Scenario) -> HyParViewConfig:
-    given = scenario.overlay
+    settings = scenario.overlay
     return HyParViewConfig(
-        active=given.active,
-        passive=given.passive,
-        active_walk=given.active_walk,
-        passive_walk=given.passive_walk,
-        shuffle_active=given.shuffle_active,
-        shuffle_passive=given.shuffle_passive,
-        attempts=given.attempts,
-        check_interval=_SECOND if given.check else None,
-        look_over=given.look_over,
-        acquaintances=given.acquaintances,
-        xbot=XBotConfig(unbiased=given.unbiased) if given.xbot else None,
+        active=settings.active,
+        passive=settings.passive,
+        active_walk=settings.active_walk,
+        passive_walk=settings.passive_walk,
+        shuffle_active=settings.shuffle_active,
+        shuffle_passive=settings.shuffle_passive,
+        attempts=settings.attempts,
+        check_interval=_SECOND if settings.check else None,
+        look_over=settings.look_over,
+        acquaintances=settings.acquaintances,
+        xbot=XBotConfig(unbiased=settings.unbiased) if settings.xbot else None,
     )
 
 
-def _trees(scenario: Scenario) -> PlumtreeConfig | None:
-    given = scenario.tree
-    if given.kind == "flood":
+def _tree_config(scenario: Scenario) -> PlumtreeConfig | None:
+    settings = scenario.tree
+    if settings.kind == "flood":
         return None
     return PlumtreeConfig(
-        shared=given.shared,
-        threshold=given.threshold or None,
+        shared=settings.shared,
+        threshold=settings.threshold or None,
         memory=_PLUMTREE_HISTORY_SIZE,
         announcements=256,
     )
 
 
-def _cluster(scenario: Scenario, rng: Random) -> Cluster:
+def _new_cluster(scenario: Scenario, rng: Random) -> Cluster:
     return Cluster(
         random=rng,
         latency=scenario.latency,
@@ -149,19 +149,19 @@ def _build(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
     """
     overlay = replace(scenario.overlay, contacts=0)  # contacts don't affect the build
     key = (scenario.nodes, scenario.seed, scenario.settle, scenario.latency, overlay)
-    built = _SNAPSHOT_CACHE.get(key)
-    if built is None:
-        built = _build_uncached(scenario, progress)
+    snapshot = _SNAPSHOT_CACHE.get(key)
+    if snapshot is None:
+        snapshot = _build_uncached(scenario, progress)
         _SNAPSHOT_CACHE.clear()
-        _SNAPSHOT_CACHE[key] = built
-    return built
+        _SNAPSHOT_CACHE[key] = snapshot
+    return snapshot
 
 
 _SNAPSHOT_CACHE: Final[dict[object, _OverlaySnapshot]] = {}
 
 
 def _build_uncached(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
-    cluster = _joined(scenario, _rng_for(scenario, "build"), None, progress)
+    cluster = _build_joined_cluster(scenario, _rng_for(scenario, "build"), None, progress)
     views = []
     for node in cluster.nodes:
         views_of = node.overlay
@@ -169,16 +169,16 @@ def _build_uncached(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
         active, passive = views_of.neighbors.values(), views_of.passive.values()
         known = tuple(views_of.acquaintances)
         views.append(_Views(node.spec, tuple(active), tuple(passive), known))
-    built = _OverlaySnapshot(tuple(views), cluster.sent(), cluster.events)
+    snapshot = _OverlaySnapshot(tuple(views), cluster.sent(), cluster.events)
     cluster.close()
-    return built
+    return snapshot
 
 
-def _joined(
+def _build_joined_cluster(
     scenario: Scenario, rng: Random, trees: PlumtreeConfig | None, progress: Progress
 ) -> Cluster:
     """Return a cluster whose nodes have joined one by one and settled."""
-    cluster = _cluster(scenario, rng)
+    cluster = _new_cluster(scenario, rng)
     make = _overlay_factory(scenario, rng)
     for number in range(scenario.nodes):
         node = cluster.add(make, trees)
@@ -189,7 +189,7 @@ def _joined(
             progress("join", number, scenario.nodes)
     progress("join", scenario.nodes, scenario.nodes)
     for cycle in range(scenario.settle):
-        _cycle(scenario, cluster, cycle)
+        _run_cycle(scenario, cluster, cycle)
         progress("settle", cycle + 1, scenario.settle)
     return cluster
 
@@ -205,10 +205,10 @@ def _overlay_factory(scenario: Scenario, rng: Random) -> Callable[[NodeSpec], Ov
     )
 
 
-def _restored(scenario: Scenario, views: Sequence[_Views], rng: Random) -> Cluster:
+def _restore_cluster(scenario: Scenario, views: Sequence[_Views], rng: Random) -> Cluster:
     """Return a new cluster initialized from a snapshot of views."""
-    cluster = _cluster(scenario, rng)
-    config, trees, places = _config(scenario), _trees(scenario), Places(scenario.seed)
+    cluster = _new_cluster(scenario, rng)
+    config, trees, places = _config(scenario), _tree_config(scenario), Places(scenario.seed)
     seeds = [each.spec for each in views[: scenario.overlay.contacts]]
     for spec, active, passive, known in views:
         overlay = HyParView(
@@ -225,7 +225,7 @@ def _restored(scenario: Scenario, views: Sequence[_Views], rng: Random) -> Clust
     return cluster
 
 
-def _graph(nodes: Sequence[Node]) -> list[list[int]]:
+def _build_graph(nodes: Sequence[Node]) -> list[list[int]]:
     """Return the subgraph of the overlay induced by `nodes`, renumbered from 0."""
     numbers = {node.name: at for at, node in enumerate(nodes)}
     return [[numbers[each] for each in node.overlay.neighbors if each in numbers] for node in nodes]
@@ -239,25 +239,25 @@ def _graph_of(views: Sequence[_Views]) -> list[list[int]]:
 def _run_broadcasts(
     scenario: Scenario, cluster: Cluster, rng: Random, count: int, interval: int | None
 ) -> Iterator[Spread]:
-    living = cluster.living
-    sender = living[0]
+    live_nodes = cluster.living
+    sender = live_nodes[0]
     for _ in range(count):
         if scenario.senders == "random":
-            sender = living[int(rng.random() * len(living))]
-        yield cluster.broadcast(sender, len(living), interval)
+            sender = live_nodes[int(rng.random() * len(live_nodes))]
+        yield cluster.broadcast(sender, len(live_nodes), interval)
 
 
 # --- kinds of scenarios ---
 
 
-def _result(scenario: Scenario, rows: Sequence[dict[str, Any]], events: int) -> Result:
+def _build_result(scenario: Scenario, rows: Sequence[dict[str, Any]], events: int) -> Result:
     return Result(scenario, tuple(rows[0]), tuple([tuple(row.values()) for row in rows]), events)
 
 
-def _broadcasts(scenario: Scenario, progress: Progress) -> Result:
-    built = _build(scenario, progress)
+def _measure_broadcasts(scenario: Scenario, progress: Progress) -> Result:
+    snapshot = _build(scenario, progress)
     rng = _rng_for(scenario, "broadcast")
-    cluster = _restored(scenario, built.views, rng)
+    cluster = _restore_cluster(scenario, snapshot.views, rng)
     rows = []
     total = scenario.warm_up + scenario.broadcasts
     for at, spread in enumerate(_run_broadcasts(scenario, cluster, rng, total, None)):
@@ -272,16 +272,16 @@ def _broadcasts(scenario: Scenario, progress: Progress) -> Result:
                 "control_bytes": spread.control_bytes,
             }
         )
-    return _result(scenario, rows, built.events + cluster.events)
+    return _build_result(scenario, rows, snapshot.events + cluster.events)
 
 
-def _degrees(scenario: Scenario, progress: Progress) -> Result:
+def _measure_degrees(scenario: Scenario, progress: Progress) -> Result:
     rows, events = [], 0
     for number in range(scenario.seeds):
         progress("seeds", number, scenario.seeds)
         seed = scenario.seed + number
-        built = _build(replace(scenario, seed=seed), _ignore_progress)
-        graph = _graph_of(built.views)
+        snapshot = _build(replace(scenario, seed=seed), _ignore_progress)
+        graph = _graph_of(snapshot.views)
         full = sum(len(view) == scenario.overlay.active for view in graph)
         symmetric = {(at, other) for at, view in enumerate(graph) for other in view}
         rows.append(
@@ -293,12 +293,12 @@ def _degrees(scenario: Scenario, progress: Progress) -> Result:
                 "asymmetric": sum((other, at) not in symmetric for at, other in symmetric),
             }
         )
-        events += built.events
+        events += snapshot.events
     progress("seeds", scenario.seeds, scenario.seeds)
-    return _result(scenario, rows, events)
+    return _build_result(scenario, rows, events)
 
 
-def _failures(scenario: Scenario, progress: Progress) -> Result:
+def _measure_failures(scenario: Scenario, progress: Progress) -> Result:
     scamp = scenario.overlay.kind in _SCAMP
     views, _, events = _OverlaySnapshot((), {}, 0) if scamp else _build(scenario, progress)
     rows = []
@@ -306,21 +306,21 @@ def _failures(scenario: Scenario, progress: Progress) -> Result:
         progress("levels", done, len(scenario.levels))
         rng = _rng_for(scenario, "level", level)
         cluster = (
-            _joined(scenario, rng, _trees(scenario), _ignore_progress)
+            _build_joined_cluster(scenario, rng, _tree_config(scenario), _ignore_progress)
             if scamp
-            else _restored(scenario, views, rng)
+            else _restore_cluster(scenario, views, rng)
         )
         for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
             pass
         _fail(cluster, level, scenario.overlay.contacts, rng)
-        connected_fraction = components(_graph(cluster.living))[0] / len(cluster.living)
-        cut_off = _cut_off(cluster.living)
+        connected_fraction = components(_build_graph(cluster.living))[0] / len(cluster.living)
+        cut_off = _count_partitioned(cluster.living)
         interval, count = scenario.interval, scenario.broadcasts
         spreads = list(_run_broadcasts(scenario, cluster, rng, count, interval))
-        later = spreads[_EARLY_BROADCASTS:] or spreads
+        late_spreads = spreads[_EARLY_BROADCASTS:] or spreads
         cluster.settle()
         for number in range(scenario.cycles):
-            _cycle(scenario, cluster, number)
+            _run_cycle(scenario, cluster, number)
         healed = list(_run_broadcasts(scenario, cluster, rng, _EARLY_BROADCASTS, interval))
         rows.append(
             {
@@ -332,36 +332,36 @@ def _failures(scenario: Scenario, progress: Progress) -> Result:
                 "first_ten": _round(
                     fmean(each.reliability for each in spreads[:_EARLY_BROADCASTS])
                 ),
-                "later": _round(fmean(each.reliability for each in later)),
-                "rmr": _round(fmean(each.redundancy for each in later)),
-                "last_hop": _round(fmean(each.hops for each in later), 1),
-                "control": round(fmean(each.control for each in later)),
-                "control_bytes": round(fmean(each.control_bytes for each in later)),
+                "later": _round(fmean(each.reliability for each in late_spreads)),
+                "rmr": _round(fmean(each.redundancy for each in late_spreads)),
+                "last_hop": _round(fmean(each.hops for each in late_spreads), 1),
+                "control": round(fmean(each.control for each in late_spreads)),
+                "control_bytes": round(fmean(each.control_bytes for each in late_spreads)),
                 "after_cycles": _round(fmean(each.reliability for each in healed)),
             }
         )
         events += cluster.events
         cluster.close()
     progress("levels", len(scenario.levels), len(scenario.levels))
-    return _result(scenario, rows, events)
+    return _build_result(scenario, rows, events)
 
 
-def _healing(scenario: Scenario, progress: Progress) -> Result:
+def _measure_healing(scenario: Scenario, progress: Progress) -> Result:
     views, _, events = _build(scenario, progress)
     rows = []
     for done, level in enumerate(scenario.levels):
         progress("levels", done, len(scenario.levels))
         rng = _rng_for(scenario, "healing", level)
-        cluster = _restored(scenario, views, rng)
+        cluster = _restore_cluster(scenario, views, rng)
         for _ in _run_broadcasts(scenario, cluster, rng, scenario.warm_up, None):
             pass
         _fail(cluster, level, scenario.overlay.contacts, rng)
-        cut_off = _cut_off(cluster.living)
+        cut_off = _count_partitioned(cluster.living)
         reached = []
         healed: int | None = None
         for cycle in range(scenario.cycles + 1):
             if cycle:
-                _cycle(scenario, cluster, cycle - 1)
+                _run_cycle(scenario, cluster, cycle - 1)
             spread = next(_run_broadcasts(scenario, cluster, rng, 1, scenario.interval))
             reached.append(_round(spread.reliability))
             if spread.reliability == 1:
@@ -379,13 +379,13 @@ def _healing(scenario: Scenario, progress: Progress) -> Result:
         events += cluster.events
         cluster.close()
     progress("levels", len(scenario.levels), len(scenario.levels))
-    return _result(scenario, rows, events)
+    return _build_result(scenario, rows, events)
 
 
 def _graph_metrics(scenario: Scenario, progress: Progress) -> Result:
-    built = _build(scenario, progress)
+    snapshot = _build(scenario, progress)
     rng = _rng_for(scenario, "sources")
-    measured = figures(_graph_of(built.views), scenario.sources, rng)
+    measured = figures(_graph_of(snapshot.views), scenario.sources, rng)
     rows: list[tuple[Any, ...]] = [
         ("clustering", _round(measured.clustering, 5)),
         ("average_path", _round(measured.path, 2)),
@@ -394,23 +394,23 @@ def _graph_metrics(scenario: Scenario, progress: Progress) -> Result:
         ("asymmetric", measured.asymmetric),
     ]
     rows += [(f"in_degree_{degree}", count) for degree, count in measured.in_degrees.items()]
-    for kind, (messages, size) in built.sent.items():
+    for kind, (messages, size) in snapshot.sent.items():
         rows += [(f"sent_{kind}", messages), (f"bytes_{kind}", size)]
-    return Result(scenario, ("figure", "value"), tuple(rows), built.events)
+    return Result(scenario, ("figure", "value"), tuple(rows), snapshot.events)
 
 
-def _links(scenario: Scenario, progress: Progress) -> Result:
+def _measure_links(scenario: Scenario, progress: Progress) -> Result:
     # X-BOT is disabled until the overlay has stabilized.
-    built = _build(replace(scenario, overlay=replace(scenario.overlay, xbot=False)), progress)
+    snapshot = _build(replace(scenario, overlay=replace(scenario.overlay, xbot=False)), progress)
     rng = _rng_for(scenario, "links")
-    cluster = _restored(scenario, built.views, rng)
+    cluster = _restore_cluster(scenario, snapshot.views, rng)
     places = Places(scenario.seed)
     rows = []
     for cycle in range(scenario.cycles + 1):
         if cycle:
-            _cycle(scenario, cluster, cycle - 1)
+            _run_cycle(scenario, cluster, cycle - 1)
         if cycle % max(1, scenario.cycles // _LINK_SAMPLES) == 0:
-            graph = _graph(cluster.nodes)
+            graph = _build_graph(cluster.nodes)
             measured = figures(graph, scenario.sources, rng)
             lengths = [
                 places.distance(node.spec, other)
@@ -430,7 +430,7 @@ def _links(scenario: Scenario, progress: Progress) -> Result:
                 }
             )
         progress("links", cycle, scenario.cycles)
-    return _result(scenario, rows, built.events + cluster.events)
+    return _build_result(scenario, rows, snapshot.events + cluster.events)
 
 
 def _fail(cluster: Cluster, level: int, spared: int, rng: Random) -> None:
@@ -439,32 +439,32 @@ def _fail(cluster: Cluster, level: int, spared: int, rng: Random) -> None:
     cluster.fail(rng.sample(nodes, min(count, len(nodes) - (not spared))))
 
 
-def _cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
+def _run_cycle(scenario: Scenario, cluster: Cluster, number: int) -> None:
     """Run a membership cycle. Every third one also probes, matching the default intervals."""
     if scenario.overlay.kind in _SCAMP:
         cluster.cycle(("periodic",))
         cluster.run(_SCAMP_INTERVAL_MS)
         return
-    third = number % 3 == 2
+    should_probe = number % 3 == 2
     timers = ["shuffle", "promotion"]
-    if third and scenario.overlay.probes:
+    if should_probe and scenario.overlay.probes:
         timers.append("probe")
-    if third and scenario.overlay.xbot:
+    if should_probe and scenario.overlay.xbot:
         timers.append("xbot")
     cluster.cycle(timers)
 
 
-def _cut_off(living: Sequence[Node]) -> int:
+def _count_partitioned(live_nodes: Sequence[Node]) -> int:
     """Return the number of live nodes outside the largest component, counting both views."""
-    numbers = {node.name: at for at, node in enumerate(living)}
+    numbers = {node.name: at for at, node in enumerate(live_nodes)}
     graph = []
-    for node in living:
+    for node in live_nodes:
         views = node.overlay
         known = [*views.neighbors]
         if isinstance(views, HyParView):
             known += views.passive
         graph.append([numbers[each] for each in known if each in numbers])
-    return len(living) - components(graph)[0]
+    return len(live_nodes) - components(graph)[0]
 
 
 def _round(value: float, digits: int = 4) -> float:
@@ -472,10 +472,10 @@ def _round(value: float, digits: int = 4) -> float:
 
 
 _RUNNERS: Final[dict[str, Callable[[Scenario, Progress], Result]]] = {
-    "broadcast": _broadcasts,
-    "degree": _degrees,
-    "failures": _failures,
-    "healing": _healing,
+    "broadcast": _measure_broadcasts,
+    "degree": _measure_degrees,
+    "failures": _measure_failures,
+    "healing": _measure_healing,
     "graph": _graph_metrics,
-    "links": _links,
+    "links": _measure_links,
 }

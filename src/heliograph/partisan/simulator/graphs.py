@@ -44,14 +44,14 @@ def figures(graph: Graph, sources: int, random: Random) -> Figures:
         random: Samples those nodes.
     """
     neighbor_sets = [frozenset(each) for each in graph]
-    into: Counter[int] = Counter([each for view in graph for each in view])
+    in_degree: Counter[int] = Counter([each for view in graph for each in view])
     lengths: Counter[int] = Counter()
     for source in random.sample(range(len(graph)), min(sources, len(graph))):
         lengths.update(_distances(graph, source))
     paths = sum(lengths.values()) - lengths[0]
     return Figures(
-        degrees=_sorted(Counter([len(view) for view in graph])),
-        in_degrees=_sorted(Counter([into[at] for at in range(len(graph))])),
+        degrees=_sort_by_key(Counter([len(view) for view in graph])),
+        in_degrees=_sort_by_key(Counter([in_degree[at] for at in range(len(graph))])),
         asymmetric=sum(
             at not in neighbor_sets[other] for at, view in enumerate(graph) for other in view
         ),
@@ -99,9 +99,11 @@ def _distances(graph: Graph, source: int) -> list[int]:
 def _clustering(neighbor_sets: Sequence[frozenset[int]], view: Sequence[int]) -> float:
     if len(view) < 2:
         return 0.0
-    linked = sum(other in neighbor_sets[one] for one in view for other in view if one != other)
+    linked = sum(
+        other in neighbor_sets[neighbor] for neighbor in view for other in view if neighbor != other
+    )
     return linked / (len(view) * (len(view) - 1))
 
 
-def _sorted(counts: Counter[int]) -> dict[int, int]:
+def _sort_by_key(counts: Counter[int]) -> dict[int, int]:
     return dict(sorted(counts.items()))

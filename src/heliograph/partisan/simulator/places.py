@@ -21,20 +21,20 @@ class Places:
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
-        self._places: dict[Atom, complex] = {}
+        self._positions: dict[Atom, complex] = {}
 
     def distance(self, one: NodeSpec, other: NodeSpec) -> float:
         """Return the Euclidean distance between two nodes."""
-        return abs(self._place(one.name) - self._place(other.name))
+        return abs(self._position_of(one.name) - self._position_of(other.name))
 
     def distance_from(self, one: NodeSpec) -> Callable[[NodeSpec], float]:
         """Return a function that computes the distance from `one` to another node."""
         return lambda other: self.distance(one, other)
 
-    def _place(self, name: Atom) -> complex:
-        place = self._places.get(name)
-        if place is None:
+    def _position_of(self, name: Atom) -> complex:
+        position = self._positions.get(name)
+        if position is None:
             # String seeds are stable across machines.
             rng = random.Random(f"{self._seed}/place/{name}")  # noqa: S311 - simulation
-            place = self._places[name] = complex(rng.random(), rng.random())
-        return place
+            position = self._positions[name] = complex(rng.random(), rng.random())
+        return position

@@ -81,8 +81,8 @@ def svg(result: Result) -> str:
 def charts(result: Result) -> dict[str, str]:
     """Render all charts of a result, by name. The primary chart's name is empty."""
     if result.scenario.kind == "graph":
-        return {"": _distribution(result)}
-    drawn = {}
+        return {"": _plot_distribution(result)}
+    svgs = {}
     for name, plot in _PLOTS[result.scenario.kind].items():
         lines = []
         for line in plot.lines:
@@ -90,11 +90,11 @@ def charts(result: Result) -> dict[str, str]:
             lines.append(
                 [(float(row[0]), float(row[at])) for row in result.rows if row[at] is not None]
             )
-        drawn[name] = _draw(plot, lines, bars=False)
-    return drawn
+        svgs[name] = _draw(plot, lines, bars=False)
+    return svgs
 
 
-def _distribution(result: Result) -> str:
+def _plot_distribution(result: Result) -> str:
     bars = [
         (float(name.rpartition("_")[2]), float(count))
         for name, count in result.rows
@@ -109,43 +109,47 @@ def _draw(plot: _Plot, lines: Sequence[Sequence[tuple[float, float]]], *, bars: 
     xs, ys = [x for x, _ in points], [y for _, y in points]
     left, right = min(xs) - bars, max(xs) + bars
     top = 1.0 if max(ys) <= 1 else max(ys)
-    wide, high = _WIDTH - 2 * _MARGIN, _HEIGHT - 2 * _MARGIN
+    plot_width, plot_height = _WIDTH - 2 * _MARGIN, _HEIGHT - 2 * _MARGIN
 
     def at(x: float, y: float) -> tuple[float, float]:
-        across = (x - left) / (right - left) if right > left else 0.5
-        return round(_MARGIN + wide * across, 1), round(_HEIGHT - _MARGIN - high * y / top, 1)
+        x_fraction = (x - left) / (right - left) if right > left else 0.5
+        return round(_MARGIN + plot_width * x_fraction, 1), round(
+            _HEIGHT - _MARGIN - plot_height * y / top, 1
+        )
 
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {_WIDTH} {_HEIGHT}" {_FONT}>',
         f"<title>{escape(plot.title)}</title>",
         f'<rect width="{_WIDTH}" height="{_HEIGHT}" fill="#fff"/>',
-        _label(_WIDTH / 2, 24, plot.title, size=15),
-        _label(_WIDTH / 2, _HEIGHT - 12, plot.x),
-        _label(16, _HEIGHT / 2, plot.y, rotated=True),
+        _render_label(_WIDTH / 2, 24, plot.title, size=15),
+        _render_label(_WIDTH / 2, _HEIGHT - 12, plot.x),
+        _render_label(16, _HEIGHT / 2, plot.y, rotated=True),
     ]
     for tick in range(_TICK_COUNT + 1):
         x, y = left + (right - left) * tick / _TICK_COUNT, top * tick / _TICK_COUNT
-        (across, bottom), (_, up) = at(x, 0), at(left, y)
+        (x_px, bottom), (_, up) = at(x, 0), at(left, y)
         parts += [
-            f'<path d="M{_MARGIN} {up}h{wide}" stroke="#ddd"/>',
-            _label(across, bottom + 18, f"{x:g}"),
-            _label(_MARGIN - 8, up + 4, _format_si(y), anchor="end"),
+            f'<path d="M{_MARGIN} {up}h{plot_width}" stroke="#ddd"/>',
+            _render_label(x_px, bottom + 18, f"{x:g}"),
+            _render_label(_MARGIN - 8, up + 4, _format_si(y), anchor="end"),
         ]
     for number, (name, line) in enumerate(zip(plot.lines, lines, strict=True)):
         color = _COLORS[number % len(_COLORS)]
         if bars:
             for x, y in line:
-                across, up = at(x, y)
+                x_px, up = at(x, y)
                 height = round(_HEIGHT - _MARGIN - up, 1)
                 parts.append(
-                    f'<rect x="{across - _BAR_PX / 2}" y="{up}" width="{_BAR_PX}" height="{height}"'
+                    f'<rect x="{x_px - _BAR_PX / 2}" y="{up}" width="{_BAR_PX}" height="{height}"'
                     f' fill="{color}"/>'
                 )
             continue
-        path = " ".join(f"{'L' if index else 'M'}{x} {y}" for index, (x, y) in _each(line, at))
+        path = " ".join(
+            f"{'L' if index else 'M'}{x} {y}" for index, (x, y) in _enumerate_points(line, at)
+        )
         parts.append(f'<path d="{path}" fill="none" stroke="{color}" stroke-width="2"/>')
-        row = _MARGIN + 16 * number + high / 2
-        parts.append(_label(_MARGIN + 12, row, name, anchor="start", color=color))
+        row = _MARGIN + 16 * number + plot_height / 2
+        parts.append(_render_label(_MARGIN + 12, row, name, anchor="start", color=color))
     return "\n".join([*parts, "</svg>", ""])
 
 
@@ -156,11 +160,11 @@ def _format_si(value: float) -> str:
     return f"{value:.3g}"
 
 
-def _each(line: Sequence[tuple[float, float]], at: Any) -> Any:
+def _enumerate_points(line: Sequence[tuple[float, float]], at: Any) -> Any:
     return enumerate([at(x, y) for x, y in line])
 
 
-def _label(
+def _render_label(
     x: float,
     y: float,
     text: str,
@@ -170,8 +174,8 @@ def _label(
     color: str = "#333",
     rotated: bool = False,
 ) -> str:
-    turn = f' transform="rotate(-90 {x} {y})"' if rotated else ""
+    rotation = f' transform="rotate(-90 {x} {y})"' if rotated else ""
     return (
-        f'<text x="{x}" y="{y}" font-size="{size}" text-anchor="{anchor}" fill="{color}"{turn}>'
+        f'<text x="{x}" y="{y}" font-size="{size}" text-anchor="{anchor}" fill="{color}"{rotation}>'
         f"{escape(text)}</text>"
     )

@@ -21,7 +21,7 @@ def document(result: Result) -> dict[str, Any]:
 
 def table(result: Result) -> tuple[tuple[str, ...], list[tuple[str, ...]]]:
     """Return the column names and the rows as strings."""
-    return result.columns, [tuple(map(_text, row)) for row in result.rows]
+    return result.columns, [tuple(map(_format_cell, row)) for row in result.rows]
 
 
 def markdown(result: Result) -> str:
@@ -31,5 +31,5 @@ def markdown(result: Result) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in lines) + "\n"
 
 
-def _text(value: Any) -> str:
+def _format_cell(value: Any) -> str:
     return "–" if value is None else str(value)

@@ -99,12 +99,12 @@ def spec_of(index: int) -> NodeSpec:
 @contextmanager
 def collector_off() -> Iterator[None]:
     """Disable the cyclic garbage collector, which would repeatedly traverse every node."""
-    was = gc.isenabled()
+    gc_was_enabled = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
-        if was:
+        if gc_was_enabled:
             gc.enable()
 
 
@@ -206,12 +206,12 @@ class Flood:
         """Handle a broadcast message, and forward it if it is new."""
         if not self._handler.merge(message.id, message.payload):
             return []
-        onward = tuple([each for each in self.neighbors if each != peer])
+        next_hops = tuple([each for each in self.neighbors if each != peer])
         round_ = message.round + 1
-        passed = Broadcast(
+        forwarded = Broadcast(
             message.id, message.payload, message.module, round_, message.root, self.name
         )
-        return [Push(onward, passed, UNDEFINED)]
+        return [Push(next_hops, forwarded, UNDEFINED)]
 
 
 class Node:
@@ -298,7 +298,7 @@ class Cluster:
             else Plumtree(spec.name, {MODULE: handler}, random=self.random, config=tree)
         )
         node = Node(spec, make_overlay(spec), broadcasting)
-        _named(spec.name).node = node
+        _as_name(spec.name).node = node
         self.nodes.append(node)
         for name in node.overlay.neighbors:
             broadcasting.neighbor_up(name, 0)
@@ -315,7 +315,7 @@ class Cluster:
             node.alive = False
         for node in self.living:
             for name in node.overlay.neighbors:
-                if _named(name).node.alive:
+                if _as_name(name).node.alive:
                     continue
                 if self._detection == "reset":
                     self._schedule_loss(node, name)
@@ -354,12 +354,12 @@ class Cluster:
         else:
             self.run(interval)
         for kind, count in self._tree_sent.items():
-            more = count - before[kind]
+            increment = count - before[kind]
             if kind is Broadcast:
-                spread.payloads += more
+                spread.payloads += increment
             else:
-                spread.control += more
-                spread.control_bytes += more * _TREE_MESSAGE_SIZES[kind]
+                spread.control += increment
+                spread.control_bytes += increment * _TREE_MESSAGE_SIZES[kind]
         return spread
 
     def delivered(self, message_id: int) -> None:
@@ -373,7 +373,7 @@ class Cluster:
     def close(self) -> None:
         """Break the reference cycles, so that memory is freed without the garbage collector."""
         for node in self.nodes:
-            del _named(node.name).node
+            del _as_name(node.name).node
         self.nodes.clear()
         self._wheel.clear()
         self._overflow.clear()
@@ -441,7 +441,7 @@ class Cluster:
             if isinstance(effect, on.Send):
                 self._send(node.name, effect.to, effect.message)
             elif isinstance(effect, on.Check):
-                self._check(node, effect.peers)
+                self._check_liveness(node, effect.peers)
             elif isinstance(effect, on.NeighborUp):
                 up = effect.spec.name
                 self._apply_tree_effects(node, node.tree.neighbor_up(up, self.now * MILLISECOND))
@@ -460,20 +460,20 @@ class Cluster:
         self._post(sender, to, message)
 
     def _post(self, sender: Atom, to: tuple[Atom, ...], message: Message) -> None:
-        shortest, longest = self._latency
-        if shortest == longest:
-            self._wheel[self.now + shortest & (_WHEEL_SIZE - 1)].append((to, sender, message))
+        min_latency, max_latency = self._latency
+        if min_latency == max_latency:
+            self._wheel[self.now + min_latency & (_WHEEL_SIZE - 1)].append((to, sender, message))
             self._pending += 1
             return
-        span = longest - shortest + 1
+        span = max_latency - min_latency + 1
         for name in to:
-            at = self.now + shortest + int(self.random.random() * span)
+            at = self.now + min_latency + int(self.random.random() * span)
             self._wheel[at & (_WHEEL_SIZE - 1)].append(((name,), sender, message))
             self._pending += 1
 
-    def _check(self, node: Node, peers: tuple[Atom, ...]) -> None:
+    def _check_liveness(self, node: Node, peers: tuple[Atom, ...]) -> None:
         for name in peers:
-            if not _named(name).node.alive:
+            if not _as_name(name).node.alive:
                 self._schedule_loss(node, name)
 
     def _schedule_loss(self, node: Node, peer: Atom) -> None:
@@ -497,11 +497,11 @@ class Cluster:
                 totals[kind.__name__] = (count, count * _TREE_MESSAGE_SIZES[kind])
         for (kind, length), count in self._sent.items():
             messages, size = totals.get(kind.__name__, (0, 0))
-            more = count * self._sizes[kind, length]
-            totals[kind.__name__] = (messages + count, size + more)
+            increment = count * self._sizes[kind, length]
+            totals[kind.__name__] = (messages + count, size + increment)
         return dict(sorted(totals.items()))
 
 
-def _named(name: Atom) -> Name:
+def _as_name(name: Atom) -> Name:
     assert isinstance(name, Name)
     return name

@@ -82,7 +82,7 @@ class _Schedule:
         names = [Atom(f"n{each}@127.0.0.1") for each in range(1, self.rng.randint(2, 5) + 1)]
         self.outcome.nodes = len(names)
         for name in names:
-            self.network.start(self._spec(name))
+            self.network.start(self._make_spec(name))
         for name in names[1:]:
             self._join(name, names[0])
 
@@ -98,7 +98,7 @@ class _Schedule:
             self._restart: 3,
             self._partition: 1,
             self._heal: 2,
-            self._turn_weather: 2,
+            self._randomize_network: 2,
             self._remove: 1,
             self._leave: 1,
             self._rejoin: 2,
@@ -119,7 +119,7 @@ class _Schedule:
         # An old removal by a node that joined late may only have propagated now, so rejoin if
         # needed.
         for name in others:
-            if self.nodes[name].spec not in self._view(first):
+            if self.nodes[name].spec not in self._view_of(first):
                 self._join(name, first)
                 self.network.run(_SETTLE_TIME_NS // 4)
         self.together = True
@@ -146,14 +146,14 @@ class _Schedule:
         self.network.cut(self.rng.getrandbits(16))
 
     def _crash(self) -> None:
-        running = self._running()
+        running = self._running_nodes()
         if len(running) > 1:
             name = self.rng.choice(running)
             self._record_acknowledged(name)
             self.network.crash(name)
 
     def _restart(self) -> None:
-        down = [name for name in sorted(self.nodes) if name not in self._running()]
+        down = [name for name in sorted(self.nodes) if name not in self._running_nodes()]
         if down:
             self._start(self.rng.choice(down))
 
@@ -166,13 +166,13 @@ class _Schedule:
     def _heal(self) -> None:
         self.network.heal()
 
-    def _turn_weather(self) -> None:
-        bad = self.rng.choice([0.0, 0.0, 0.01, 0.05, 0.2])
+    def _randomize_network(self) -> None:
+        failure_rate = self.rng.choice([0.0, 0.0, 0.01, 0.05, 0.2])
         self.network.weather = Weather(
             latency=(MILLISECOND // 5, self.rng.choice([1, 20, 300]) * MILLISECOND),
-            loss=bad * self.rng.random(),
-            reordering=bad * self.rng.random(),
-            cut=bad * self.rng.random() / 10,
+            loss=failure_rate * self.rng.random(),
+            reordering=failure_rate * self.rng.random(),
+            cut=failure_rate * self.rng.random() / 10,
             half_open=self.rng.choice([0.0, 0.5]),
         )
 
@@ -181,15 +181,15 @@ class _Schedule:
         self.network.tell(by, inputs.Leave(name))
 
     def _leave(self) -> None:
-        self.network.tell(self.rng.choice(self._running()), inputs.Leave())
+        self.network.tell(self.rng.choice(self._running_nodes()), inputs.Leave())
 
     def _rejoin(self) -> None:
-        name = self.rng.choice(self._running())
+        name = self.rng.choice(self._running_nodes())
         self._join(name, self._pick_contact(name))
 
     # --- helpers ---
 
-    def _spec(self, name: Atom) -> NodeSpec:
+    def _make_spec(self, name: Atom) -> NodeSpec:
         channels = (
             ChannelSpec(UNDEFINED),
             ChannelSpec(MEMBERSHIP),
@@ -198,17 +198,17 @@ class _Schedule:
         return NodeSpec(name, (ListenAddr("127.0.0.1", next(self.ports)),), channels)
 
     def _start(self, name: Atom) -> None:
-        moved = self.rng.random() < 0.3
+        address_changed = self.rng.random() < 0.3
         remembers = self.rng.random() < 0.5
-        spec = self._spec(name) if moved else self.nodes[name].spec
+        spec = self._make_spec(name) if address_changed else self.nodes[name].spec
         self.network.start(spec, remember=remembers)
-        if moved or not remembers:
+        if address_changed or not remembers:
             self._join(name, self._pick_contact(name))
 
     def _join(self, name: Atom, contact: Atom) -> None:
         self.network.tell(name, inputs.Join(contact, self.nodes[contact].spec.listen_addrs))
 
-    def _running(self) -> list[Atom]:
+    def _running_nodes(self) -> list[Atom]:
         return [name for name in sorted(self.nodes) if self.nodes[name].core is not None]
 
     def _pick_contact(self, name: Atom) -> Atom:
@@ -228,20 +228,20 @@ class _Schedule:
 
     def _check_members(self) -> None:
         """Check that nodes that know each other's current address agree on the membership."""
-        views = {name: self._view(name) for name in sorted(self.nodes)}
+        views = {name: self._view_of(name) for name in sorted(self.nodes)}
         for name, view in views.items():
             known = [each for each in views if self.nodes[each].spec in view]
             for other in known:
                 if views[other] != view:
                     self._add_violation(
-                        f"{name} sees {_names(view)}, {other} {_names(views[other])}"
+                        f"{name} sees {_format_view(view)}, {other} {_format_view(views[other])}"
                     )
             if self.together and len(known) < len(views):
-                self._add_violation(f"{name} sees {_names(view)} only")
+                self._add_violation(f"{name} sees {_format_view(view)} only")
             if self.together and len(view) > len(views):
-                self._add_violation(f"{name} sees a node twice: {_names(view)}")
+                self._add_violation(f"{name} sees a node twice: {_format_view(view)}")
 
-    def _view(self, name: Atom) -> list[NodeSpec]:
+    def _view_of(self, name: Atom) -> list[NodeSpec]:
         core = self.nodes[name].core
         assert core is not None
         return core.specs()
@@ -271,14 +271,14 @@ class _Schedule:
                     self._add_violation(f"{len(stream)} messages from {name} to {stream.peer} wait")
         delivered: set[_Message] = set()
         for name, node in sorted(self.nodes.items()):
-            got: dict[int, list[_Message]] = {}
+            received: dict[int, list[_Message]] = {}
             for life, _, message in node.received:
                 assert isinstance(message, _Message)
-                got.setdefault(life, []).append(message)
-            for life, messages in got.items():
+                received.setdefault(life, []).append(message)
+            for life, messages in received.items():
                 delivered.update(messages)
-                for twice in _repeated(messages):
-                    self._add_violation(f"{name}, life {life}, got {twice} twice")
+                for duplicate in _find_duplicates(messages):
+                    self._add_violation(f"{name}, life {life}, got {duplicate} twice")
                 self._check_order(name, life, messages)
         for missing in sorted(self.acknowledged - delivered):
             self._add_violation(f"{missing} was acknowledged and never delivered")
@@ -294,15 +294,15 @@ class _Schedule:
                 self._add_violation(f"{name}, life {life}, got {message} after number {last[lane]}")
             last[lane] = message.number
 
-    def _add_violation(self, what: str) -> None:
-        self.outcome.violations.append(what)
+    def _add_violation(self, description: str) -> None:
+        self.outcome.violations.append(description)
 
 
-def _names(view: list[NodeSpec]) -> str:
+def _format_view(view: list[NodeSpec]) -> str:
     return ", ".join(f"{spec.name} at {spec.listen_addrs[0].port}" for spec in view)
 
 
-def _repeated(messages: list[_Message]) -> Iterator[_Message]:
+def _find_duplicates(messages: list[_Message]) -> Iterator[_Message]:
     return (message for message, times in Counter(messages).items() if times > 1)
 
 

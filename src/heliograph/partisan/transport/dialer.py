@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import anyio
 
 from heliograph.partisan.protocol import inputs
-from heliograph.partisan.transport.framing import framed
+from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link, LinkOwner
 from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire.messages import ClientHello
@@ -54,10 +54,10 @@ class DialerOwner(LinkOwner, Protocol):
     def spawn(self, function: Callable[..., Coroutine[Any, Any, None]], *arguments: object) -> None:
         """Start a task."""
 
-    def do(self, happened: inputs.Input) -> None:
+    def dispatch(self, event: inputs.Input) -> None:
         """Pass an input to the protocol."""
 
-    def progressed(self) -> None:
+    def notify_progress(self) -> None:
         """Wake the tasks that wait for progress."""
 
     async def wait_for_progress(self) -> None:
@@ -148,8 +148,8 @@ class Dialer:
             self.ended(link, failure or "cancelled")
             if number in driver.live:
                 driver.live.discard(number)
-                driver.do(inputs.DialFailed(number))
-        driver.progressed()
+                driver.dispatch(inputs.DialFailed(number))
+        driver.notify_progress()
 
     def _check_partition(self, peer: Atom) -> None:
         driver = self._driver
@@ -246,13 +246,13 @@ class Dialer:
         """Clean up after a closed connection."""
         self._cancel_timer(number)
         if self._canceled.pop(number, None) is not None:
-            self._driver.progressed()
+            self._driver.notify_progress()
 
     def _send_hello_and_close(self, link: Link) -> None:
         if link.transport.is_closing():
             return
         hello = ClientHello(self._driver.name, Atom(link.channel or ""))
-        link.transport.write(framed(encode(hello.term())))
+        link.transport.write(build_frame(encode(hello.term())))
         link.transport.close()
 
     def _after_grace_period(self, call: Callable[[], object]) -> Timer:

@@ -44,7 +44,7 @@ class FaultyTransport:
         self._now = now
         self._call_at = call_at
         self._buffer = bytearray()
-        self._held: list[tuple[int, int, bytes]] = []
+        self._delayed_frames: list[tuple[int, int, bytes]] = []
         self._order = count()
         self._last_ordered_at = 0
         self._timer: Timer | None = None
@@ -71,23 +71,23 @@ class FaultyTransport:
     def _schedule_frame(self, frame: bytes) -> None:
         now = self._now()
         message = frame_tag(frame[:256], 4) == "forward_message"
-        way = self._faults.way(self._node, self._link.peer or "", now, message=message)
-        for delay in way.delays:
+        delivery = self._faults.way(self._node, self._link.peer or "", now, message=message)
+        for delay in delivery.delays:
             at = now + delay
-            if not way.overtaken:
+            if not delivery.overtaken:
                 at = self._last_ordered_at = max(at, self._last_ordered_at)
-            heapq.heappush(self._held, (at, next(self._order), frame))
-        if len(self._held) > _MAX_HELD_FRAMES:
+            heapq.heappush(self._delayed_frames, (at, next(self._order), frame))
+        if len(self._delayed_frames) > _MAX_HELD_FRAMES:
             self._transport.abort()
 
     def _release(self) -> None:
         """Write the frames that are due, and schedule the next check."""
         now = self._now()
-        held = self._held
+        held = self._delayed_frames
         if self._transport.is_closing():
             held.clear()  # frames in flight are lost with the connection
-        apart = self._faults.apart(self._node, self._link.peer or "", now)
-        while held and held[0][0] <= now and not apart:
+        partitioned = self._faults.apart(self._node, self._link.peer or "", now)
+        while held and held[0][0] <= now and not partitioned:
             self._transport.write(heapq.heappop(held)[2])
         if self._timer is not None:
             self._timer.cancel()
@@ -118,7 +118,7 @@ class FaultyTransport:
             self._transport.abort()
 
     def abort(self) -> None:
-        self._held.clear()
+        self._delayed_frames.clear()
         self._on_drained = None
         self._transport.abort()
 

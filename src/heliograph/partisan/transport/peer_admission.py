@@ -33,7 +33,7 @@ class AdmissionControl:
 
     def accepts(self, link: Link) -> bool:
         """Count an incoming connection, and return whether the limits and networks allow it."""
-        host = _host(link)
+        host = _peer_host(link)
         self._accepted[host] += 1
         return (
             self._accepted.total() <= self._limits.connections
@@ -43,13 +43,13 @@ class AdmissionControl:
 
     def closed(self, link: Link) -> None:
         """Stop counting an incoming connection."""
-        host = _host(link)
+        host = _peer_host(link)
         self._accepted[host] -= 1
         if not self._accepted[host]:
             del self._accepted[host]
         self._before_hello.pop(link.number, None)
 
-    def admitted(self, link: Link, messages: tuple[Message, ...]) -> tuple[Message, ...]:
+    def filter_admitted(self, link: Link, messages: tuple[Message, ...]) -> tuple[Message, ...]:
         """Filter the control messages of a peer that has not been identified yet.
 
         If admission depends on the name, messages are buffered until the peer's hello arrives.
@@ -83,5 +83,5 @@ class AdmissionControl:
         return peer in certified_names(link.transport.get_extra_info("peercert"))
 
 
-def _host(link: Link) -> str:
+def _peer_host(link: Link) -> str:
     return link.peer_addr.rpartition(":")[0].strip("[]")

@@ -769,20 +769,20 @@ def parse_forward(to: Term, message: Term) -> Message:
     The result is a `Forward` unless the message is addressed to one of Partisan's built-in
     servers.
     """
-    whole = (FORWARD, to, message)
-    match whole:
+    full_term = (FORWARD, to, message)
+    match full_term:
         case (_, "partisan_pluggable_peer_service_manager", ("membership_strategy", inner)):
-            return _parsed_strategy(inner, whole)
+            return _parsed_strategy(inner, full_term)
         case (_, "partisan_pluggable_peer_service_manager", _):
-            return parsed(Where.MANAGER, message, whole)
+            return parsed(Where.MANAGER, message, full_term)
         case (_, "partisan_plumtree_broadcast", ("$gen_cast", inner)):
-            return parsed(Where.BROADCAST, inner, whole)
+            return parsed(Where.BROADCAST, inner, full_term)
         case (_, "partisan_rpc_backend", ("call", *_)):
-            return parsed(Where.RPC, message, whole)
+            return parsed(Where.RPC, message, full_term)
         case (_, "partisan_monitor", ("$gen_cast", inner)):
-            return parsed(Where.MONITOR_CAST, inner, whole)
+            return parsed(Where.MONITOR_CAST, inner, full_term)
         case (_, "partisan_monitor", ("$gen_call", caller, inner)):
-            return parsed(Where.MONITOR_CALL, inner, whole, caller)
+            return parsed(Where.MONITOR_CALL, inner, full_term, caller)
         case _:
             return Forward(to, message)
 
@@ -795,12 +795,12 @@ def parse_payload(message: Term) -> Message:
     return parsed(Where.PAYLOAD, message, message)
 
 
-def _parsed_strategy(inner: Term, whole: Term) -> Message:
+def _parsed_strategy(inner: Term, full_term: Term) -> Message:
     match inner:
         case (dict(sender), state):
             try:
                 return Gossip(NodeSpec.parse(sender), state)
             except ValueError as error:
-                return Unknown(whole, f"Gossip: sender: {error}")
+                return Unknown(full_term, f"Gossip: sender: {error}")
         case _:
-            return parsed(Where.STRATEGY, inner, whole)
+            return parsed(Where.STRATEGY, inner, full_term)

@@ -65,12 +65,12 @@ class ListenAddr:
         """
         match term:
             case {"ip": tuple(numbers), "port": int(port), **more} if not more and port is not True:
-                return cls(str(_address(numbers)), port)
+                return cls(str(_parse_address(numbers)), port)
             case _:
                 raise ValueError("a listen address must be a map with ip and port")
 
 
-def _address(numbers: tuple[Term, ...]) -> IPv4Address | IPv6Address:
+def _parse_address(numbers: tuple[Term, ...]) -> IPv4Address | IPv6Address:
     size = {4: 1, 8: 2}.get(len(numbers))
     if size is None:
         raise ValueError(f"an IP address must have 4 or 8 components, got {len(numbers)}")
@@ -123,17 +123,17 @@ class ChannelSpec:
         """
         match name, options:
             case Atom(), dict():
-                given = dict(options)
+                option_map = dict(options)
             case _:
                 raise ValueError("a channel must be an atom with a map of options")
-        parallelism = given.pop(_PARALLELISM, None)
-        monotonic = given.pop(_MONOTONIC, None)
-        compression = given.pop(_COMPRESSION, None)
+        parallelism = option_map.pop(_PARALLELISM, None)
+        monotonic = option_map.pop(_MONOTONIC, None)
+        compression = option_map.pop(_COMPRESSION, None)
         if type(parallelism) not in _PARALLELISM_TYPES or type(monotonic) not in _MONOTONIC_TYPES:
             raise ValueError(f"channel {name}: invalid value for parallelism or monotonic")
         if type(compression) not in _COMPRESSION_TYPES:
             raise ValueError(f"channel {name}: compression must be true, false or a level")
-        return cls(name, parallelism, monotonic, compression, tuple(given.items()))
+        return cls(name, parallelism, monotonic, compression, tuple(option_map.items()))
 
 
 _PARALLELISM_TYPES: Final = frozenset({int, type(None)})

@@ -76,5 +76,5 @@ def test_disconnect_ids_increase_despite_eviction(
             last[node] = number
             past.hear(name, number)
 
-    assert max(len(past._sent), len(past._expected), len(past._received)) <= 3
+    assert max(len(past._sent), len(past._expected_ids), len(past._received)) <= 3
     assert max(len(past.denied), len(past.departed)) <= 2

@@ -43,29 +43,37 @@ class Past:
         departed: Nodes that have left, with their epoch and the entry's expiry time.
     """
 
-    __slots__ = ("_config", "_expected", "_floor", "_received", "_sent", "denied", "departed")
+    __slots__ = (
+        "_config",
+        "_expected_ids",
+        "_max_evicted_id",
+        "_received",
+        "_sent",
+        "denied",
+        "departed",
+    )
 
     def __init__(self, config: HyParViewConfig) -> None:
         self.denied: dict[Atom, int] = {}
         self.departed: dict[Atom, _Departure] = {}
         self._config = config
         self._sent: dict[Atom, Disconnection] = {}
-        self._expected: dict[Atom, Disconnection] = {}
+        self._expected_ids: dict[Atom, Disconnection] = {}
         self._received: dict[Atom, Disconnection] = {}
-        self._floor = _NONE  # the highest ID evicted from `_sent`
+        self._max_evicted_id = _NONE  # the highest ID evicted from `_sent`
 
     # --- outgoing disconnects ---
 
     def part(self, name: Atom, epoch: int) -> Disconnection:
         """Allocate the next disconnect ID for `name`, which it must echo when it reconnects."""
-        number = self._next(name, epoch)
+        number = self._next_disconnect_id(name, epoch)
         self._record_sent(name, number)
-        keep(self._expected, name, number, self._config.disconnections)
+        keep(self._expected_ids, name, number, self._config.disconnections)
         return number
 
     def remind(self, name: Atom, epoch: int) -> Disconnection:
         """Return the ID that a node must echo, allocating one if there is none."""
-        number = self._expected.get(name)
+        number = self._expected_ids.get(name)
         if number is None:
             return self.part(name, epoch)
         self._record_sent(name, number)
@@ -73,16 +81,16 @@ class Past:
 
     def knows(self, name: Atom, repeated: Disconnection) -> bool:
         """Return whether an echoed ID shows that the node knows of its latest disconnect."""
-        return repeated >= self._expected.get(name, NEVER)
+        return repeated >= self._expected_ids.get(name, NEVER)
 
-    def _next(self, name: Atom, epoch: int) -> Disconnection:
-        last = self._sent.get(name, self._floor)
+    def _next_disconnect_id(self, name: Atom, epoch: int) -> Disconnection:
+        last = self._sent.get(name, self._max_evicted_id)
         return Disconnection(epoch, last.number + 1 if last.epoch == epoch else 1)
 
     def _record_sent(self, name: Atom, number: Disconnection) -> None:
         limit = self._config.disconnections
         if name not in self._sent and len(self._sent) >= limit:
-            self._floor = max(self._floor, self._sent.pop(next(iter(self._sent))))
+            self._max_evicted_id = max(self._max_evicted_id, self._sent.pop(next(iter(self._sent))))
         keep(self._sent, name, number, limit)
 
     # --- incoming disconnects ---
@@ -103,7 +111,12 @@ class Past:
 
     def lose(self, name: Atom, epoch: int, now: int) -> None:
         """Record that a node is unreachable, which invalidates its earlier messages."""
-        keep(self._expected, name, self._next(name, epoch), self._config.disconnections)
+        keep(
+            self._expected_ids,
+            name,
+            self._next_disconnect_id(name, epoch),
+            self._config.disconnections,
+        )
         self.deny(name, now)
 
     def deny(self, name: Atom, now: int) -> None:
@@ -112,7 +125,12 @@ class Past:
 
     def depart(self, name: Atom, of: int, epoch: int, now: int) -> None:
         """Record that a node left during its epoch `of`. `epoch` is this node's epoch."""
-        keep(self._expected, name, self._next(name, epoch), self._config.disconnections)
+        keep(
+            self._expected_ids,
+            name,
+            self._next_disconnect_id(name, epoch),
+            self._config.disconnections,
+        )
         until = now + self._config.departed_for
         keep(self.departed, name, _Departure(of, until), self._config.departed)
 
@@ -128,7 +146,7 @@ class Past:
     def joined(self, name: Atom) -> None:
         """Clear all restrictions on a node that has joined, including the ID it had to echo."""
         self.returned(name)
-        self._expected.pop(name, None)
+        self._expected_ids.pop(name, None)
 
     def avoids(self, name: Atom, now: int, epoch: int = 0) -> bool:
         """Return whether to ignore gossip about a node, optionally about a specific epoch of it."""

@@ -64,11 +64,11 @@ class Islands:
         if peer != self._visiting:
             return []
         self._visiting = None
-        theirs = _parse_active_view(state, views.config.exchange)
-        if theirs is None or self._initial_neighbors != views.neighbors.keys():
+        peer_view = _parse_active_view(state, views.config.exchange)
+        if peer_view is None or self._initial_neighbors != views.neighbors.keys():
             return self._abort()  # the views are changing
         self._heliograph_count += run_of(state) is not None
-        for spec in theirs:
+        for spec in peer_view:
             if spec.name != views.name and spec.name not in self._seen:
                 self._seen[spec.name] = spec
                 self._frontier.append(spec)

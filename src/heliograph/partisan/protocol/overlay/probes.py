@@ -53,14 +53,14 @@ class Probes:
     """
 
     __slots__ = (
-        "_losses",
+        "_loss_count",
+        "_losses_since",
         "_pending_acquaintances",
-        "_recall_again",
-        "_seed",
-        "_since",
+        "_pending_seed",
+        "_retry_acquaintances_at",
         "_sweep_peer",
         "_to_announce",
-        "_to_ask",
+        "_untried_acquaintances",
         "lost",
         "seeds",
     )
@@ -68,29 +68,31 @@ class Probes:
     def __init__(self, name: Atom, seeds: Iterable[NodeSpec]) -> None:
         self.seeds: dict[Atom, NodeSpec] = {each.name: each for each in seeds if each.name != name}
         self.lost: dict[Atom, NodeSpec] = {}
-        self._losses = 0  # neighbors lost since `_since`
-        self._since: int | None = None
+        self._loss_count = 0  # neighbors lost since `_losses_since`
+        self._losses_since: int | None = None
         self._to_announce: list[NodeSpec] = []  # passive peers left in the current sweep
         self._sweep_peer: Atom | None = None  # the passive peer whose reply is pending
-        self._seed: Atom | None = None  # the seed whose shuffle reply is pending
-        self._to_ask: list[NodeSpec] = []  # acquaintances left to try
+        self._pending_seed: Atom | None = None  # the seed whose shuffle reply is pending
+        self._untried_acquaintances: list[NodeSpec] = []  # acquaintances left to try
         self._pending_acquaintances: set[Atom] = set()  # acquaintances whose response is pending
-        self._recall_again: int | None = None  # when all acquaintances may be retried
+        self._retry_acquaintances_at: int | None = None  # when all acquaintances may be retried
 
     def clear(self) -> None:
         """Forget all nodes."""
         self.seeds.clear()
         self.lost.clear()
         self._to_announce.clear()
-        self._to_ask.clear()
+        self._untried_acquaintances.clear()
         self._pending_acquaintances.clear()
-        self._sweep_peer = self._seed = None
+        self._sweep_peer = self._pending_seed = None
 
     def forget(self, name: Atom) -> None:
         """Stop probing a node."""
         self.seeds.pop(name, None)
         self.lost.pop(name, None)
-        self._to_ask = [each for each in self._to_ask if each.name != name]
+        self._untried_acquaintances = [
+            each for each in self._untried_acquaintances if each.name != name
+        ]
 
     # --- events ---
 
@@ -102,11 +104,11 @@ class Probes:
         """Record a failed neighbor, and sweep the passive view if this is a mass failure."""
         config = views.config
         keep(self.lost, spec.name, spec, config.remembered)
-        if self._since is None or now >= self._since + config.deny_for:
-            self._since, self._losses = now, 0
-        self._losses += 1
+        if self._losses_since is None or now >= self._losses_since + config.deny_for:
+            self._losses_since, self._loss_count = now, 0
+        self._loss_count += 1
         threshold = max(_MIN_MASS_FAILURE_LOSSES, (config.active + 1) // 2)
-        if not config.look_over or self._losses != threshold or self._to_announce:
+        if not config.look_over or self._loss_count != threshold or self._to_announce:
             return []
         views.statistics.looked_over += 1
         passive = list(views.passive.values())
@@ -124,18 +126,18 @@ class Probes:
         name = sender.name
         if name == self._sweep_peer:
             return self._announce_next(views)
-        if name != self._seed:
+        if name != self._pending_seed:
             return []
-        self._seed = None
-        strangers = exchange and not any(map(views.knows, exchange))
-        return [views.request(sender, now, high=True)] if strangers else []
+        self._pending_seed = None
+        all_unknown = exchange and not any(map(views.knows, exchange))
+        return [views.request(sender, now, high=True)] if all_unknown else []
 
     def fired(self, views: Neighborhood, now: int) -> list[Effect]:
         """Run the periodic probes."""
         effects = [*self.alone(views), *self._request_one(views, list(self.lost.values()), now)]
         config = views.config
-        restless = config.restless and views.random.random() * config.restless < 1
-        if restless or 2 * len(views.neighbors) < config.active:
+        probe_anyway = config.restless and views.random.random() * config.restless < 1
+        if probe_anyway or 2 * len(views.neighbors) < config.active:
             effects += self._request_one(views, list(views.passive.values()), now)
         return [*effects, *self._shuffle_with_seed(views)]
 
@@ -151,17 +153,17 @@ class Probes:
         """Return up to `count` acquaintances to try, each at most once per probe interval."""
         if not views.is_at_a_loss:
             return []
-        if self._recall_again is None or now >= self._recall_again:
-            self._recall_again = now + views.config.probe_interval
+        if self._retry_acquaintances_at is None or now >= self._retry_acquaintances_at:
+            self._retry_acquaintances_at = now + views.config.probe_interval
             if views.neighbors:
                 # Other nodes have responded, so the problem was not this node's connectivity.
                 views.lose_sight(self._pending_acquaintances)
             self._pending_acquaintances.clear()
             known = list({each.name: each for each in views.acquaintances}.values())
-            self._to_ask = draw(views.random, known, len(known))
+            self._untried_acquaintances = draw(views.random, known, len(known))
         chosen: list[NodeSpec] = []
-        while self._to_ask and len(chosen) < count:
-            spec = self._to_ask.pop()
+        while self._untried_acquaintances and len(chosen) < count:
+            spec = self._untried_acquaintances.pop()
             if views.may_recall(spec.name, now):
                 chosen.append(spec)
         self._pending_acquaintances.update([each.name for each in chosen])
@@ -186,14 +188,16 @@ class Probes:
         """Shuffle with a seed or an acquaintance if the passive view is not full."""
         if not views.neighbors or len(views.passive) >= views.config.passive:
             return []
-        far = [each for name, each in self.seeds.items() if name not in views.neighbors]
+        non_neighbor_seeds = [
+            each for name, each in self.seeds.items() if name not in views.neighbors
+        ]
         known = [each for each in views.acquaintances if not views.knows(each)]
-        far += draw(views.random, known, 1)
-        if not far:
+        non_neighbor_seeds += draw(views.random, known, 1)
+        if not non_neighbor_seeds:
             return []
         views.statistics.probes += 1
-        (seed,) = draw(views.random, far, 1)
-        self._seed = seed.name
+        (seed,) = draw(views.random, non_neighbor_seeds, 1)
+        self._pending_seed = seed.name
         return [_announce(views, seed)]
 
     def _announce_next(self, views: Neighborhood) -> list[Effect]:

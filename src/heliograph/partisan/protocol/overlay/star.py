@@ -57,9 +57,9 @@ class _FixedTopology(Overlay):
                     self._depart() if node is None or node == self.spec else self._drop(node.name)
                 )
             case on.Met(peer):
-                return self._met(peer)
+                return self._on_connected(peer)
             case on.Lost(peer, reason):
-                return self._lost(peer, reason)
+                return self._on_lost(peer, reason)
             case on.Start() | on.Fired("retry"):
                 return [SetTimer("retry", now + self._interval), *self._connect_missing()]
             case _:
@@ -69,20 +69,20 @@ class _FixedTopology(Overlay):
         missing = [each for name, each in self._targets.items() if name not in self.neighbors]
         return [Connect(tuple(missing))] if missing else []
 
-    def _met(self, peer: Atom) -> list[Effect]:
+    def _on_connected(self, peer: Atom) -> list[Effect]:
         spec = self._targets.get(peer)
         if spec is None or peer in self.neighbors:
             return []
         self.neighbors[peer] = spec
         return [NeighborUp(spec)]
 
-    def _lost(self, peer: Atom, reason: str) -> list[Effect]:
+    def _on_lost(self, peer: Atom, reason: str) -> list[Effect]:
         spec = self.neighbors.pop(peer, None)
         return [] if spec is None else [NeighborDown(spec, reason)]
 
     def _drop(self, peer: Atom) -> list[Effect]:
         self._targets.pop(peer, None)
-        return [*self._lost(peer, "leave"), Hangup(peer, "leave")]
+        return [*self._on_lost(peer, "leave"), Hangup(peer, "leave")]
 
     def _depart(self) -> list[Effect]:
         effects = [effect for peer in list(self._targets) for effect in self._drop(peer)]
@@ -153,7 +153,7 @@ class ClientServer(_FixedTopology):
             return []
         if self.tag == _CLIENT == tag:
             return self._drop(peer)  # clients do not connect to each other
-        effects = self._met(peer)
+        effects = self._on_connected(peer)
         if effects and self.tag == _CLIENT and self._introduce:
             effects.append(Send((spec,), Custom((_CLIENT, self.spec.term()))))
         return effects

@@ -74,12 +74,12 @@ class XBot:
         self._views = views
         self._distance = distance
         self.handlers: dict[type, Callable[..., list[Effect]]] = {
-            Optimization: self._optimization,
-            OptimizationReply: self._optimization_reply,
-            Replace: self._replace,
-            ReplaceReply: self._replace_reply,
-            Switch: self._switch,
-            SwitchReply: self._switch_reply,
+            Optimization: self._on_optimization,
+            OptimizationReply: self._on_optimization_reply,
+            Replace: self._on_replace,
+            ReplaceReply: self._on_replace_reply,
+            Switch: self._on_switch,
+            SwitchReply: self._on_switch_reply,
         }
 
     def fired(self, now: int) -> list[Effect]:
@@ -88,15 +88,15 @@ class XBot:
         effects: list[Effect] = [SetTimer("xbot", now + self.config.interval), *views.assure()]
         if not views.is_full:
             return effects
-        far = self._replaceable()
+        replaceable = self._replaceable_neighbors()
         candidates = views.some_passive(self.config.candidates)
         effects += self._measure(candidates)
         for candidate in candidates:
-            if not far:
+            if not replaceable:
                 break
-            old = far[0]
+            old = replaceable[0]
             if self._is_closer(candidate, old):
-                far.pop(0)
+                replaceable.pop(0)
                 views.statistics.optimizations += 1
                 message = Optimization(UNDEFINED, old, views.spec, candidate, None)
                 effects.append(Send((candidate,), message))
@@ -104,31 +104,33 @@ class XBot:
 
     # --- as the candidate ---
 
-    def _optimization(self, message: Optimization, now: int) -> list[Effect]:
+    def _on_optimization(self, message: Optimization, now: int) -> list[Effect]:
         views, initiator = self._views, message.initiator
         if not views.is_full:
             reply = OptimizationReply(True, message.old, initiator, views.spec, None)
             return [Send((initiator,), reply), *views.adopt(initiator, now)]
         # Skip the initiator's old neighbor, which would otherwise lose two links.
-        far = [each for each in self._replaceable() if each.name != message.old.name]
-        if not far or not self._is_closer(initiator, far[0]):
+        replaceable = [
+            each for each in self._replaceable_neighbors() if each.name != message.old.name
+        ]
+        if not replaceable or not self._is_closer(initiator, replaceable[0]):
             reply = OptimizationReply(False, message.old, initiator, views.spec, None)
             return [Send((initiator,), reply)]
-        replace = Replace(UNDEFINED, message.old, initiator, views.spec, far[0])
-        return [Send((far[0],), replace)]
+        replace = Replace(UNDEFINED, message.old, initiator, views.spec, replaceable[0])
+        return [Send((replaceable[0],), replace)]
 
-    def _replace_reply(self, message: ReplaceReply, now: int) -> list[Effect]:
-        views, initiator, given_up = self._views, message.initiator, message.disconnected
-        done = message.flag is True and given_up is not None
+    def _on_replace_reply(self, message: ReplaceReply, now: int) -> list[Effect]:
+        views, initiator, disconnected = self._views, message.initiator, message.disconnected
+        done = message.flag is True and disconnected is not None
         effects: list[Effect] = []
-        if done and given_up is not None:
-            effects = [*views.release(given_up, now), *views.adopt(initiator, now)]
-        reply = OptimizationReply(done, message.old, initiator, views.spec, given_up)
+        if done and disconnected is not None:
+            effects = [*views.release(disconnected, now), *views.adopt(initiator, now)]
+        reply = OptimizationReply(done, message.old, initiator, views.spec, disconnected)
         return [*effects, Send((initiator,), reply)]
 
     # --- as the candidate's neighbor ---
 
-    def _replace(self, message: Replace, now: int) -> list[Effect]:  # noqa: ARG002
+    def _on_replace(self, message: Replace, now: int) -> list[Effect]:  # noqa: ARG002
         views = self._views
         is_other = message.old.name not in {views.spec.name, *views.neighbors}
         if (
@@ -144,7 +146,7 @@ class XBot:
         measure = self._measure([message.old]) if is_other else []
         return [Send((message.candidate,), reply), *measure]
 
-    def _switch_reply(self, message: SwitchReply, now: int) -> list[Effect]:
+    def _on_switch_reply(self, message: SwitchReply, now: int) -> list[Effect]:
         views = self._views
         effects: list[Effect] = []
         if message.flag is True:
@@ -156,20 +158,20 @@ class XBot:
 
     # --- as the initiator's old neighbor ---
 
-    def _switch(self, message: Switch, now: int) -> list[Effect]:
+    def _on_switch(self, message: Switch, now: int) -> list[Effect]:
         views, other = self._views, message.disconnected
         if other is None:
             return []
         effects: list[Effect] = []
-        agreed = message.initiator.name in views.neighbors
-        if agreed:
+        accepted = message.initiator.name in views.neighbors
+        if accepted:
             effects = [*views.release(message.initiator, now), *views.adopt(other, now)]
-        reply = SwitchReply(agreed, views.spec, message.initiator, message.candidate, other)
+        reply = SwitchReply(accepted, views.spec, message.initiator, message.candidate, other)
         return [*effects, Send((other,), reply)]
 
     # --- as the initiator ---
 
-    def _optimization_reply(self, message: OptimizationReply, now: int) -> list[Effect]:
+    def _on_optimization_reply(self, message: OptimizationReply, now: int) -> list[Effect]:
         views = self._views
         if message.flag is not True:
             views.statistics.unoptimized += 1
@@ -181,7 +183,7 @@ class XBot:
 
     # --- distances ---
 
-    def _replaceable(self) -> list[NodeSpec]:
+    def _replaceable_neighbors(self) -> list[NodeSpec]:
         """Return the neighbors that may be replaced, most distant first.
 
         This excludes the unbiased neighbors and those whose distance is unknown.
@@ -200,6 +202,6 @@ class XBot:
         unmeasured = tuple([each for each in nodes if self._distance(each) is None])
         return [Connect(unmeasured)] if unmeasured else []
 
-    def _is_closer(self, one: NodeSpec, other: NodeSpec) -> bool:
-        a, b = self._distance(one), self._distance(other)
+    def _is_closer(self, node: NodeSpec, other: NodeSpec) -> bool:
+        a, b = self._distance(node), self._distance(other)
         return a is not None and b is not None and a < b
