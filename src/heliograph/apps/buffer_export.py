@@ -32,7 +32,7 @@ _POLL_INTERVAL_S: Final = 0.1
 
 
 def export_buffer(
-    folder: str,
+    directory: str,
     endpoint: str | None,
     headers: Mapping[str, str],
     journal: str | None,
@@ -54,7 +54,7 @@ def export_buffer(
         headers=headers or None,
         catalogs=Catalog([]),
         telemetry=Telemetry(),
-        keep=Keep(folder, size=2**60, age=1e12, journal=journal),  # never evict anything
+        keep=Keep(directory, size=2**60, age=1e12, journal=journal),  # never evict anything
         exit_timeout=0.0,
     )
     if bridge.store is None:
@@ -63,8 +63,8 @@ def export_buffer(
         bridge.store.inherit()
         result = bridge.flush(_PROGRESS_INTERVAL_S)
         while not result:
-            away = any(each.away for each in bridge.health().signals.values())
-            if not (_wait_for_recovery(bridge) if away else result.status == "timed out"):
+            unreachable = any(each.away for each in bridge.health().signals.values())
+            if not (_wait_for_recovery(bridge) if unreachable else result.status == "timed out"):
                 break
             waiting(sum(result.queued.values()))
             result = bridge.flush(_PROGRESS_INTERVAL_S)

@@ -134,11 +134,11 @@ def _document(now: Contents, before: Contents | None) -> dict[str, Any]:
             speed = (before.waiting[signal].items - found.items) / _SAMPLE_INTERVAL_S
             seconds = round(found.items / speed, 1)
             state = f"empty in {_format_duration(seconds)}, at {speed:,.0f} items/s"
-        since = datetime.fromtimestamp(found.since / 1e9, UTC).isoformat(timespec="seconds")
+        oldest = datetime.fromtimestamp(found.since / 1e9, UTC).isoformat(timespec="seconds")
         waiting[signal] = {
             "items": found.items,
             "size": found.size,
-            "since": since,
+            "since": oldest,
             "seconds_to_drain": seconds,
             "state": state,
         }
@@ -257,12 +257,12 @@ def send(
         raise click.UsageError("OTEL_SDK_DISABLED is true, so nothing is sent; unset it")
     result, signals = ended[0], ended[1].signals
     sent = {signal: each.exported for signal, each in signals.items()}
-    left = {signal: each.queued for signal, each in signals.items()}
+    remaining = {signal: each.queued for signal, each in signals.items()}
     dropped = {signal: dict(each.dropped) for signal, each in signals.items() if each.dropped}
     if output.json:
-        output.document({"sent": sent, "left": left, "dropped": dropped})
+        output.document({"sent": sent, "left": remaining, "dropped": dropped})
     else:
-        output.line(f"{sum(sent.values()):,} items sent, {sum(left.values()):,} left")
+        output.line(f"{sum(sent.values()):,} items sent, {sum(remaining.values()):,} left")
     for signal, reasons in dropped.items():
         for reason, count in reasons.items():
             output.note(f"{count:,} items of {signal} were dropped: {reason}")

@@ -234,13 +234,13 @@ class _NoDataDiagnosis:
         self._reasons = reasons
         self._output = output
 
-    def explained(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
+    def print_reasons(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
         """Print the reasons and return True if a request was handled at least `delay_s` ago."""
-        answered = [*self._reasons.iterdir()]
-        if not any(time.time() - each.stat().st_mtime >= delay_s for each in answered):
+        reason_files = [*self._reasons.iterdir()]
+        if not any(time.time() - each.stat().st_mtime >= delay_s for each in reason_files):
             return False
         self._output.note("The service has handled requests, but no spans have arrived.")
-        for reason in sorted({each.read_text("utf-8") for each in answered} - {""}):
+        for reason in sorted({each.read_text("utf-8") for each in reason_files} - {""}):
             self._output.note(reason)
         return True
 
@@ -286,7 +286,7 @@ class _CollectSession:
         while True:
             now = time.monotonic()
             if self._diagnosis is not None and (
-                self._counts["spans"] or self._diagnosis.explained()
+                self._counts["spans"] or self._diagnosis.print_reasons()
             ):
                 self._diagnosis = None
             next_poll = None if self._diagnosis is None else now + _DIAGNOSIS_POLL_S
@@ -320,7 +320,7 @@ class _CollectSession:
         explained = (
             self._diagnosis is None
             or self._counts["spans"] > 0
-            or self._diagnosis.explained(delay_s=0.0)
+            or self._diagnosis.print_reasons(delay_s=0.0)
         )
         refused = self._receiver.intake.refused
         silent = not (explained or refused or any(self._counts.values()))
@@ -359,8 +359,8 @@ class _CollectSession:
             self._show(self._viewer.add(batch, now))
 
     def _print_object(self, kind: str, data: dict[str, Any]) -> None:
-        whole = {"version": JSON_VERSION, "command": "collect", "kind": kind, **data}
-        self._output.line(json.dumps(whole, ensure_ascii=False, allow_nan=False))
+        payload = {"version": JSON_VERSION, "command": "collect", "kind": kind, **data}
+        self._output.line(json.dumps(payload, ensure_ascii=False, allow_nan=False))
 
     def _show(self, views: Iterable[View]) -> None:
         from heliograph.apps.collect.printed_views import LineBlock

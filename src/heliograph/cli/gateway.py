@@ -201,9 +201,9 @@ def init(
         count = len(found.devices)
         output.document({"file": file, "devices": count, "addresses": len(transports)})
     else:
-        tried = plural(len(transports), "address", "addresses")
-        what = "new device" if add else "device"
-        output.note(f"{file}: {plural(len(found.devices), what)} at {tried}")
+        address_count = plural(len(transports), "address", "addresses")
+        noun = "new device" if add else "device"
+        output.note(f"{file}: {plural(len(found.devices), noun)} at {address_count}")
         if found.devices and not add:
             output.note(f"Run it: heliograph gateway {file}")
     for line in found.blanks if add else ():
@@ -356,10 +356,10 @@ async def _session(config: GatewayConfig, output: Output) -> None:
 def _print_summary(instance: Gateway, output: Output) -> None:
     exports: dict[str, Any] = instance.exports()
     if output.json:
-        whole = {"version": JSON_VERSION, "command": "gateway", "kind": "summary"}
-        output.line(json.dumps({**whole, "gateway": instance.name, "export": exports}))
+        payload = {"version": JSON_VERSION, "command": "gateway", "kind": "summary"}
+        output.line(json.dumps({**payload, "gateway": instance.name, "export": exports}))
         return
     for signal_name, each in exports.items():
-        lost = sum(each["dropped"].values())
+        dropped = sum(each["dropped"].values())
         buffered = f", {each['queued']} buffered on disk" if each["queued"] else ""
-        output.note(f"{signal_name}: {each['exported']} exported, {lost} dropped{buffered}")
+        output.note(f"{signal_name}: {each['exported']} exported, {dropped} dropped{buffered}")

@@ -42,7 +42,7 @@ class _JsonFormatter(logging.Formatter):
         self._command = command
 
     def format(self, record: logging.LogRecord) -> str:
-        whole = {
+        payload = {
             "version": JSON_VERSION,
             "command": self._command,
             "kind": "event" if hasattr(record, "event") else "log",
@@ -51,7 +51,7 @@ class _JsonFormatter(logging.Formatter):
         }
         if hasattr(record, "event"):
             for key in ("event", "measurements", "metadata"):
-                whole[key] = getattr(record, key)
+                payload[key] = getattr(record, key)
         else:
-            whole["message"] = record.getMessage()
-        return json.dumps(whole, ensure_ascii=False, default=str)
+            payload["message"] = record.getMessage()
+        return json.dumps(payload, ensure_ascii=False, default=str)

@@ -44,14 +44,14 @@ _OUTPUT_KEY: Final = "heliograph.output"
 def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add the `--json` option, which passes an `Output` as the command's `output` argument."""
 
-    def make(ctx: click.Context, _parameter: click.Parameter, wanted: bool) -> Output:
+    def create_output(ctx: click.Context, _parameter: click.Parameter, wanted: bool) -> Output:
         output: Output = Output(_command_path(ctx), json=wanted)
         ctx.meta[_OUTPUT_KEY] = output
         return output
 
-    return click.option("--json", "output", is_flag=True, callback=make, help="Print JSON.")(
-        command
-    )
+    return click.option(
+        "--json", "output", is_flag=True, callback=create_output, help="Print JSON."
+    )(command)
 
 
 def _command_path(ctx: click.Context) -> str:
@@ -97,8 +97,8 @@ class Output:
         return sys.stdout.isatty() and os.environ.get("TERM") != "dumb"
 
     def document(self, data: Mapping[str, Any]) -> None:
-        whole = {"version": JSON_VERSION, "command": self._command, **data}
-        click.echo(_json.dumps(whole, indent=2, ensure_ascii=False, default=str))
+        payload = {"version": JSON_VERSION, "command": self._command, **data}
+        click.echo(_json.dumps(payload, indent=2, ensure_ascii=False, default=str))
         self._printed = True
 
     def line(self, text: str = "") -> None:
@@ -112,8 +112,8 @@ class Output:
         """Print a one-line JSON error if `--json` is set and no document has been printed."""
         if self.json and not self._printed:
             about = {"version": JSON_VERSION, "command": self._command, "kind": "error"}
-            whole = {**about, "exit_code": int(code), "errors": list(messages)}
-            click.echo(_json.dumps(whole, ensure_ascii=False))
+            payload = {**about, "exit_code": int(code), "errors": list(messages)}
+            click.echo(_json.dumps(payload, ensure_ascii=False))
 
     def fail(self, ctx: click.Context, code: ExitCode, *messages: str) -> NoReturn:
         """Print error messages and exit with `code`."""

@@ -251,7 +251,7 @@ def test_a_series_is_one_row(row: tuple[str, ...], expected: tuple[str, ...]) ->
 
 # -- What is shown when ----------------------------------------------------------------------------
 
-MOMENTS = FlushDelays(quiet=1, patience=5, longest=10)
+MOMENTS = FlushDelays(quiet=1, rootless_idle_s=5, max_delay_s=10)
 
 
 def test_log_records_are_shown_at_once() -> None:

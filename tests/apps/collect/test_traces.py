@@ -9,7 +9,7 @@ from heliograph.apps.collect.model import Span
 from heliograph.apps.collect.traces import FlushDelays, Trace, Traces, branches
 from tests.apps.collect.samples import TRACE, span
 
-MOMENTS = FlushDelays(quiet=1, patience=10, longest=30)
+MOMENTS = FlushDelays(quiet=1, rootless_idle_s=10, max_delay_s=30)
 
 
 def ids(traces: list[Trace]) -> list[list[str]]:
@@ -96,7 +96,7 @@ def test_a_trace_that_is_larger_than_all_that_is_held_comes_in_parts() -> None:
 
 def drawn(*spans: Span) -> list[str]:
     return [
-        f"{branch.guide}{branch.span.span_id}{' ?' if branch.stray else ''}"
+        f"{branch.guide}{branch.span.span_id}{' ?' if branch.is_orphan else ''}"
         for branch in branches(spans)
     ]
 

@@ -141,8 +141,8 @@ def test_hours_go_over_midnight(
 ) -> None:
     hours = Hours.parse(text)
 
-    assert all(hours.cover(minute) for minute in covered)
-    assert not any(hours.cover(minute) for minute in others)
+    assert all(hours.contains(minute) for minute in covered)
+    assert not any(hours.contains(minute) for minute in others)
 
 
 def test_a_silence_is_normal_in_its_hours_alone(

@@ -499,7 +499,7 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
                 await asyncio.sleep(0.01)
         task.cancel()
         await asyncio.wait({task})
-        assert left(sending._missed) == [3, 4]
+        assert left(sending._offline_buffer) == [3, 4]
         heard.wait(lambda: len(heard.on(topic)) >= 2)
         assert [each["values"]["energy"] for each in heard.on(topic)] == [1, 2]
 
@@ -539,11 +539,11 @@ def test_missed_readings_of_a_deleted_file_are_counted_before_their_turn(
         if energy == 4:
             min((tmp_path / "mqtt").iterdir()).unlink()
         missed.add("boiler", {"time": "", "values": {"energy": energy}})
-    assert (missed.waiting, missed.lost, missed.earlier) == (3, 2, False)
+    assert (missed.waiting, missed.lost, missed.has_previous_run) == (3, 2, False)
 
     restarted = OfflineBuffer(Keep(tmp_path))
-    assert restarted.earlier
-    assert (left(restarted), restarted.earlier) == ([2, 3, 4], False)
+    assert restarted.has_previous_run
+    assert (left(restarted), restarted.has_previous_run) == ([2, 3, 4], False)
 
 
 def test_missed_readings_from_before_a_restart_are_lost_without_a_count(tmp_path: Path) -> None:
@@ -552,7 +552,7 @@ def test_missed_readings_from_before_a_restart_are_lost_without_a_count(tmp_path
         missed.add("boiler", {"time": "", "values": {"energy": 1}})
     shutil.rmtree(tmp_path / "mqtt")
     missed.save()
-    assert (missed.lost, missed.lost_more, missed.earlier) == (1, True, False)
+    assert (missed.lost, missed.lost_previous_run, missed.has_previous_run) == (1, True, False)
 
 
 def test_missed_readings_on_a_disk_that_became_read_only_come_once(

@@ -233,7 +233,7 @@ def test_page_includes_devices_polled_by_another_gateway(
 
                 # No browser has asked yet: the curves of all values must grow without one.
                 async with asyncio.timeout(PATIENCE):
-                    while not gateway._plant._curves.of(name, "set_2"):  # noqa: ASYNC110 - it grows
+                    while not gateway._page_state._curves.of(name, "set_2"):  # noqa: ASYNC110 - it grows
                         await asyncio.sleep(0.05)
                 whole = await shown(
                     gateway,
@@ -252,14 +252,17 @@ def test_page_includes_devices_polled_by_another_gateway(
 
                 # After it has stood still, the other gateway describes a reading that is old.
                 peers, old = runs[1].gateway._fleet.peers, {**device, "age": 30.0}
-                read_here, peers.read_here = peers.read_here, lambda _: [old]
+                read_here, peers.describe_local_devices = (
+                    peers.describe_local_devices,
+                    lambda _: [old],
+                )
                 await shown(gateway, lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
                 # A gateway that hangs says nothing, and its last word on the device runs out.
                 monkeypatch.setattr("heliograph.apps.gateway.page.page_state.STALE_AFTER_S", 0)
                 state = await shown(gateway, bool)
                 assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
                 monkeypatch.undo()
-                peers.read_here = read_here
+                peers.describe_local_devices = read_here
 
                 def back(state: dict[str, Any]) -> bool:
                     [device] = state["devices"]

@@ -207,7 +207,7 @@ def test_only_names_that_a_pattern_matches_are_judged() -> None:
     )
 
     assert [each.name for each in seen.findings.all()] == ["shop.chekout"]
-    assert seen.judged == 1
+    assert seen.validated_count == 1
     assert [each.name for each in seen.expected] == ["shop.checkout"]
 
 

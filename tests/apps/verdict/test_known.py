@@ -29,7 +29,7 @@ def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
     made = conclude(judge, strict=True, known=read_baseline(file) or ())
 
     assert (made.result, made.findings, len(made.known)) == ("passed", (), 2)
-    assert made.gone == ("missing_span span gone",)
+    assert made.stale_baseline == ("missing_span span gone",)
 
 
 @pytest.mark.parametrize(

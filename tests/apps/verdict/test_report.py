@@ -98,14 +98,14 @@ def test_a_report_stays_below_1_mb() -> None:
 
     made = conclude(judge, coverage=True)
 
-    assert made.left_out == 1500
+    assert made.omitted_count == 1500
     assert len(json.dumps(outcome_to_json(made))) < 1_000_000
     assert len(junit(made)) < 1_000_000
     assert len(text(made)) < 1_000_000
 
 
 def test_junit_has_a_case_for_each_signal() -> None:
-    made = outcome(WRONG, span("a\x00b"), trouble=["`npm test` exited with status 1"])
+    made = outcome(WRONG, span("a\x00b"), run_errors=["`npm test` exited with status 1"])
 
     suite = ElementTree.fromstring(junit(made))[0]
 

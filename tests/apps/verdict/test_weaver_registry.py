@@ -112,8 +112,8 @@ def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
         for name, each in read.of(signal).items():
             other = own.of(signal)[name]
             assert each.attributes == other.attributes, name
-            assert (each.unit, each.instrument, each.whole, each.limit, each.kind) == (
-                *(other.unit, other.instrument, other.whole, other.limit, other.kind),
+            assert (each.unit, each.instrument, each.is_integer, each.limit, each.kind) == (
+                *(other.unit, other.instrument, other.is_integer, other.limit, other.kind),
             )
     right = (
         span("shop.checkout", ORDER),

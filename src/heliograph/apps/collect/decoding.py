@@ -201,8 +201,10 @@ def _point(kind: MetricKind, point: Any) -> Point:
         "time": point.time_unix_nano,
     }
     if kind in {"gauge", "sum"}:
-        which = point.WhichOneof("value")
-        return NumberPoint(value=None if which is None else getattr(point, which), **common)
+        value_field = point.WhichOneof("value")
+        return NumberPoint(
+            value=None if value_field is None else getattr(point, value_field), **common
+        )
     common["count"] = point.count
     if kind == "summary":
         quantiles = tuple((each.quantile, each.value) for each in point.quantile_values)
@@ -258,14 +260,14 @@ def _attributes(pairs: Iterable[common_pb2.KeyValue]) -> dict[str, Value]:
 
 
 def _value(value: common_pb2.AnyValue) -> Value:
-    which = value.WhichOneof("value")
-    if which is None:
+    value_field = value.WhichOneof("value")
+    if value_field is None:
         return None
-    if which == "array_value":
+    if value_field == "array_value":
         return [_value(each) for each in value.array_value.values]
-    if which == "kvlist_value":
+    if value_field == "kvlist_value":
         return {pair.key: _value(pair.value) for pair in value.kvlist_value.values}
-    found: str | bool | int | float | bytes = getattr(value, which)
+    found: str | bool | int | float | bytes = getattr(value, value_field)
     return found
 
 

@@ -140,10 +140,10 @@ class OtlpHttpServer:
             http2=self._proxy_grpc,
             refused=intake.refuse,
         )
-        self._open = ExitStack()
+        self._exit_stack = ExitStack()
         try:
             serving = in_thread(self._server, "heliograph-collect-http")
-            self._loop = self._open.enter_context(serving)
+            self._loop = self._exit_stack.enter_context(serving)
         except OSError as error:
             where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
             msg = f"can't listen for HTTP at {where}: {error.strerror}"
@@ -156,9 +156,9 @@ class OtlpHttpServer:
 
         Return False if that takes longer than `seconds`.
         """
-        return asyncio.run_coroutine_threadsafe(self._drained(seconds), self._loop).result()
+        return asyncio.run_coroutine_threadsafe(self._wait_drained(seconds), self._loop).result()
 
-    async def _drained(self, seconds: float) -> bool:
+    async def _wait_drained(self, seconds: float) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 # Connections are accepted in order, so once this one is, the backlog is empty.
@@ -173,7 +173,7 @@ class OtlpHttpServer:
         return False
 
     def close(self) -> None:
-        self._open.close()
+        self._exit_stack.close()
 
     async def _handle_request(self, scope: Scope, receive: Receive, send: Send) -> None:
         headers = {name: value.decode("latin-1") for name, value in scope["headers"]}

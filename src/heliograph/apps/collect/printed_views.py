@@ -47,9 +47,9 @@ View: TypeAlias = "LineBlock | MetricsTable"
 class Viewer:
     """Renders log records immediately, and buffers traces and metrics until they seem complete."""
 
-    def __init__(self, moments: FlushDelays | None = None, capacity: int = 20_000) -> None:
-        self._moments = moments or FlushDelays()
-        self._traces = Traces(self._moments, capacity)
+    def __init__(self, delays: FlushDelays | None = None, capacity: int = 20_000) -> None:
+        self._delays = delays or FlushDelays()
+        self._traces = Traces(self._delays, capacity)
         self._capacity = capacity
         self._series: dict[tuple[str, ...], tuple[Metric, Point]] = {}
         self._first = self._last = 0.0
@@ -83,11 +83,11 @@ class Viewer:
         return [*(LineBlock(tuple(trace_lines(each))) for each in traces), *self._rows()]
 
     def next_due(self) -> float | None:
-        moments = [self._traces.next_due(), self._deadline() if self._series else None]
-        return min((each for each in moments if each is not None), default=None)
+        delays = [self._traces.next_due(), self._deadline() if self._series else None]
+        return min((each for each in delays if each is not None), default=None)
 
     def _deadline(self) -> float:
-        return min(self._last + self._moments.quiet, self._first + self._moments.longest)
+        return min(self._last + self._delays.quiet, self._first + self._delays.max_delay_s)
 
     def _rows(self) -> Iterator[MetricsTable]:
         by_service: dict[str, list[tuple[str, ...]]] = {}

@@ -23,15 +23,15 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
     """
     sources: dict[int, Source] = {}
 
-    def masked(attributes: Mapping[str, Value]) -> dict[str, Value]:
+    def redact_attributes(attributes: Mapping[str, Value]) -> dict[str, Value]:
         return dict.fromkeys(attributes, REDACTED) | secrets.without(attributes)
 
-    def each_masked(items: Iterable[Any]) -> tuple[Any, ...]:
-        return tuple(replace(item, attributes=masked(item.attributes)) for item in items)
+    def redact_items(items: Iterable[Any]) -> tuple[Any, ...]:
+        return tuple(replace(item, attributes=redact_attributes(item.attributes)) for item in items)
 
     def source(original: Source) -> Source:
         if id(original) not in sources:
-            sources[id(original)] = replace(original, resource=masked(original.resource))
+            sources[id(original)] = replace(original, resource=redact_attributes(original.resource))
         return sources[id(original)]
 
     # Spans come first, because their routes identify the secrets in the paths that logs mention.
@@ -39,23 +39,25 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
         replace(
             span,
             source=source(span.source),
-            attributes=masked(span.attributes),
+            attributes=redact_attributes(span.attributes),
             name=secrets.text(span.name),
             status_message=secrets.text(span.status_message),
-            events=each_masked(replace(each, name=secrets.text(each.name)) for each in span.events),
-            links=each_masked(span.links),
+            events=redact_items(
+                replace(each, name=secrets.text(each.name)) for each in span.events
+            ),
+            links=redact_items(span.links),
         )
         for span in batch.spans
     )
     metrics = tuple(
-        replace(metric, source=source(metric.source), points=each_masked(metric.points))
+        replace(metric, source=source(metric.source), points=redact_items(metric.points))
         for metric in batch.metrics
     )
     logs = tuple(
         replace(
             log,
             source=source(log.source),
-            attributes=masked(log.attributes),
+            attributes=redact_attributes(log.attributes),
             body=secrets.cleaned({"body": log.body})["body"],
         )
         for log in batch.logs

@@ -28,9 +28,9 @@ class FlushDelays:
 
     quiet: float = 0.25
     """Idle time in seconds if the data seems complete."""
-    patience: float = 2.0
+    rootless_idle_s: float = 2.0
     """Idle time in seconds if the root span is missing."""
-    longest: float = 5.0
+    max_delay_s: float = 5.0
     """Maximum delay in seconds, even if data keeps arriving."""
 
 
@@ -60,8 +60,8 @@ class Traces:
     It retains up to `capacity` spans, even after showing them, so late spans can join their trace.
     """
 
-    def __init__(self, moments: FlushDelays | None = None, capacity: int = 20_000) -> None:
-        self._moments = moments or FlushDelays()
+    def __init__(self, delays: FlushDelays | None = None, capacity: int = 20_000) -> None:
+        self._delays = delays or FlushDelays()
         self._capacity = capacity
         self._count = 0
         self._known: OrderedDict[str, _TraceState] = OrderedDict()
@@ -108,9 +108,9 @@ class Traces:
         return min(map(self._deadline, self._pending.values()), default=None)
 
     def _deadline(self, known: _TraceState) -> float:
-        moments = self._moments
-        wait = moments.quiet if known.has_root else moments.patience
-        return min(known.last + wait, known.first + moments.longest)
+        delays = self._delays
+        wait = delays.quiet if known.has_root else delays.rootless_idle_s
+        return min(known.last + wait, known.first + delays.max_delay_s)
 
 
 def _mark_shown(trace_id: str, known: _TraceState) -> Trace:
@@ -127,7 +127,7 @@ class Branch:
     span: Span
     guide: str
     """The tree-drawing characters that precede the span's name."""
-    stray: bool
+    is_orphan: bool
     """Whether the span's parent is missing."""
 
 
@@ -163,13 +163,16 @@ def _walk(
         while stack:
             span, guide, below = stack.pop()
             # A top-level span with a parent ID is an orphan or part of a cycle.
-            yield Branch(span, guide, stray=not guide and span.parent_id is not None)
+            yield Branch(span, guide, is_orphan=not guide and span.parent_id is not None)
             following = [
                 each for each in children.get(span.span_id, ()) if each.span_id not in seen
             ]
             seen.update(each.span_id for each in following)
             for number, child in enumerate(reversed(following)):
-                here, further = ("└─ ", "   ") if number == 0 else ("├─ ", "│  ")
+                connector, continuation = ("└─ ", "   ") if number == 0 else ("├─ ", "│  ")
                 if len(below) >= _MAX_INDENT_CHARS:
-                    here, further = "└┄ ", ""  # marks a child that is not indented any further
-                stack.append((child, below + here, below + further))
+                    connector, continuation = (
+                        "└┄ ",
+                        "",
+                    )  # marks a child that is not indented any further
+                stack.append((child, below + connector, below + continuation))

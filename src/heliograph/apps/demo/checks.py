@@ -55,8 +55,10 @@ def summarize_checks(found: list[Check], *, interrupted: bool = False) -> str:
 def _checks(scene: Observations) -> Iterator[Check]:
     gateways, devices = len(scene.gateways), len(scene.devices)
 
-    met = len(scene.met)
-    yield Check("cluster", f"{met} of {gateways} gateways found each other", met == gateways)
+    peer_count = len(scene.met)
+    yield Check(
+        "cluster", f"{peer_count} of {gateways} gateways found each other", peer_count == gateways
+    )
 
     yield Check(
         "shares",
@@ -166,9 +168,9 @@ def _check_delivery(scene: Observations) -> Check:
 
 
 def _format_rejections(refusals: list[Refusal]) -> str:
-    more = (
+    suffix = (
         f" and {len(refusals) - _MAX_LISTED_REJECTIONS} more"
         if len(refusals) > _MAX_LISTED_REJECTIONS
         else ""
     )
-    return "; ".join(map(str, refusals[:_MAX_LISTED_REJECTIONS])) + more
+    return "; ".join(map(str, refusals[:_MAX_LISTED_REJECTIONS])) + suffix

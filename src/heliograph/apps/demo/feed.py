@@ -219,7 +219,7 @@ class PageViewer:
         self._devices(scene)
         self.feed.put("checks", "", [_check(each) for each in checks(scene)])
 
-    def _head(self, demo: Demo, kept: bool | None) -> None:
+    def _head(self, demo: Demo, passed: bool | None) -> None:
         counts = demo.scene.counts
         data: dict[str, Plain] = {
             "stage": demo.stage[:400],
@@ -230,8 +230,8 @@ class PageViewer:
             "spans": counts["spans"],
             "points": counts["metrics"],
             "logs": counts["logs"],
-            "ended": kept is not None,
-            "kept": kept,
+            "ended": passed is not None,
+            "kept": passed,
         }
         self.feed.put("head", "", data)
 
@@ -259,7 +259,9 @@ class PageViewer:
 
     def _devices(self, scene: Scene) -> None:
         active_alarms = {
-            which: limit for alarms in scene.raised.values() for which, limit in alarms.items()
+            alarm_key: limit
+            for alarms in scene.raised.values()
+            for alarm_key, limit in alarms.items()
         }
         # A limit is only reported when it is crossed, so remember it for the charts.
         self._limits.update(active_alarms)

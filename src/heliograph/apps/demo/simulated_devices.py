@@ -36,9 +36,11 @@ coils:
 
 
 def _device(number: int, schema: type[Schema]) -> VirtualDevice:
-    hot = number == 0
+    overheats = number == 0
     values: dict[str, Any] = {
-        "temperature": sine(70.0, 8.0, 12.0) if hot else sine(30.0 + 6 * number, 4.0, 9 + number),
+        "temperature": sine(70.0, 8.0, 12.0)
+        if overheats
+        else sine(30.0 + 6 * number, 4.0, 9 + number),
         "pressure": sine(1.5 + 0.1 * number, 0.3, 7.0, phase=number),
         "power": sine(40.0 + 15 * number, 12.0, 11.0, phase=2 * number),
         "running": lambda seconds: int(seconds + 3 * number) % 20 < 15,

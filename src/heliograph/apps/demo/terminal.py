@@ -46,14 +46,14 @@ _RESULT_STYLES: Final = {"ok": "green", "FAILED": "bold red"}
 
 def sparkline(values: Iterable[float], width: int) -> str:
     """Render the latest values as block characters, scaled between their minimum and maximum."""
-    shown = list(values)[-width:]
-    if not shown:
+    visible = list(values)[-width:]
+    if not visible:
         return ""
-    minimum, maximum = min(shown), max(shown)
+    minimum, maximum = min(visible), max(visible)
     step = (maximum - minimum) / (len(_BLOCKS) - 1)
     if not step:
-        return _BLOCKS[0] * len(shown)
-    return "".join(_BLOCKS[round((value - minimum) / step)] for value in shown)
+        return _BLOCKS[0] * len(visible)
+    return "".join(_BLOCKS[round((value - minimum) / step)] for value in visible)
 
 
 class _LiveView:
@@ -136,17 +136,17 @@ def _alarm_path(scene: Scene) -> RenderableType:
     broadcast = scene.broadcast
     if broadcast is None:
         return Text("no alarm yet", "dim")
-    hops = ", ".join(f"{_short(name)} {1000 * after:.1f} ms" for name, after in broadcast.hops)
+    hops = ", ".join(f"{_short_name(name)} {1000 * after:.1f} ms" for name, after in broadcast.hops)
     return Text.assemble(
         ("last alarm ", "dim"),
         (f"{broadcast.device} {broadcast.mapping}  ", "red"),
-        f"{_short(broadcast.root)} ─▸ {hops or '–'}",
+        f"{_short_name(broadcast.root)} ─▸ {hops or '–'}",
         no_wrap=True,
         overflow="ellipsis",
     )
 
 
-def _short(name: str) -> str:
+def _short_name(name: str) -> str:
     return name.partition("@")[0]
 
 
@@ -156,10 +156,10 @@ def _devices(scene: Scene) -> RenderableType:
         table.add_column(column, no_wrap=True)
     alarms = {device for raised in scene.alarms.values() for device, _ in raised}
     for device in scene.devices:
-        held = ", ".join(_short(name) for name in scene.holders(device))
+        holder_names = ", ".join(_short_name(name) for name in scene.holders(device))
         row = [
             Text(device, "bold red" if device in alarms else "bold"),
-            Text(held or "–", "cyan" if held else "bold red"),
+            Text(holder_names or "–", "cyan" if holder_names else "bold red"),
         ]
         for mapping in VALUES:
             series = scene.series.get((device, mapping))
@@ -200,9 +200,9 @@ def _metrics(scene: Scene) -> RenderableType:
 
 
 def _lines(lines: Iterable[Line], maximum: int, *, last: bool = False) -> RenderableType:
-    shown = list(lines)
-    shown = shown[: -maximum - 1 : -1] if last else shown[:maximum]
-    return Group(*(Text.assemble(*line, no_wrap=True, overflow="ellipsis") for line in shown))
+    visible = list(lines)
+    visible = visible[: -maximum - 1 : -1] if last else visible[:maximum]
+    return Group(*(Text.assemble(*line, no_wrap=True, overflow="ellipsis") for line in visible))
 
 
 def result_label(check: Check) -> str:

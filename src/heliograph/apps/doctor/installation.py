@@ -107,7 +107,9 @@ def extras(requires: Mapping[str, list[str]] | None = None) -> Iterator[Finding]
     known = _requirements() if requires is None else requires
     for extra in known:
         missing = [
-            lack for each in _expand_extra(known, extra) if (lack := _unsatisfied(each)) is not None
+            problem
+            for each in _expand_extra(known, extra)
+            if (problem := _unsatisfied(each)) is not None
         ]
         if missing:
             fix = f'pip install "{_DISTRIBUTION}[{extra}]"'
@@ -137,9 +139,9 @@ def _expand_extra(known: Mapping[str, list[str]], extra: str) -> list[str]:
         for requirement in known.get(pending.pop(0), ()):
             parsed = _parse(requirement)
             if parsed["name"] == _DISTRIBUTION:
-                more = [each.strip() for each in (parsed["extras"] or "").split(",")]
-                pending += [each for each in more if each not in seen]
-                seen.update(more)
+                nested_extras = [each.strip() for each in (parsed["extras"] or "").split(",")]
+                pending += [each for each in nested_extras if each not in seen]
+                seen.update(nested_extras)
             else:
                 found[requirement] = None
     return list(found)
@@ -160,8 +162,8 @@ def _unsatisfied(requirement: str) -> str | None:
     except PackageNotFoundError:
         return name
     for bound in _BOUND.finditer(parsed["bounds"]):
-        enough = _version_tuple(installed) >= _version_tuple(bound["version"])
-        if enough is (bound["how"] == "<"):
+        satisfied = _version_tuple(installed) >= _version_tuple(bound["version"])
+        if satisfied is (bound["how"] == "<"):
             return f"{name}{bound['how']}{bound['version']} ({installed} is installed)"
     return None
 

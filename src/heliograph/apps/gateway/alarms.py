@@ -143,9 +143,9 @@ class Alarms:
             found = min(samples) if side == "below" else max(samples)
             excess = limit - found if side == "below" else found - limit
             known = (device, mapping, side) in self._raised
-            beyond = excess > (-hysteresis if known else 0.0)
-            alarm = Alarm(device, mapping, side, beyond, found, limit, told_by)
-            if beyond and not known and hold:
+            exceeded = excess > (-hysteresis if known else 0.0)
+            alarm = Alarm(device, mapping, side, exceeded, found, limit, told_by)
+            if exceeded and not known and hold:
                 pending = self._pending.get(device, {}).get(alarm.key)
                 until = now + hold if pending is None else pending.until
                 if pending is not None:
@@ -169,8 +169,10 @@ class Alarms:
     def interrupt(self, device: str, mapping: str | None = None) -> None:
         """Cancel the pending alarms of a device, or of one mapping, whose value is now unknown."""
         pending = self._pending.pop(device, {})
-        if left := {key: each for key, each in pending.items() if mapping not in (None, key[1])}:
-            self._pending[device] = left
+        if remaining := {
+            key: each for key, each in pending.items() if mapping not in (None, key[1])
+        }:
+            self._pending[device] = remaining
 
     def note(self, alarm: Alarm) -> bool:
         """Record an alarm as raised or cleared, and return whether its state changed."""
@@ -190,12 +192,12 @@ class Alarms:
         Args:
             limited: Returns whether a device's mapping has a limit on the given side.
         """
-        gone = [each for key, each in self._raised.items() if not limited(*key)]
+        obsolete = [each for key, each in self._raised.items() if not limited(*key)]
         self._pending = {
             device: {key: each for key, each in pending.items() if limited(*key)}
             for device, pending in self._pending.items()
         }
-        cleared = [replace(each, raised=False) for each in gone]
+        cleared = [replace(each, raised=False) for each in obsolete]
         for each in cleared:
             self.note(each)
         return cleared

@@ -28,13 +28,13 @@ class CommandSocket:
 
     Args:
         path: The socket's path.
-        answer: Executes a command and returns the response, or raises ValueError to reject it. It
+        handler: Executes a command and returns the response, or raises ValueError to reject it. It
             must validate its argument, which may be arbitrary input.
     """
 
-    def __init__(self, path: Path, answer: Callable[[Any], Awaitable[dict[str, Any]]]) -> None:
+    def __init__(self, path: Path, handler: Callable[[Any], Awaitable[dict[str, Any]]]) -> None:
         self.path = path
-        self._answer = answer
+        self._handler = handler
         self._server: asyncio.Server | None = None
 
     async def listen(self) -> OSError | None:
@@ -73,7 +73,9 @@ class CommandSocket:
         with suppress(OSError):
             try:
                 if line := await reader.readline():  # empty if another gateway is only probing
-                    writer.write(json.dumps(await self._answer(_parse_line(line))).encode() + b"\n")
+                    writer.write(
+                        json.dumps(await self._handler(_parse_line(line))).encode() + b"\n"
+                    )
             except ValueError as error:
                 writer.write(json.dumps({"error": str(error)}).encode() + b"\n")
             await writer.drain()
@@ -103,11 +105,11 @@ def command(path: Path, message: dict[str, Any], timeout: float) -> dict[str, An
         sock.connect(_shortest_path(path))
         sock.sendall(json.dumps(message).encode() + b"\n")
         with sock.makefile("rb") as stream:
-            answer: dict[str, Any] = json.loads(
+            response: dict[str, Any] = json.loads(
                 stream.readline(_MAX_LINE_BYTES)
                 or b'{"error": "the gateway closed the connection"}'
             )
-            return answer
+            return response
 
 
 def _shortest_path(path: Path) -> str:

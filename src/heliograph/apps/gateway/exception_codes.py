@@ -42,7 +42,7 @@ def to_client_exception(error: DeviceError) -> RefusedError:
         return RefusedError(error.code, str(error))
     if isinstance(error, OtherValueError | VerifyError):
         return RefusedError(ILLEGAL_VALUE, str(error))
-    away = isinstance(error, UnreachableError | LinkClosedError)
+    unreachable = isinstance(error, UnreachableError | LinkClosedError)
     return RefusedError(
-        GATEWAY_PATH_UNAVAILABLE if away else GATEWAY_TARGET_NO_RESPONSE, str(error)
+        GATEWAY_PATH_UNAVAILABLE if unreachable else GATEWAY_TARGET_NO_RESPONSE, str(error)
     )

@@ -41,8 +41,8 @@ class Fleet:
         self.peers: Peers | None = None
         self._sharing = Sharing(self._name, 0 if cluster is None else round(cluster.settle * 1e9))
         self._identities = identities(config)
-        self._differing: int | None = None
-        self._woken = asyncio.Event()
+        self._differing_count: int | None = None
+        self._rebalance_event = asyncio.Event()
         self._changed = False
 
     async def join(self, stack: AsyncExitStack, watch: AlarmWatch, set_points: SetPoints) -> None:
@@ -55,12 +55,12 @@ class Fleet:
             digest=lambda: self._config.digest,
             file=lambda: self._identities,
             changed=self.request_rebalance,
-            freed=self._woken.set,
-            differs=self._report_difference,
-            told=watch.receive_alarm,
-            welcome=lambda: [each for each in watch.alarms if each.device in self.mine],
-            answer=watch.answer_query,
-            reminded=watch.receive_reminder,
+            on_polls_reported=self._rebalance_event.set,
+            on_difference=self._report_difference,
+            on_alarm=watch.receive_alarm,
+            initial_alarms=lambda: [each for each in watch.alarms if each.device in self.mine],
+            answer_query=watch.answer_query,
+            on_reminder=watch.receive_reminder,
             set_points=set_points,
         )
         if self._cluster.state is not None:
@@ -72,7 +72,7 @@ class Fleet:
         if self.peers is not None and self._cluster is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._cluster.patience):
-                    await self.peers.met.wait()
+                    await self.peers.handshake_done.wait()
 
     def reloaded(self, config: GatewayConfig) -> None:
         """Switch to a new configuration."""
@@ -98,7 +98,7 @@ class Fleet:
     def request_rebalance(self) -> None:
         """Request a rebalance. Safe to call from an event loop signal handler."""
         self._changed = True
-        self._woken.set()
+        self._rebalance_event.set()
 
     async def changed(self) -> bool:
         """Wait until devices may be ready to take, and return whether a rebalance was requested."""
@@ -106,8 +106,8 @@ class Fleet:
         timeout = None if due is None else max(0.0, (due - time.monotonic_ns()) / 1e9)
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
-                await self._woken.wait()
-        self._woken.clear()
+                await self._rebalance_event.wait()
+        self._rebalance_event.clear()
         changed, self._changed = self._changed, False
         return changed
 
@@ -120,8 +120,8 @@ class Fleet:
 
     def take(self) -> frozenset[str]:
         """Return the devices to start polling now."""
-        held = () if self.peers is None else self.peers.polled.values()
-        return self._sharing.take(time.monotonic_ns(), frozenset().union(*held))
+        polled_by_peers = () if self.peers is None else self.peers.polled.values()
+        return self._sharing.take(time.monotonic_ns(), frozenset().union(*polled_by_peers))
 
     def drop(self, devices: Iterable[str]) -> frozenset[str]:
         """Mark devices as not polled, so that they are taken again. Return those that were."""
@@ -131,14 +131,16 @@ class Fleet:
         """Return the gateway that polls a device, or None during a handover."""
         if device in self.mine:
             return self._name
-        told: Mapping[str, frozenset[str]] = {} if self.peers is None else self.peers.polled
-        for name, polled in told.items():
+        polled_by_gateway: Mapping[str, frozenset[str]] = (
+            {} if self.peers is None else self.peers.polled
+        )
+        for name, polled in polled_by_gateway.items():
             if device in polled:
                 return name
         # Older gateways don't report which devices they poll.
-        silent = self.living - told.keys() - {self._name}
-        presumed = owner(device, self.living)
-        return presumed if presumed in silent else None
+        silent = self.living - polled_by_gateway.keys() - {self._name}
+        presumed_owner = owner(device, self.living)
+        return presumed_owner if presumed_owner in silent else None
 
     # -- Notifying peers --------------------------------------------------------------------------
 
@@ -171,7 +173,7 @@ class Fleet:
             return {}
         return {each.name: each.state for each in self.node.members()}
 
-    def unsaved(self) -> dict[str, Exception]:
+    def save_errors(self) -> dict[str, Exception]:
         """Return the error that prevents saving the membership, if any, keyed by its file."""
         if self.node is None or self._cluster is None or self.node.unsaved is None:
             return {}
@@ -179,8 +181,11 @@ class Fleet:
 
     def report(self) -> None:
         """Emit the number of gateways with a different configuration, if it has changed."""
-        if self.peers is not None and (differing := len(self.peers.differences)) != self._differing:
-            self._differing = differing
+        if (
+            self.peers is not None
+            and (differing := len(self.peers.differences)) != self._differing_count
+        ):
+            self._differing_count = differing
             events.STATE_PEERS.execute({"peers_differing": differing}, {})
 
     def _report_difference(self, peer: str) -> None:

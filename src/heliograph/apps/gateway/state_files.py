@@ -20,11 +20,18 @@ def location_digest(file: Path) -> str:
     return hashlib.sha256(machine + str(file.absolute()).encode()).hexdigest()[:16]
 
 
-def state_file_path(folder: Path, name: str) -> Path:
-    """Return the path of the state file `name` for a gateway file in `folder`.
+def state_file_path(directory: Path, name: str) -> Path:
+    """Return the path of the state file `name` for a gateway file in `directory`.
 
     The file goes next to the gateway file or, under systemd, into `STATE_DIRECTORY`, because other
     directories are read-only for the service. An existing file next to the gateway file wins.
     """
-    beside, given = folder / name, os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
-    return beside if beside.exists() or not given else Path(given) / name
+    default_path, state_directory = (
+        directory / name,
+        os.environ.get("STATE_DIRECTORY", "").partition(":")[0],
+    )
+    return (
+        default_path
+        if default_path.exists() or not state_directory
+        else Path(state_directory) / name
+    )

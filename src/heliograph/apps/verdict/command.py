@@ -46,16 +46,16 @@ _DRAIN_TIMEOUT_S: Final = 10.0
 _SIGNAL_FORWARD_DELAY_S: Final = 10.0
 
 
-def environment(given: Mapping[str, str], address: Address, *, grpc: bool) -> dict[str, str]:
-    """Return `given` with the environment variables that direct OTLP exporters to a receiver.
+def environment(base_env: Mapping[str, str], address: Address, *, grpc: bool) -> dict[str, str]:
+    """Return `base_env` with the environment variables that direct OTLP exporters to a receiver.
 
-    A protocol set in `given` is preserved. `grpc` means that the receiver only accepts gRPC.
+    A protocol set in `base_env` is preserved. `grpc` means that the receiver only accepts gRPC.
     OTEL_CONFIG_FILE is removed, because that file would point to another collector.
     """
     prefix = "OTEL_EXPORTER_OTLP_"
     variables = {
         name: value
-        for name, value in given.items()
+        for name, value in base_env.items()
         if not (name.startswith(prefix) and name.endswith(_REMOVED_SUFFIXES))
         and name != "OTEL_CONFIG_FILE"
     }
@@ -66,20 +66,20 @@ def environment(given: Mapping[str, str], address: Address, *, grpc: bool) -> di
         variables.setdefault(f"OTEL_{kind}_EXPORTER", "otlp")
     # Don't send requests for the local receiver through an HTTP proxy.
     for name in ("no_proxy", "NO_PROXY"):
-        variables[name] = ",".join(filter(None, [given.get(name), host]))
+        variables[name] = ",".join(filter(None, [base_env.get(name), host]))
     return variables
 
 
-def with_auto_instrumentation(given: Mapping[str, str], reasons: Path) -> dict[str, str]:
-    """Return `given` with the environment variables that auto-instrument Python web services.
+def with_auto_instrumentation(base_env: Mapping[str, str], reasons: Path) -> dict[str, str]:
+    """Return `base_env` with the environment variables that auto-instrument Python web services.
 
     Each process that handles a request reports in the directory `reasons` why it may send no spans.
     """
-    paths = [str(Path(sitecustomize.__file__).parent), given.get("PYTHONPATH", "")]
+    paths = [str(Path(sitecustomize.__file__).parent), base_env.get("PYTHONPATH", "")]
     return {
         "OTEL_BSP_SCHEDULE_DELAY": _SCHEDULE_DELAY_MS,
         "OTEL_BLRP_SCHEDULE_DELAY": _SCHEDULE_DELAY_MS,
-        **given,
+        **base_env,
         "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         sitecustomize.REASONS: str(reasons),
         sitecustomize.REQUIREMENT: _requirement(),
@@ -101,7 +101,7 @@ def _requirement() -> str:
 
 def suppressing_variables(variables: Mapping[str, str]) -> list[str]:
     """Return the environment variables that suppress telemetry, as `NAME=value` strings."""
-    hides: dict[str, Callable[[str], bool]] = {
+    suppressors: dict[str, Callable[[str], bool]] = {
         "OTEL_SDK_DISABLED": lambda value: value == "true",
         "OTEL_TRACES_SAMPLER": lambda value: value.endswith("always_off"),
         **dict.fromkeys(
@@ -109,8 +109,8 @@ def suppressing_variables(variables: Mapping[str, str]) -> list[str]:
             lambda value: bool(value) and "otlp" not in value,
         ),
     }
-    given = {name: variables.get(name, "").strip() for name in hides}
-    return [f"{name}={value}" for name, value in given.items() if hides[name](value.lower())]
+    values = {name: variables.get(name, "").strip() for name in suppressors}
+    return [f"{name}={value}" for name, value in values.items() if suppressors[name](value.lower())]
 
 
 class Command:
@@ -140,7 +140,7 @@ class Command:
         self.text = shlex.join(arguments)
         self.status = None
         self._ended = ended
-        self._adopts = _adopt_orphans()
+        self._is_subreaper = _adopt_orphans()
         self._process = subprocess.Popen(  # noqa: S603 - the user's own command
             arguments, env=variables, stdout=sys.stderr.fileno() if quiet else None
         )
@@ -175,20 +175,20 @@ class Command:
 
     def _wait(self) -> None:
         self.status = self._process.wait()
-        if sys.platform == "linux" and self._adopts and not _reap_children(os.WNOHANG):
+        if sys.platform == "linux" and self._is_subreaper and not _reap_children(os.WNOHANG):
             self._ended(True)
             _reap_children(0)
         self._ended(False)
 
 
 class Run:
-    """Waits for a validation run to finish. Call `happened` with `DATA` or a signal number."""
+    """Waits for a validation run to finish. Call `notify` with `DATA` or a signal number."""
 
     def __init__(
         self, note: Callable[[str], None], duration: float | None, until_idle: float | None
     ) -> None:
         self._notifications: queue.SimpleQueue[str | int] = queue.SimpleQueue()
-        self.happened: Callable[[str | int], None] = self._notifications.put
+        self.notify: Callable[[str | int], None] = self._notifications.put
         self._note = note
         self._duration = duration
         self._until_idle = until_idle
@@ -237,7 +237,7 @@ class Run:
 
     def ended(self, descendants_remain: bool) -> None:
         """Record that the command exited. This is the `ended` callback of `Command`."""
-        self.happened(_DESCENDANTS_REMAIN if descendants_remain else _ENDED)
+        self.notify(_DESCENDANTS_REMAIN if descendants_remain else _ENDED)
 
     def command(self, receiver: Receiver, command: Command) -> list[str]:
         """Wait for a command, stop it, and return the reasons why it fails the run."""

@@ -93,7 +93,7 @@ class Expected:
     attributes: dict[str, KnownAttribute]
     required: frozenset[str] = field(init=False)
     withheld: frozenset[str] = frozenset()
-    varied: frozenset[str] = frozenset()
+    high_cardinality: frozenset[str] = frozenset()
     """Declared attributes whose cardinality is too high for a metric."""
     templates: Mapping[str, KnownAttribute] = field(default_factory=dict)
     """Template attributes, whose last segment is chosen by the application, by prefix."""
@@ -112,7 +112,7 @@ class Expected:
     """The severity of a log event, or empty to accept any."""
     unit: str = ""
     instrument: str = ""
-    whole: bool = False
+    is_integer: bool = False
     limit: int = CARDINALITY_LIMIT
     """The metric's cardinality limit."""
     count: int = 0
@@ -130,7 +130,7 @@ class Expectations:
     events: dict[str, Expected] = field(default_factory=dict)
     sensitive: dict[str, str] = field(default_factory=dict)
     """Maps attribute names that must not be exported to their sensitive field."""
-    instead: dict[str, str] = field(default_factory=dict)
+    fixes: dict[str, str] = field(default_factory=dict)
     """The suggested fix for each renamed or removed attribute."""
     namespaces: set[str] = field(default_factory=set)
     """The span namespaces of heliograph catalogs, in which every span name is declared."""
@@ -145,7 +145,7 @@ class Expectations:
             group = self.of(signal)
             for name, expected in other.of(signal).items():
                 group.setdefault(name, expected)
-        for own, others in ((self.sensitive, other.sensitive), (self.instead, other.instead)):
+        for own, others in ((self.sensitive, other.sensitive), (self.fixes, other.fixes)):
             for name, text in others.items():
                 own.setdefault(name, text)
         self.namespaces.update(other.namespaces)
@@ -162,9 +162,7 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
         _add_document(document, found)
     # Fields bound to a context appear on the spans and log events of every catalog.
     for document in documents:
-        bound = _known_attributes(
-            tuple(context_attributes(document.fields.values())), found.instead
-        )
+        bound = _known_attributes(tuple(context_attributes(document.fields.values())), found.fixes)
         for expected in (*found.spans.values(), *found.events.values()):
             for name, known in bound.items():
                 expected.attributes.setdefault(name, known)
@@ -173,33 +171,33 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
 
 def _add_document(document: Document, found: Expectations) -> None:
     found.namespaces.update(name.partition(".")[0] for name in (document.name, *document.spans))
-    renamed, withdrawn = _deprecated(document)
-    found.instead.update(renamed)
-    instead = renamed | withdrawn
+    renamed, withdrawn = _deprecation_fixes(document)
+    found.fixes.update(renamed)
+    fixes = renamed | withdrawn
     for span in document.spans.values():
-        expected = _span(span, instead)
+        expected = _span(span, fixes)
         expected.scope = document.name, document.version
         found.spans.setdefault(expected.received_as, expected)
     for event in log_events(document):
-        found.events[event.name] = _event(event, event, instead)
+        found.events[event.name] = _event(event, event, fixes)
     for old in document.events.values():
         present = document.events.get(old.alias_of or "")
         if present is not None and present.name in found.events:
-            found.events[old.name] = _event(old, present, instead)
-    varied = frozenset(
+            found.events[old.name] = _event(old, present, fixes)
+    high_cardinality = frozenset(
         spec.attribute
         for spec in document.fields.values()
         if spec.high_cardinality and spec.attribute is not None
     )
     for metric in document.metrics.values():
-        found.metrics[metric.name] = _metric(metric, document, varied, instead)
+        found.metrics[metric.name] = _metric(metric, document, high_cardinality, fixes)
     for spec in document.fields.values():
         if spec.sensitive:
             for name in {spec.attribute, spec.key} - {None}:
                 found.sensitive[str(name)] = spec.name
 
 
-def _deprecated(document: Document) -> tuple[dict[str, str], dict[str, str]]:
+def _deprecation_fixes(document: Document) -> tuple[dict[str, str], dict[str, str]]:
     """Return the fixes for attributes of deprecated fields, as (renamed, removed)."""
     fields = document.fields
     present = {field.attribute for field in fields.values() if field.deprecated is None}
@@ -216,13 +214,13 @@ def _deprecated(document: Document) -> tuple[dict[str, str], dict[str, str]]:
     return renamed, withdrawn
 
 
-def _withheld(event: EventSpec) -> frozenset[str]:
+def _forbidden_attributes(event: EventSpec) -> frozenset[str]:
     """Return the exception attributes that are forbidden if only the class may be exported."""
     return frozenset({EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE} if event.class_only else ())
 
 
-def _span(span: SpanSpec, instead: Mapping[str, str]) -> Expected:
-    attributes = _known_attributes(span_attributes(span), instead)
+def _span(span: SpanSpec, fixes: Mapping[str, str]) -> Expected:
+    attributes = _known_attributes(span_attributes(span), fixes)
     template = template_of_attributes(span)
     return Expected(
         signal="span",
@@ -230,7 +228,7 @@ def _span(span: SpanSpec, instead: Mapping[str, str]) -> Expected:
         received_as=span.name if template is not None else span.span_name or span.name,
         pattern=pattern(template, attributes) if template is not None else None,
         attributes=attributes,
-        withheld=_withheld(span.exception),
+        withheld=_forbidden_attributes(span.exception),
         where=span.where,
         deprecated=_deprecation_fix(span.deprecated),
         kind=span.kind,
@@ -242,13 +240,13 @@ def pattern(template: str, attributes: Mapping[str, KnownAttribute]) -> SpanName
     return SpanNamePattern(template, {name: each.values for name, each in attributes.items()})
 
 
-def _event(event: EventSpec, present: EventSpec, instead: Mapping[str, str]) -> Expected:
+def _event(event: EventSpec, present: EventSpec, fixes: Mapping[str, str]) -> Expected:
     return Expected(
         signal="event",
         name=event.name,
         received_as=event.name,
-        attributes=_known_attributes(log_attributes(present), instead),
-        withheld=_withheld(present),
+        attributes=_known_attributes(log_attributes(present), fixes),
+        withheld=_forbidden_attributes(present),
         where=event.where,
         deprecated=_deprecation_fix(event.deprecated),
         rare=event.kind == "exception",
@@ -257,36 +255,39 @@ def _event(event: EventSpec, present: EventSpec, instead: Mapping[str, str]) -> 
 
 
 def _metric(
-    metric: MetricSpec, document: Document, varied: frozenset[str], instead: Mapping[str, str]
+    metric: MetricSpec,
+    document: Document,
+    high_cardinality: frozenset[str],
+    fixes: Mapping[str, str],
 ) -> Expected:
     return Expected(
         signal="metric",
         name=metric.name,
         received_as=metric.name,
-        attributes=_known_attributes(metric_attributes(metric, document), instead),
-        varied=varied,
+        attributes=_known_attributes(metric_attributes(metric, document), fixes),
+        high_cardinality=high_cardinality,
         where=metric.where,
         deprecated=_deprecation_fix(metric.deprecated),
         scope=(document.name, document.version),
         unit=metric.unit,
         instrument=otel_instrument(metric),
-        whole=value_type(metric) == "int",
+        is_integer=value_type(metric) == "int",
         limit=metric.cardinality_limit,
     )
 
 
 def _known_attributes(
-    attributes: Sequence[Attribute], instead: Mapping[str, str]
+    attributes: Sequence[Attribute], fixes: Mapping[str, str]
 ) -> dict[str, KnownAttribute]:
     # Sending both the old and the new attribute lets consumers migrate, so it is not reported.
-    carried = {f"use `{each.name}`" for each in attributes}
+    current_fixes = {f"use `{each.name}`" for each in attributes}
     return {
         each.name: KnownAttribute(
             each.name,
             each.type,
             required=each.level == "required",
             values=frozenset(each.field.values) if each.field is not None else frozenset(),
-            deprecated=None if instead.get(each.name) in carried else instead.get(each.name),
+            deprecated=None if fixes.get(each.name) in current_fixes else fixes.get(each.name),
         )
         for each in attributes
     }
@@ -323,17 +324,19 @@ def nearest(name: str, candidates: Iterable[str]) -> str | None:
             tails.setdefault(_normalize(each.partition(".")[2]) or _normalize(each), each)
     if wanted in tails:
         return tails[wanted]
-    own = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
-    for word in (own, wanted):
-        for near in get_close_matches(word, tails, cutoff=_MIN_NAME_SIMILARITY) if word else ():
-            if _is_typo(name, tails[near]):
-                return tails[near]
+    own_tail = _normalize(name[:_MAX_COMPARED_CHARS].partition(".")[2])
+    for word in (own_tail, wanted):
+        for candidate in (
+            get_close_matches(word, tails, cutoff=_MIN_NAME_SIMILARITY) if word else ()
+        ):
+            if _is_typo(name, tails[candidate]):
+                return tails[candidate]
     return None
 
 
-def _is_typo(name: str, meant: str) -> bool:
+def _is_typo(name: str, intended: str) -> bool:
     """Return whether the differing segments are similar. `paid` is not a typo of `placed`."""
-    one, other = name.split("."), meant.split(".")
+    one, other = name.split("."), intended.split(".")
     if len(one) < len(other):  # the namespace is missing
         del other[0]
     for end in (0, -1):

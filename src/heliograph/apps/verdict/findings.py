@@ -56,13 +56,13 @@ class VerdictFinding:
 
 
 class Findings:
-    """Collects findings. `left_out` counts the occurrences dropped beyond `MAX_FINDINGS`."""
+    """Collects findings. `omitted_count` counts the occurrences dropped beyond `MAX_FINDINGS`."""
 
-    left_out: int
+    omitted_count: int
 
     def __init__(self) -> None:
         self._found: dict[tuple[str, SignalKind, str, str], VerdictFinding] = {}
-        self.left_out = 0
+        self.omitted_count = 0
 
     def add(
         self,
@@ -85,7 +85,7 @@ class Findings:
         found = self._found.get(key)
         if found is None:
             if len(self._found) >= MAX_FINDINGS:
-                self.left_out += 1
+                self.omitted_count += 1
                 return None
             found = VerdictFinding(
                 rule, signal, name, detail, *describe(), trace=trace, declared=declared

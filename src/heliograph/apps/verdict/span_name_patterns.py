@@ -39,16 +39,16 @@ class SpanNamePattern:
         words = [_word(word, known) for word in template.split()]
         self._names = re.compile("".join(words)) if known or re.search(r"\w", fixed) else None
 
-    def fits(self, name: str) -> bool:
+    def matches_name(self, name: str) -> bool:
         """Return whether a name matches the pattern, regardless of the span's attributes."""
         return self._names is not None and self._names.fullmatch(f" {name}") is not None
 
-    def makes(self, name: str, attributes: Mapping[str, object]) -> bool:
+    def renders_to(self, name: str, attributes: Mapping[str, object]) -> bool:
         """Return whether rendering the template with these attributes produces the name."""
 
         def value(found: re.Match[str]) -> str:
-            given = attributes.get(found[1])
-            return "" if given is None else str(given)
+            attribute_value = attributes.get(found[1])
+            return "" if attribute_value is None else str(attribute_value)
 
         return normalize_span_name(_ATTRIBUTE.sub(value, self._template)) == name
 

@@ -65,7 +65,7 @@ class Validator:
     expected: Expectations
     findings: Findings
     received: Counter[str]
-    judged: int
+    validated_count: int
     unidentified: int
 
     def __init__(
@@ -82,7 +82,7 @@ class Validator:
         self.expected = expected
         self.findings = Findings()
         self.received = Counter()
-        self.judged = self.unidentified = 0
+        self.validated_count = self.unidentified = 0
         self._only = tuple(compile_pattern(pattern) for pattern in only)
         self._libraries = libraries
         self._lock = threading.Lock()
@@ -92,7 +92,9 @@ class Validator:
         self._library = False
         self._is_typo_cached = lru_cache(_MAX_TYPO_LOOKUPS)(self._is_typo)
         self._candidates_cached = lru_cache(10_000)(self._candidates)
-        self._misspells = lru_cache(10_000)(lambda name, meant: nearest(name, [meant]) is not None)
+        self._is_misspelling = lru_cache(10_000)(
+            lambda name, intended: nearest(name, [intended]) is not None
+        )
         self._shapes: dict[tuple[SignalKind, str], str] = {}
         self._series: dict[tuple[str, str], set[int]] = {}
         self._series_count = 0
@@ -106,7 +108,7 @@ class Validator:
                 ]:
                     del group[name]
         spans = expected.spans.values()
-        self._described = tuple(each for each in spans if each.prose)
+        self._prose_spans = tuple(each for each in spans if each.prose)
         self._templated = tuple((each, each.pattern) for each in spans if each.pattern is not None)
 
     def add(self, batch: Batch) -> None:
@@ -141,7 +143,7 @@ class Validator:
         expected = self.expected.spans.get(span.name)
         if expected is None and self._templated:
             expected = self._match_template(span)
-        if expected is None and self._described and not self._is_own(span.name):
+        if expected is None and self._prose_spans and not self._is_own(span.name):
             candidates = self._candidates_cached(span.kind, frozenset(span.attributes))
             if len(candidates) == 1:
                 expected = candidates[0]
@@ -182,11 +184,11 @@ class Validator:
         best, best_rank = None, (False, False, 0)
         scope = span.source.scope
         for each, pattern in self._templated:
-            exact = pattern.makes(span.name, span.attributes)
+            exact = pattern.renders_to(span.name, span.attributes)
             complete = each.required <= span.attributes.keys()
             # heliograph only exports declared spans in this scope, so the application renamed it.
             renamed = complete and each.scope == (scope.name, scope.version)
-            if not (exact or renamed or pattern.fits(span.name)):
+            if not (exact or renamed or pattern.matches_name(span.name)):
                 continue
             if self._library and not complete:
                 continue  # many libraries name spans `GET /`
@@ -199,7 +201,7 @@ class Validator:
         """Return the best candidates for a span, based on its kind and required attributes."""
         candidates = [
             each
-            for each in self._described
+            for each in self._prose_spans
             if each.required and each.kind == kind and each.required <= attributes
         ]
         best_rank = max((len(each.required) for each in candidates), default=0)
@@ -242,7 +244,7 @@ class Validator:
         limit = expected.limit if expected is not None else CARDINALITY_LIMIT
         seen = self._series.setdefault((metric.name, self._process), set())
         for point in metric.points:
-            if expected is not None and expected.whole:
+            if expected is not None and expected.is_integer:
                 self._check_integer(expected, point)
             series = _series(point.attributes)
             if series in seen or len(seen) > limit or self._series_count >= _MAX_SERIES:
@@ -299,7 +301,7 @@ class Validator:
 
     def _record_received(self, expected: Expected, trace: str | None) -> None:
         expected.count += 1
-        self.judged += 1
+        self.validated_count += 1
         if expected.deprecated is not None and not self._exported_by_catalog(expected):
             self._report(expected, "deprecated", "is deprecated", expected.deprecated, trace)
 
@@ -345,7 +347,7 @@ class Validator:
         if not expected.required <= attributes.keys():
             unknown = attributes.keys() - known.keys()
             for name in sorted(expected.required - attributes.keys()):
-                if any(self._misspells(each, name) for each in unknown):
+                if any(self._is_misspelling(each, name) for each in unknown):
                     continue  # already reported as a misspelling
                 fix = "set it, or mark it with `?` in the catalog"
                 rule, problem = "required_attribute_not_present", f"attribute `{name}` is absent"
@@ -365,8 +367,8 @@ class Validator:
             return
         declared = declared or expected.templates.get(name.rpartition(".")[0])
         if declared is None:
-            if name in self.expected.instead:
-                self._report_deprecated(expected, name, self.expected.instead[name], trace)
+            if name in self.expected.fixes:
+                self._report_deprecated(expected, name, self.expected.fixes[name], trace)
             elif name not in _IMPLICIT_ATTRIBUTES and not name.startswith(_SDK_ATTRIBUTE_PREFIXES):
                 self._report_unknown_attribute(expected, name, trace)
         elif not _has_declared_type(declared, value):
@@ -382,19 +384,19 @@ class Validator:
             self._report_deprecated(expected, name, declared.deprecated, trace)
 
     def _report_deprecated(
-        self, expected: Expected, name: str, instead: str, trace: str | None
+        self, expected: Expected, name: str, fix: str, trace: str | None
     ) -> None:
         problem = f"attribute `{name}` is deprecated"
-        self._report(expected, "deprecated", problem, instead, trace, name)
+        self._report(expected, "deprecated", problem, fix, trace, name)
 
     def _report_unknown_attribute(self, expected: Expected, name: str, trace: str | None) -> None:
         """Report an attribute that its span, metric or log event does not declare."""
 
         def describe() -> tuple[str, str]:
-            if name in expected.varied:
+            if name in expected.high_cardinality:
                 return f"attribute `{name}` has high cardinality", "remove it from the metric"
-            near = nearest(name, expected.attributes)
-            fix = f"did you mean `{near}`?" if near else "declare it, or remove it"
+            suggestion = nearest(name, expected.attributes)
+            fix = f"did you mean `{suggestion}`?" if suggestion else "declare it, or remove it"
             return f"attribute `{name}` is not declared", fix
 
         self.findings.add(
@@ -414,7 +416,7 @@ class Validator:
         self._check_secrets((signal, name), attributes, trace)
         if self._library or not self._is_selected(name):
             return
-        self.judged += 1
+        self.validated_count += 1
 
         # Names that differ only in embedded numbers or IDs are reported as one finding.
         shape = _NUMBER.sub("*", name)
@@ -423,8 +425,12 @@ class Validator:
             self._shapes[signal, shape] = first
 
         def describe() -> tuple[str, str]:
-            near = nearest(name, self.expected.of(signal))
-            fix = f"did you mean `{near}`?" if near else "declare it, or exclude it with --only"
+            suggestion = nearest(name, self.expected.of(signal))
+            fix = (
+                f"did you mean `{suggestion}`?"
+                if suggestion
+                else "declare it, or exclude it with --only"
+            )
             return "is not declared", fix
 
         found = self.findings.add(
@@ -457,7 +463,7 @@ class Validator:
                     signal,
                     name,
                     key,
-                    partial(_sensitive, key),
+                    partial(_describe_sensitive, key),
                     service=self._service,
                     trace=trace,
                     declared="" if isinstance(of, tuple) else declaration_location(of),
@@ -474,7 +480,7 @@ def _is_redacted(value: Value) -> bool:
     return value == REDACTED or "REDACTED" in str(value)
 
 
-def _sensitive(name: str) -> tuple[str, str]:
+def _describe_sensitive(name: str) -> tuple[str, str]:
     return f"attribute `{name}` is sensitive", "remove it: it must not be exported"
 
 

@@ -40,20 +40,20 @@ _LITERAL: Final = re.compile(r"[\w.:/-]+")
 _SNIFF_BYTES: Final = 2**16
 
 
-def is_registry(given: str) -> bool:
+def is_registry(location: str) -> bool:
     """Return whether a path refers to a Weaver registry rather than a heliograph catalog."""
-    path = Path(given)
+    path = Path(location)
     if path.is_dir():
         return True
-    if not is_path(given) or not path.is_file():
+    if not is_path(location) or not path.is_file():
         return False
     with path.open("rb") as file:
         return _REGISTRY_MARKER.search(file.read(_SNIFF_BYTES)) is not None
 
 
-def read_registry(given: str) -> Expectations:
+def read_registry(location: str) -> Expectations:
     """Load a registry from a directory or a single file."""
-    path = Path(given)
+    path = Path(location)
     files = sorted(path.rglob("*.y*ml")) if path.is_dir() else [path]
     problems = FileProblems()
     registry = _Registry(problems)
@@ -65,7 +65,7 @@ def read_registry(given: str) -> Expectations:
             break
     if not registry.files and not problems:
         fix = f"specify a directory with a file whose file_format is {' or '.join(_FORMATS)}"
-        problems.append(FileProblem("is not a Weaver registry", Where(given, 0, 0, ""), fix))
+        problems.append(FileProblem("is not a Weaver registry", Where(location, 0, 0, ""), fix))
     if problems:
         raise CatalogError(problems)
     found = registry.expectations()
@@ -108,9 +108,9 @@ class _Registry:
             self._groups[str(entry.get("id"))] = entry.get("attributes") or []
         self._catalog += [entry for entry, _ in _section_entries(file, tree, "attribute_catalog")]
         resolved = tree.members.get("registry")
-        whole = resolved.node if resolved is not None else tree
-        if isinstance(whole, Table):
-            self._signals(file, whole)
+        root = resolved.node if resolved is not None else tree
+        if isinstance(root, Table):
+            self._signals(file, root)
         self._refine(file, tree)
 
     def _group(self, entry: dict[str, Any], where: Where) -> None:
@@ -126,17 +126,17 @@ class _Registry:
         identity = str(entry.get("id"))
         self._groups[identity] = refs
         kind = entry.get("type")
-        made = {**entry, "attributes": refs}
+        group = {**entry, "attributes": refs}
         if kind == "span":
             name = identity.removeprefix("span.")
-            self._entries["span"][name] = ({**made, "kind": entry.get("span_kind")}, where)
+            self._entries["span"][name] = ({**group, "kind": entry.get("span_kind")}, where)
         elif kind == "metric":
             found: dict[str, Any] = {}
-            self._add_by_key(found, made, "metric_name", where)
-            self._entries["metric"].update(dict.fromkeys(found, (made, where)))
+            self._add_by_key(found, group, "metric_name", where)
+            self._entries["metric"].update(dict.fromkeys(found, (group, where)))
         elif kind == "event":
             name = str(entry.get("name") or identity.removeprefix("event."))
-            self._entries["event"][name] = ({**made, "name": None}, where)
+            self._entries["event"][name] = ({**group, "name": None}, where)
 
     def _signals(self, file: str, tree: Table) -> None:
         for section, signal, key in _SIGNALS:
@@ -152,9 +152,12 @@ class _Registry:
             for entry, _ in _section_entries(file, tree, f"{signal}_refinements"):
                 base = self._entries[signal].get(str(entry.get("ref")))
                 if base is not None:
-                    own, more = base[0].get("attributes") or [], entry.get("attributes") or []
-                    optional = [{**ref, "requirement_level": "opt_in"} for ref in more]
-                    base[0]["attributes"] = [*optional, *own]
+                    base_refs, extra_refs = (
+                        base[0].get("attributes") or [],
+                        entry.get("attributes") or [],
+                    )
+                    optional = [{**ref, "requirement_level": "opt_in"} for ref in extra_refs]
+                    base[0]["attributes"] = [*optional, *base_refs]
 
     def _add_by_key(
         self, group: dict[str, Any], entry: dict[str, Any], key: str, where: Where
@@ -168,12 +171,12 @@ class _Registry:
     def expectations(self) -> Expectations:
         found = Expectations()
         for name, attribute in self._attributes.items():
-            if (instead := _deprecation_fix(attribute.get("deprecated"))) is not None:
-                found.instead[name] = instead
+            if (replacement := _deprecation_fix(attribute.get("deprecated"))) is not None:
+                found.fixes[name] = replacement
         for signal, entries in self._entries.items():
             for name, (entry, where) in entries.items():
                 try:
-                    expected = self._expected(signal, name, entry, where)
+                    expected = self._build_expected(signal, name, entry, where)
                 except (AttributeError, LookupError, TypeError, ValueError):
                     problem = f"the {signal} {name!r} does not match the registry format"
                     fix = "run `weaver registry check`"
@@ -182,7 +185,7 @@ class _Registry:
                 found.of(signal).setdefault(expected.received_as, expected)
         return found
 
-    def _expected(
+    def _build_expected(
         self, signal: SignalKind, name: str, entry: dict[str, Any], where: Where
     ) -> Expected:
         known, templates = self._resolve_attributes(entry.get("attributes") or [])
@@ -211,7 +214,7 @@ class _Registry:
         else:
             expected.unit = str(entry.get("unit") or "")
             expected.instrument = str(entry.get("instrument") or "")
-            expected.whole = notes.get("value_type") == "int"
+            expected.is_integer = notes.get("value_type") == "int"
             expected.limit = int(notes.get("cardinality_limit") or expected.limit)
         return expected
 
@@ -225,8 +228,8 @@ class _Registry:
         known: dict[str, KnownAttribute] = {}
         templates: dict[str, KnownAttribute] = {}
         for name, ref in merged.items():
-            whole = {**self._attributes.get(name, {}), **ref}
-            kind, values = _type(name, whole)
+            definition = {**self._attributes.get(name, {}), **ref}
+            kind, values = _type(name, definition)
             found = KnownAttribute(
                 name,
                 kind.removeprefix("template[").removesuffix("]")
@@ -234,13 +237,13 @@ class _Registry:
                 else kind,
                 required=ref.get("requirement_level") == "required",
                 values=values,
-                deprecated=_deprecation_fix(whole.get("deprecated")),
+                deprecated=_deprecation_fix(definition.get("deprecated")),
             )
             (templates if kind.startswith("template[") else known)[name] = found
         return known, templates
 
     def _expand_refs(
-        self, refs: Iterable[Any], within: tuple[str, ...]
+        self, refs: Iterable[Any], ancestors: tuple[str, ...]
     ) -> Iterator[dict[str, Any]]:
         """Expand group references. Direct references come last, so they take precedence."""
         for ref in sorted(refs, key=lambda ref: "ref_group" not in ref):
@@ -249,8 +252,8 @@ class _Registry:
                 yield {**self._catalog[ref["base"]], **ref}
             elif group is None:
                 yield ref
-            elif group not in within:
-                yield from self._expand_refs(self._groups.get(group, ()), (*within, group))
+            elif group not in ancestors:
+                yield from self._expand_refs(self._groups.get(group, ()), (*ancestors, group))
 
 
 def _section_entries(

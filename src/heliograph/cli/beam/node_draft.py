@@ -65,7 +65,7 @@ def draft(
 
 
 async def _draft(
-    config: NodeConfig, seconds: float, catalogs: tuple[str, ...], folder: Path, output: Output
+    config: NodeConfig, seconds: float, catalogs: tuple[str, ...], directory: Path, output: Output
 ) -> None:
     from heliograph.apps.beam import open_config
     from heliograph.beam import ObserveError
@@ -81,32 +81,40 @@ async def _draft(
         # A map, such as a request, may contain anything that a client has sent.
         drafter = Draft(known, sensitive={"map", "any"}, exceptions="text")
 
-        def see(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
+        def record_event(
+            event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+        ) -> None:
             events = _events_of(event, names)
             watched.update(events)
             if len(events) > 1:
                 # The draft recognizes spans by this key, which not all emitters set.
                 metadata = {SPAN_CONTEXT: None, **metadata}
             # `system_time` is always present, so it says nothing about the event.
-            own = {key: each for key, each in measurements.items() if key != "system_time"}
-            drafter.record(renamed.get(event, event), own, metadata)
+            own_measurements = {
+                key: each for key, each in measurements.items() if key != "system_time"
+            }
+            drafter.record(renamed.get(event, event), own_measurements, metadata)
 
         output.note(f"Discovering the events of {config.name}")
         new = {*await node.seen(_DISCOVERY_WINDOW_S)} - known
         output.note(f"Watching them for {seconds:g} s")
         clock = asyncio.get_running_loop().time
         end = clock() + seconds
-        with node.telemetry.observe(see):
+        with node.telemetry.observe(record_event):
             while clock() < end:
                 names |= new
                 _rename(sorted(new), names, renamed)
                 async with node.events(catalog, "beam.**", undeclared=sorted(names), sampled=True):
                     new = set()
-                    while not new and (left := end - clock()) > 0:
+                    while not new and (remaining_s := end - clock()) > 0:
                         try:
-                            new = {*await node.seen(min(left, _DISCOVERY_WINDOW_S))} - names - known
+                            new = (
+                                {*await node.seen(min(remaining_s, _DISCOVERY_WINDOW_S))}
+                                - names
+                                - known
+                            )
                         except ObserveError:  # too many events; settle for the known ones
-                            await asyncio.sleep(left)
+                            await asyncio.sleep(remaining_s)
     empty_message = (
         f"heliograph: {config.name} emitted no undeclared events; to list the declared ones, "
         f"run: heliograph beam events {config.name}"
@@ -120,7 +128,7 @@ async def _draft(
         name: f"{_name_mapping_comment(name, seen)}{text}"
         for name, text in drafter.catalogs().items()
     }
-    write_drafts(drafts, folder, output, empty_message)
+    write_drafts(drafts, directory, output, empty_message)
 
 
 def _rename(new: Iterable[str], names: Iterable[str], renamed: dict[str, str]) -> None:
@@ -151,11 +159,11 @@ def _events_of(name: str, names: Iterable[str]) -> list[str]:
 
 def _name_mapping_comment(catalog: str, renamed: Mapping[str, str]) -> str:
     """Return a YAML comment that maps the node's event names to those in the catalog."""
-    own = {catalog, catalog.removeprefix("my_")}
+    own_names = {catalog, catalog.removeprefix("my_")}
     lines = [
         f"#     {json.dumps(node_name, ensure_ascii=False)}: {catalog_name}\n"
         for node_name, catalog_name in renamed.items()
-        if catalog_name.partition(".")[0] in own
+        if catalog_name.partition(".")[0] in own_names
     ]
     if not lines:
         return ""

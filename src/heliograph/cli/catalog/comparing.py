@@ -137,20 +137,20 @@ def _diff_files(ctx: click.Context, old: str, new: str) -> Diff:
     return differ.compare(before, after)
 
 
-def _load_version(given: str, beside: str) -> Document | None:
+def _load_version(location: str, beside: str) -> Document | None:
     """Load a catalog. Return None for an empty file, which `git show` yields for a missing one."""
     from heliograph._util.files.reading_and_writing import read_bytes
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.find import is_path
     from heliograph.catalog.loading.loader import load_text
 
-    if not is_path(given) or (Path(given).is_file() and Path(given).stat().st_size):
-        return project.load_one(given)
-    project.require_readable([given])
+    if not is_path(location) or (Path(location).is_file() and Path(location).stat().st_size):
+        return project.load_one(location)
+    project.require_readable([location])
     # A pipe can only be read once and has no directory, so resolve its imports next to the other
     # file.
-    text = read_bytes(given)
-    return load_text(text, given, beside=beside) if text.strip() else None
+    text = read_bytes(location)
+    return load_text(text, location, beside=beside) if text.strip() else None
 
 
 # --- an earlier commit ---
@@ -166,7 +166,11 @@ def _diff_against(
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.checks import diff as differ
 
-    files = {each.catalog.resolve(): each.catalog for one in projects for each in one.catalogs}
+    files = {
+        each.catalog.resolve(): each.catalog
+        for each_project in projects
+        for each in each_project.catalogs
+    }
     now = dict(zip(files, project.load_all(files.values()), strict=True))
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
         before, invalid = _load_earlier(
@@ -192,8 +196,8 @@ def _earlier_projects(
     from heliograph.catalog import project_settings as project
 
     if below is not None:
-        folder = checkout.map_path(below)
-        return project.find_below(folder) if folder.is_dir() else []
+        directory = checkout.map_path(below)
+        return project.find_below(directory) if directory.is_dir() else []
     found = [project.read_project(checkout.map_path(each.file)) for each in projects]
     return [each for each in found if each is not None]
 
@@ -205,7 +209,7 @@ def _load_earlier(
     from heliograph.catalog.errors import CatalogError
     from heliograph.catalog.loading.loader import load_document
 
-    known = {each.catalog.resolve() for one in projects for each in one.catalogs}
+    known = {each.catalog.resolve() for project in projects for each in project.catalogs}
     found, invalid = {}, {}
     for path in sorted({*known, *map(checkout.map_path, files)}):
         if path.exists():

@@ -62,7 +62,7 @@ def draft(
     ctx.exit(_run(program, module=module))
 
 
-def _observe(folder: Path, output: Output) -> None:
+def _observe(directory: Path, output: Output) -> None:
     """Record events, and write the drafts as the last step of process shutdown."""
     from heliograph import observe
     from heliograph._util.at_exit import final_callbacks
@@ -75,17 +75,17 @@ def _observe(folder: Path, output: Output) -> None:
 
     project = find()
     listed = [each.catalog for each in project.catalogs] if project is not None else []
-    own = load_all(path for path in listed if path.exists())
-    installed = load_installed(own)
+    own_catalogs = load_all(path for path in listed if path.exists())
+    installed = load_installed(own_catalogs)
     shared = {
-        **{os.path.relpath(each.file, folder): each for each in own},
+        **{os.path.relpath(each.file, directory): each for each in own_catalogs},
         **{each.name: each for each in installed},
     }
     recorder = Draft(
-        Catalog([*own, *installed]).events,
+        Catalog([*own_catalogs, *installed]).events,
         shared={name: each for name, each in shared.items() if not each.events},
     )
-    observation, process, here = observe(recorder.record), os.getpid(), Path.cwd()
+    observation, process, cwd = observe(recorder.record), os.getpid(), Path.cwd()
 
     def write() -> None:
         if os.getpid() != process:  # running in a forked child
@@ -94,12 +94,12 @@ def _observe(folder: Path, output: Output) -> None:
         declared: set[str] = set()
         for name in recorder.catalogs():
             with suppress(CatalogError):  # there may be no such file
-                declared.update(load_document(here / f"{name}.yaml").events)
-        nothing = (
+                declared.update(load_document(cwd / f"{name}.yaml").events)
+        empty_message = (
             "heliograph: the application emitted no undeclared events; to list the declared "
             "events, run: heliograph catalog list"
         )
-        write_drafts(recorder.catalogs(declared), folder, output, nothing)
+        write_drafts(recorder.catalogs(declared), directory, output, empty_message)
         if recorder.invalid_names:
             output.note(
                 f"Skipped: {', '.join(recorder.invalid_names)}. Each segment of an event name "
@@ -110,15 +110,17 @@ def _observe(folder: Path, output: Output) -> None:
     final_callbacks.append(write)
 
 
-def write_drafts(drafts: Mapping[str, str], folder: Path, output: Output, nothing: str) -> None:
-    """Write drafts to new files and report their paths. Print `nothing` if there are no drafts."""
+def write_drafts(
+    drafts: Mapping[str, str], directory: Path, output: Output, empty_message: str
+) -> None:
+    """Write drafts to new files and report their paths, or print `empty_message` if none exist."""
     from heliograph.catalog.new import starter
     from heliograph.catalog.project_settings import shorten
 
     written = []
     for name, text in drafts.items():
         try:
-            written.append(shorten(starter.write_new(name, text, folder)))
+            written.append(shorten(starter.write_new(name, text, directory)))
         except OSError as error:
             output.note(f"heliograph: {error}")
     if written:
@@ -126,7 +128,7 @@ def write_drafts(drafts: Mapping[str, str], folder: Path, output: Output, nothin
         output.note(f"Wrote {files}")
         output.note(f"Next: replace each TODO, then run: heliograph catalog check {files}")
     elif not drafts:
-        output.note(nothing)
+        output.note(empty_message)
     if output.json:
         output.document({"paths": written})
 

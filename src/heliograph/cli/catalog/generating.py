@@ -241,8 +241,8 @@ def generate(ctx: click.Context, check: bool, below: Path | None, output: Output
     """Generate all files listed in the project's pyproject.toml, as in this example."""
     from heliograph.catalog.project_settings import KINDS
 
-    otherwise = "or use --below DIR for a directory with several projects"
-    projects = chosen_projects(ctx, below) or [_require_project(ctx, otherwise)]
+    alternative = "or use --below DIR for a directory with several projects"
+    projects = chosen_projects(ctx, below) or [_require_project(ctx, alternative)]
     files: dict[Path, str] = {}
     taken: dict[Path, str] = {}
     for settings in projects:
@@ -270,16 +270,19 @@ def _stale_files(files: Iterable[Path], below: Path) -> Iterator[str]:
     from heliograph.catalog.project_settings import shorten
 
     known = {path.resolve() for path in files}
-    for folder in sorted({path.parent for path in known}):
-        if folder.is_relative_to(below.resolve()) and folder.is_dir():
-            for path in sorted({*folder.iterdir()} - known):
-                if path.suffix in {".py", ".md", ".json", ".yaml"} and _GENERATED_MARKER in _head(
-                    path
-                ):
+    for directory in sorted({path.parent for path in known}):
+        if directory.is_relative_to(below.resolve()) and directory.is_dir():
+            for path in sorted({*directory.iterdir()} - known):
+                if path.suffix in {
+                    ".py",
+                    ".md",
+                    ".json",
+                    ".yaml",
+                } and _GENERATED_MARKER in _read_head(path):
                     yield shorten(path)
 
 
-def _head(path: Path) -> bytes:
+def _read_head(path: Path) -> bytes:
     """Return the start of a regular file, or no bytes for a missing file, a device or a pipe."""
     if not path.is_file():
         return b""
@@ -287,12 +290,12 @@ def _head(path: Path) -> bytes:
         return file.read(_HEAD_SIZE_BYTES)
 
 
-def _require_project(ctx: click.Context, otherwise: str) -> Project:
+def _require_project(ctx: click.Context, alternative: str) -> Project:
     from heliograph.catalog import project_settings as project
 
     settings = project.find()
     if settings is None:
-        fix = f"add one as `heliograph catalog generate --help` shows, {otherwise}"
+        fix = f"add one as `heliograph catalog generate --help` shows, {alternative}"
         msg = "no pyproject.toml with [tool.heliograph] found in this directory or its parents"
         raise click.UsageError(f"{msg}; {fix}", ctx)
     return settings
@@ -393,7 +396,7 @@ def _state(missing: bool) -> str:
 def _check_safe_to_overwrite(ctx: click.Context, files: Mapping[Path, str]) -> None:
     """Fail rather than overwrite a file that wasn't generated, in case the path is mistyped."""
     for path, text in files.items():
-        head = _head(path)
+        head = _read_head(path)
         # The JSON Schema and vmui dashboards have no marker.
         generated = _GENERATED_MARKER in head or (
             _GENERATED_MARKER not in text.encode() and head[:1] == b"{"

@@ -29,7 +29,7 @@ class Checkout:
 
     root: Path
     """The root of the current working tree."""
-    folder: Path
+    directory: Path
     """The checkout, which contains the commit's YAML and pyproject.toml files."""
     commit: str
     """The commit as the user specified it."""
@@ -40,23 +40,23 @@ class Checkout:
         """Map a path into the checkout. A path outside the repository maps to itself."""
         path = path.resolve()
         if path.is_relative_to(self.root):
-            path = self.folder / path.relative_to(self.root)
+            path = self.directory / path.relative_to(self.root)
         return path.resolve()
 
     def with_git_paths(self, text: str) -> str:
         """Rewrite the checkout's paths in a message to Git's notation, as in `main:shop.yaml`."""
-        above = str(self.folder).removesuffix(str(self.root))
-        return text.replace(f"{self.folder}/", f"{self.commit}:").replace(above, "")
+        above = str(self.directory).removesuffix(str(self.root))
+        return text.replace(f"{self.directory}/", f"{self.commit}:").replace(above, "")
 
 
 @contextmanager
-def checkout_catalogs(commit: str, folder: Path) -> Iterator[Checkout]:
-    """Yield a temporary checkout, at `commit`, of the repository that contains `folder`.
+def checkout_catalogs(commit: str, directory: Path) -> Iterator[Checkout]:
+    """Yield a temporary checkout, at `commit`, of the repository that contains `directory`.
 
     For a branch, the merge base with HEAD is used, so that changes merged into that branch since
     then aren't attributed to the current one.
     """
-    root = Path(os.fsdecode(_git(folder, "rev-parse", "--show-toplevel")[:-1])).resolve()
+    root = Path(os.fsdecode(_git(directory, "rev-parse", "--show-toplevel")[:-1])).resolve()
     tip = _git(
         *(root, "rev-parse", "--verify", "--end-of-options", f"{commit}^{{commit}}"),
         problem=f"commit {commit!r} not found in {root}; if it is a remote branch, run "
@@ -87,15 +87,15 @@ def _merge_base(root: Path, commit: str) -> bytes:
     return subprocess.run(command, capture_output=True, check=False).stdout  # noqa: S603
 
 
-def _write(repository: Path, commit: str, folder: Path) -> None:
+def _write(repository: Path, commit: str, directory: Path) -> None:
     """Extract a commit's catalogs, project settings and symlinks into a directory."""
     files = []
     for line in _git(repository, "ls-tree", "-r", "-z", "--full-tree", commit).split(b"\0"):
         about, _, name = os.fsdecode(line).partition("\t")
         mode, _, type_and_id = about.partition(" ")
         if mode == _SUBMODULE_MODE:
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            _write_submodule(repository / name, type_and_id.split()[1], folder / name)
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            _write_submodule(repository / name, type_and_id.split()[1], directory / name)
         elif mode == _SYMLINK_MODE or name.endswith(_SUFFIXES):
             files.append((type_and_id.split()[1], mode, name))
     wanted = "".join(f"{each}\n" for each, _, _ in files)
@@ -103,25 +103,25 @@ def _write(repository: Path, commit: str, folder: Path) -> None:
     for _, mode, name in files:
         head, _, content = content.partition(b"\n")
         size = int(head.split()[2])
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         if mode == _SYMLINK_MODE:
-            (folder / name).symlink_to(os.fsdecode(content[:size]))
+            (directory / name).symlink_to(os.fsdecode(content[:size]))
         else:
-            (folder / name).write_bytes(content[:size])
+            (directory / name).write_bytes(content[:size])
         content = content[size + 1 :]
 
 
-def _write_submodule(repository: Path, commit: str, folder: Path) -> None:
+def _write_submodule(repository: Path, commit: str, directory: Path) -> None:
     try:
         _git(repository, "cat-file", "-e", f"{commit}^{{commit}}")
     except click.UsageError:  # the commit wasn't fetched, so use the working tree
-        folder.symlink_to(repository)
+        directory.symlink_to(repository)
     else:
-        _write(repository, commit, folder)
+        _write(repository, commit, directory)
 
 
-def _git(folder: Path, *arguments: str, stdin: str = "", problem: str = "") -> bytes:
-    command = ["git", "-C", str(folder), *arguments]
+def _git(directory: Path, *arguments: str, stdin: str = "", problem: str = "") -> bytes:
+    command = ["git", "-C", str(directory), *arguments]
     try:
         result = subprocess.run(command, input=stdin.encode(), capture_output=True, check=False)  # noqa: S603
     except FileNotFoundError as error:

@@ -42,14 +42,14 @@ def list_events(catalogs: tuple[str, ...], output: Output) -> None:
             }
         )
         return
-    rows = [(each.name, each.kind, _brief(each)) for each in found.events.values()]
+    rows = [(each.name, each.kind, _summarize_event(each)) for each in found.events.values()]
     output.table(("Event", "Kind", "Brief"), rows)
     if output.rich:
         names = ", ".join(f"{each.name} {each.version}" for each in found.documents)
         output.note(f"{plural(len(rows), 'event')} in {names or 'no catalog'}")
 
 
-def _brief(event: EventSpec) -> str:
+def _summarize_event(event: EventSpec) -> str:
     if event.alias_of is not None:
         return f"Old name of {event.alias_of}"
     return f"{event.brief} (deprecated)" if event.deprecated is not None else event.brief

@@ -35,9 +35,9 @@ Examples:
 class _Selection:
     """The event or span to show, with its related entries."""
 
-    asked: str
+    requested_name: str
     name: str
-    """The current name, which differs from `asked` if that is an alias."""
+    """The current name, which differs from `requested_name` if that is an alias."""
     events: tuple[EventSpec, ...]
     """The event, or the three events of a span."""
     span: SpanSpec | None
@@ -72,7 +72,7 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     elif output.rich:
         from rich.text import Text
 
-        output.show(*(_styled(line, Text) for line in _lines(catalog, found)))
+        output.show(*(_style_line(line, Text) for line in _lines(catalog, found)))
     else:
         for line in _lines(catalog, found):
             output.line(line)
@@ -82,11 +82,15 @@ def _names(catalog: Catalog) -> str:
     return ", ".join(document.name for document in catalog.documents) or "no catalog"
 
 
-def _find(catalog: Catalog, asked: str) -> _Selection | None:
-    span = catalog.spans.get(asked)
+def _find(catalog: Catalog, requested_name: str) -> _Selection | None:
+    span = catalog.spans.get(requested_name)
     if span is not None and span.deprecated is not None and span.deprecated.renamed_to is not None:
         span = catalog.spans[span.deprecated.renamed_to]
-    event = None if span is not None else catalog.events.get(catalog.aliases.get(asked, asked))
+    event = (
+        None
+        if span is not None
+        else catalog.events.get(catalog.aliases.get(requested_name, requested_name))
+    )
     if span is not None:
         events: tuple[EventSpec, ...] = span.events
     elif event is not None:
@@ -95,7 +99,7 @@ def _find(catalog: Catalog, asked: str) -> _Selection | None:
         return None
     names = {each.name for each in events}
     return _Selection(
-        asked=asked,
+        requested_name=requested_name,
         name=span.name if span is not None else events[0].name,
         events=events,
         span=span if span is not None else catalog.spans.get(events[0].span or ""),
@@ -109,7 +113,7 @@ def _document(catalog: Catalog, found: _Selection) -> dict[str, Any]:
 
     aliases = [old for old, new in catalog.aliases.items() if new == found.name]
     return {
-        "asked": found.asked,
+        "asked": found.requested_name,
         "name": found.name,
         "aliases": aliases,
         "events": [entries.event(each) for each in found.events],
@@ -125,14 +129,14 @@ def _document(catalog: Catalog, found: _Selection) -> dict[str, Any]:
 # --- text ---
 
 
-def _styled(line: str, text: Any) -> Any:
+def _style_line(line: str, text: Any) -> Any:
     """Make headings, which are the unindented lines, bold."""
     return text(line, style="" if line.startswith(" ") else "bold")
 
 
 def _lines(catalog: Catalog, found: _Selection) -> Iterator[str]:
-    if found.asked != found.name:
-        yield f"{found.asked} is an old name of {found.name}"
+    if found.requested_name != found.name:
+        yield f"{found.requested_name} is an old name of {found.name}"
         yield ""
     about = found.span if found.whole_span and found.span is not None else found.events[0]
     yield found.name
@@ -177,14 +181,14 @@ def _properties(catalog: Catalog, found: _Selection) -> Iterator[str]:
 
 
 def _field_table(title: str, uses: Iterable[Use]) -> Iterator[str]:
-    rows = [_use(use) for use in uses]
+    rows = [_field_row(use) for use in uses]
     if rows:
         yield ""
         yield title
         yield from _columns(rows)
 
 
-def _use(use: Use) -> tuple[str, ...]:
+def _field_row(use: Use) -> tuple[str, ...]:
     field = use.field
     kind = f"{field.type} in {field.unit}" if field.unit else field.type
     remarks = [
@@ -193,7 +197,7 @@ def _use(use: Use) -> tuple[str, ...]:
         *([f"bound to a context: {field.context}"] if field.context else []),
         *(["high cardinality"] if field.high_cardinality else []),
         *([f"one of {', '.join(map(str, field.values))}"] if field.values else []),
-        *([f"for example {_plain(field.examples[0])}"] if field.examples else []),
+        *([f"for example {_format_plain(field.examples[0])}"] if field.examples else []),
         *(["deprecated"] if field.deprecated is not None else []),
     ]
     brief = f"{field.brief} ({'; '.join(remarks)})" if remarks else field.brief
@@ -201,7 +205,7 @@ def _use(use: Use) -> tuple[str, ...]:
     return use.key, kind, attribute or "-", brief
 
 
-def _plain(value: object) -> str:
+def _format_plain(value: object) -> str:
     return ", ".join(map(str, value)) if isinstance(value, tuple) else str(value)
 
 
@@ -297,7 +301,7 @@ def _value(use: Use) -> str:
     from heliograph.catalog.outputs.python_layout import literal
 
     field = use.field
-    given = next(iter((*field.examples, *field.values)), None)
-    if given is None or field.type == "bytes":
+    example = next(iter((*field.examples, *field.values)), None)
+    if example is None or field.type == "bytes":
         return _SAMPLES.get(field.type, "[]")
-    return literal(given)
+    return literal(example)

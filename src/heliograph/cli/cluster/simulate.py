@@ -61,7 +61,7 @@ def simulate(
         wanted = load(scenario, changes)
     except ScenarioError as error:
         output.fail(ctx, ExitCode.INVALID, f"{scenario}: {error}")
-    began = time.monotonic()
+    started_at = time.monotonic()
     with _progress() as progress:
         result = run(wanted, progress)
     if output.json:
@@ -70,10 +70,10 @@ def simulate(
         output.table(*table(result))
     if plot is not None:
         write_bytes(plot, svg(result).encode())
-    took = time.monotonic() - began
+    elapsed_s = time.monotonic() - started_at
     output.note(
         f"{wanted.name or wanted.kind}: {plural(wanted.nodes, 'node')}, seed {wanted.seed},"
-        f" {result.events:,} events in {took:.1f} s"
+        f" {result.events:,} events in {elapsed_s:.1f} s"
     )
 
 
@@ -89,9 +89,9 @@ def _progress() -> Iterator[Progress | None]:
     with Bar(console=Console(file=sys.stderr), transient=True) as bar:
         tasks: dict[str, Any] = {}
 
-        def show(what: str, done: int, total: int) -> None:
-            if what not in tasks:
-                tasks[what] = bar.add_task(what, total=total)
-            bar.update(tasks[what], completed=done)
+        def show(phase: str, done: int, total: int) -> None:
+            if phase not in tasks:
+                tasks[phase] = bar.add_task(phase, total=total)
+            bar.update(tasks[phase], completed=done)
 
         yield show

@@ -109,8 +109,8 @@ async def _probe(transport: Any, unit: int | None, options: Any) -> list[Identif
     units = [unit] if unit is not None else UNITS
     if transport.network == "serial":
         units = [each for each in units if each]  # 0 is the broadcast address on a serial line
-    given = {name: value for name, value in options.items() if value is not None}
-    async with Link(transport, **given) as link:
+    specified = {name: value for name, value in options.items() if value is not None}
+    async with Link(transport, **specified) as link:
         return await identify_units(link, units)
 
 

@@ -24,7 +24,7 @@ NO_RULES_REASON: Final = (
 class CheckResult(NamedTuple):
     """The implausible values of a device, or the reason why it was not checked."""
 
-    wrong: list[str]
+    implausible: list[str]
     unchecked: str = ""
     compared: str = ""
     """A message with the number of cross-checked values. The rest only have range checks."""
@@ -47,8 +47,8 @@ def check(
         device = AsyncDevice(
             schema, *resolve_device(ctx, url, schema, unit, link["timeout"]), **link
         )
-        wrong = [text for _, text in summaries(asyncio.run(_inspect_device(device)))]
-        return CheckResult(wrong, compared=f"{compared} of {len(schema.mappings)}")
+        implausible = [text for _, text in summaries(asyncio.run(_inspect_device(device)))]
+        return CheckResult(implausible, compared=f"{compared} of {len(schema.mappings)}")
     except (click.ClickException, ModbossError, OSError) as error:
         return CheckResult([], str(error))
 

@@ -49,12 +49,12 @@ def import_devices(
     for `AsyncDevice`) is given, each device is read. Otherwise nothing is sent, because an imported
     file may point to any host.
     """
-    folder = None if path is None or _is_file(path) else Path(path)
-    devices = _with_unique_names(ctx, _with_defaults(ctx, devices, url, unit), folder)
+    directory = None if path is None or _is_file(path) else Path(path)
+    devices = _with_unique_names(ctx, _with_defaults(ctx, devices, url, unit), directory)
     described = [each for each in devices if each.mappings]
     files: dict[str, Path] = {}
-    if folder is not None:
-        files = {each.name: folder / f"{each.name}.yaml" for each in described}
+    if directory is not None:
+        files = {each.name: directory / f"{each.name}.yaml" for each in described}
     elif path is not None and len(described) == 1:
         devices = described = [dataclasses.replace(described[0], name=Path(path).stem)]
         files = {described[0].name: Path(path)}
@@ -70,7 +70,7 @@ def import_devices(
         output.document(
             {
                 "program": program,
-                "gateway": None if folder is None else str(folder / _GATEWAY_FILE),
+                "gateway": None if directory is None else str(directory / _GATEWAY_FILE),
                 "devices": [
                     {
                         "name": each.name,
@@ -94,17 +94,21 @@ def import_devices(
         print_truncated(output, f"{each.name}: omitted", each.left_out)
         where = f" in {files[each.name]}" if each.name in files else ""
         output.note(f"{each.name}: {plural(len(each.mappings), 'value')}{where}")
-    if folder is not None and described:
-        _add_to_gateway(ctx, folder / _GATEWAY_FILE, described, output)
-    for name, (wrong, unchecked, compared) in checked.items():
-        print_truncated(output, f"{name}: {IMPLAUSIBLE_PREFIX}", wrong)
-        if not wrong:
-            fine = f"{compared}. All values are plausible"
+    if directory is not None and described:
+        _add_to_gateway(ctx, directory / _GATEWAY_FILE, described, output)
+    for name, (implausible, unchecked, compared) in checked.items():
+        print_truncated(output, f"{name}: {IMPLAUSIBLE_PREFIX}", implausible)
+        if not implausible:
+            success_message = f"{compared}. All values are plausible"
             output.note(
-                f"{name}: {UNCHECKED_PREFIX}: {unchecked}" if unchecked else f"{name}: {fine}"
+                f"{name}: {UNCHECKED_PREFIX}: {unchecked}"
+                if unchecked
+                else f"{name}: {success_message}"
             )
     if link is None and described:
-        _print_check_hint(None if folder is None else folder / _GATEWAY_FILE, described, output)
+        _print_check_hint(
+            None if directory is None else directory / _GATEWAY_FILE, described, output
+        )
 
 
 def _check(ctx: click.Context, device: ConfiguredDevice, link: dict[str, Any]) -> CheckResult:
@@ -125,7 +129,7 @@ def _schema(device: ConfiguredDevice) -> type[Schema]:
 def _as_json(checked: CheckResult | None) -> dict[str, Any]:
     if checked is None:
         return {}
-    return {"wrong_values": checked.wrong, "not_checked": checked.unchecked or None}
+    return {"wrong_values": checked.implausible, "not_checked": checked.unchecked or None}
 
 
 def _is_file(path: str) -> bool:
@@ -151,14 +155,14 @@ def _with_defaults(
 
 
 def _with_unique_names(
-    ctx: click.Context, devices: Sequence[ConfiguredDevice], folder: Path | None
+    ctx: click.Context, devices: Sequence[ConfiguredDevice], directory: Path | None
 ) -> list[ConfiguredDevice]:
     """Append a number to device names that clash with each other or with the directory's files.
 
     A device that was already imported is rejected, since a gateway would export its values twice.
     """
-    entries = {} if folder is None else _existing_entries(folder / _GATEWAY_FILE)
-    files = {} if folder is None else {each.stem: each for each in folder.glob("*.yaml")}
+    entries = {} if directory is None else _existing_entries(directory / _GATEWAY_FILE)
+    files = {} if directory is None else {each.stem: each for each in directory.glob("*.yaml")}
     taken = {Path(_GATEWAY_FILE).stem, *entries, *files}
     result, duplicates = [], []
     for each in devices:
@@ -224,8 +228,8 @@ def _add_to_gateway(
         output.note(line)
     for each in devices:
         if names := names_with_capped_interval(each):
-            why = "read once a day, which is a gateway's longest interval"
-            output.note(f"{each.name}: to check: {', '.join(names)}: {why}")
+            reason = "read once a day, which is a gateway's longest interval"
+            output.note(f"{each.name}: to check: {', '.join(names)}: {reason}")
     output.note(f"{file}: {plural(len(found.devices), 'new device')}")
 
 
@@ -241,9 +245,9 @@ def _print_check_hint(
         output.note(f"{', '.join(unknown)} cannot be checked: {NO_RULES_REASON}")
 
 
-def print_truncated(output: Output, what: str, lines: Sequence[str]) -> None:
+def print_truncated(output: Output, heading: str, lines: Sequence[str]) -> None:
     """Print the first few messages and the number of remaining ones."""
     for each in lines[:_MAX_LISTED]:
-        output.note(f"{what}: {each}")
-    if (more := len(lines) - _MAX_LISTED) > 0:
-        output.note(f"{what}: {more} more; --json lists all")
+        output.note(f"{heading}: {each}")
+    if (omitted_count := len(lines) - _MAX_LISTED) > 0:
+        output.note(f"{heading}: {omitted_count} more; --json lists all")

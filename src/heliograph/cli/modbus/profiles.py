@@ -59,8 +59,8 @@ def profiles(ctx: click.Context, word: str, output: Output) -> None:
 
 
 def _connection(profile: Profile) -> dict[str, Any]:
-    given = dataclasses.asdict(profile.schema.schema_settings.connection)
-    return {name: value for name, value in given.items() if value is not None}
+    connection = dataclasses.asdict(profile.schema.schema_settings.connection)
+    return {name: value for name, value in connection.items() if value is not None}
 
 
 def _show(output: Output, profile: Profile) -> None:

@@ -68,7 +68,7 @@ def read(
     url = redact_password(url)  # from here on, it is only used in hints
     search = schema == "sunspec" and unit is None
     try:
-        reading, found, notes, doubts = asyncio.run(
+        reading, found, notes, implausible = asyncio.run(
             _read(target, max_gap=max_gap, partial=partial, search=search)
         )
     except DecodeError as error:
@@ -96,16 +96,18 @@ def read(
         wanted = tuple(name for name in wanted if reading.get(name, "") is not None)
     target = replace(target, schema=found)
     if output.json:
-        _print_json(output, target, wanted, reading, doubts)
+        _print_json(output, target, wanted, reading, implausible)
     else:
         _print_table(output, target, wanted, reading)
     for note in notes.values():
         output.note(note)
-    for _, text in summaries(doubts):
+    for _, text in summaries(implausible):
         output.note(f"Plausibility warning: {text}")
     if target.schema.schema_settings.about:
         _warn_if_implausible(
-            output, {n: v for n, v in reading.items() if n not in {d.name for d in doubts}}, url
+            output,
+            {n: v for n, v in reading.items() if n not in {d.name for d in implausible}},
+            url,
         )
     if reading.refused:
         output.note(f"{plural(len(reading.refused), 'value')} refused by the device")
@@ -159,8 +161,8 @@ async def _read(
             notes["unit"] = (
                 f"Its SunSpec registers are at unit {responder.unit.device_id}: pass --unit"
             )
-        doubts = await lasting(responder, reading, reading)
-        return reading, responder.schema, notes, doubts
+        implausible = await lasting(responder, reading, reading)
+        return reading, responder.schema, notes, implausible
 
 
 def _print_json(
@@ -168,7 +170,7 @@ def _print_json(
     target: Target,
     names: tuple[str, ...],
     reading: Reading,
-    doubts: list[Doubt],
+    implausible: list[Doubt],
 ) -> None:
     from heliograph.plain import plain
 
@@ -189,7 +191,7 @@ def _print_json(
                 }
                 for name, mapping in ((name, target.schema.mappings.get(name)) for name in names)
             ],
-            **({"doubts": [asdict(each) for each in doubts]} if doubts else {}),
+            **({"doubts": [asdict(each) for each in implausible]} if implausible else {}),
         }
     )
 

@@ -57,9 +57,9 @@ def load_schema(source: str) -> type[Schema]:
     module, separator, name = source.partition(":")
     if not separator or Path(source).exists():
         return Schema.from_file(source)
-    folder = str(Path.cwd())
-    if folder not in sys.path:
-        sys.path.insert(0, folder)
+    directory = str(Path.cwd())
+    if directory not in sys.path:
+        sys.path.insert(0, directory)
     try:
         found: Any = importlib.import_module(module)
         for part in name.split("."):

@@ -128,8 +128,8 @@ async def _probe_units(
         ReplyTimeoutError,
     )
 
-    given = {option: value for option, value in options.items() if value is not None}
-    async with Link(transport, **given) as link:
+    specified = {option: value for option, value in options.items() if value is not None}
+    async with Link(transport, **specified) as link:
         await link.connect()
         for device_id in ids:
             try:

@@ -79,9 +79,9 @@ def serve(
 
     device = _create_device(ctx, snapshot, schema, unit, values)
     for text in faults:
-        kinds, when = parse_fault(text)
+        kinds, conditions = parse_fault(text)
         try:
-            device.inject(*kinds, **when)
+            device.inject(*kinds, **conditions)
         except (LookupError, ValueError) as error:
             raise click.BadParameter(str(error), ctx, param_hint="--fault") from None
     if (over == "tls") != (cert is not None):
@@ -115,8 +115,10 @@ def _create_device(
         taken = Snapshot.load(snapshot)
         device = taken.virtual(found, unit=taken.device_id if unit is None else unit)
     elif found is not None:
-        usual = found.schema_settings.connection.unit  # the default of `read` for this schema
-        device = VirtualDevice(found, unit=(usual or 1) if unit is None else unit)
+        default_unit = (
+            found.schema_settings.connection.unit
+        )  # the default of `read` for this schema
+        device = VirtualDevice(found, unit=(default_unit or 1) if unit is None else unit)
     else:
         raise click.UsageError("specify what to simulate: a dump's file, a --schema, or both", ctx)
     for name, text in assignments(values, addresses=False):
@@ -158,23 +160,23 @@ class _ServingSession:
         with shutdown_event() as ended:
             async with self._server:
                 self._announce(device)
-                showing = asyncio.create_task(self._show(requests))
+                print_task = asyncio.create_task(self._show(requests))
                 try:
                     async with asyncio.timeout(duration):
                         await ended.wait()
                 except TimeoutError:
                     pass
-                showing.cancel()
+                print_task.cancel()
         while not requests.empty():
             self._count_request(requests.get_nowait())
         if output.json:
             self._print_object("summary", dict(self._counts))
         else:
             counts = self._counts
-            faulty = f", {counts['faults']} with faults" if counts["faults"] else ""
+            fault_suffix = f", {counts['faults']} with faults" if counts["faults"] else ""
             output.note(
                 f"{plural(counts['requests'], 'request')}, {plural(counts['writes'], 'write')} "
-                f"among them{faulty}."
+                f"among them{fault_suffix}."
             )
 
     def _announce(self, device: VirtualDevice) -> None:
@@ -218,8 +220,8 @@ class _ServingSession:
             self._output.line(f"{format_time_of_day(time.time())}  {request}")
 
     def _print_object(self, kind: str, data: dict[str, Any]) -> None:
-        whole = {"version": JSON_VERSION, "command": "modbus serve", "kind": kind, **data}
-        self._output.line(json.dumps(whole, ensure_ascii=False))
+        payload = {"version": JSON_VERSION, "command": "modbus serve", "kind": kind, **data}
+        self._output.line(json.dumps(payload, ensure_ascii=False))
 
 
 def _is_public(host: str) -> bool:
@@ -247,30 +249,30 @@ def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
     `on writes`, `at 3-5,9`, `every 10` and `times 2`.
     """
     kinds, *rest = re.split(r"\s", text.strip(), maxsplit=1)
-    when: dict[str, Any] = {}
+    conditions: dict[str, Any] = {}
     clauses = f" {rest[0].strip()}" if rest else ""
     read = ""
     for match in _CLAUSE.finditer(clauses):
         read += match[0]
         word, value = match[1], match[2]
         if word == "for":
-            when["names"] = value.split(",")
+            conditions["names"] = value.split(",")
         elif word == "on" and value in {"reads", "writes"}:
-            when["only"] = value.removesuffix("s")
+            conditions["only"] = value.removesuffix("s")
         elif word == "at":
-            when["calls"] = _parse_calls(text, value)
+            conditions["calls"] = _parse_calls(text, value)
         elif word == "every":
             step = max(1, _parse_number(text, value, int))
-            when["calls"] = range(step, sys.maxsize, step)
+            conditions["calls"] = range(step, sys.maxsize, step)
         elif word == "times":
-            when["times"] = _parse_number(text, value, int)
+            conditions["times"] = _parse_number(text, value, int)
         else:
             raise _invalid_fault(
                 text, f"invalid clause '{word} {value}'; use on reads or on writes"
             )
     if read != clauses:
         raise _invalid_fault(text, f"invalid clause {clauses.strip()!r}")
-    return tuple(_parse_kind(text, kind) for kind in kinds.split("+")), when
+    return tuple(_parse_kind(text, kind) for kind in kinds.split("+")), conditions
 
 
 def _parse_kind(text: str, kind: str) -> Fault:

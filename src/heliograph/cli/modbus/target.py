@@ -182,14 +182,14 @@ def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
 
     added = []
     for name in names:
-        whole, _, part = name.rpartition(".")
-        mapping = None if name in schema.mappings else schema.mappings.get(whole)
+        parent, _, part = name.rpartition(".")
+        mapping = None if name in schema.mappings else schema.mappings.get(parent)
         if mapping is None or not isinstance(mapping.codec, IntegerBackedCodec):
             continue
         codec = mapping.codec
         if (definition := codec.part(part)) is None:
             fix = did_you_mean(part, codec.parts(), f"there are {listing(codec.parts()) or 'none'}")
-            raise click.UsageError(f"{whole} has no part {part!r}; {fix}")
+            raise click.UsageError(f"{parent} has no part {part!r}; {fix}")
         place = {"type": mapping.object_type, "address": mapping.addresses, "mode": mapping.mode}
         added.append({"name": name, **place, **definition})
     return schema.from_mappings(schema.schema_name, added) if added else schema

@@ -92,7 +92,7 @@ class _WatchSession:
         # No retries within a cycle: the next cycle is the retry, and every failure stays visible.
         group = polling.add(device, names, every=self._every, group="watch")
         view = _View(group) if self._output.rich else None
-        enough = asyncio.Event()
+        limit_reached = asyncio.Event()
 
         def count(_event: str, _measurements: Any, metadata: Any, _config: Any) -> None:
             # Count cycles rather than updates, because a device that is unreachable or whose
@@ -101,7 +101,7 @@ class _WatchSession:
             self._counts["failures"] += isinstance(metadata["outcome"], heliograph.Error)
             if self._counts["readings"] == self._max_readings:
                 polling.remove(group)
-                enough.set()
+                limit_reached.set()
 
         heliograph.attach("heliograph modbus watch", "modboss.poll.cycle", count)
         try:
@@ -111,7 +111,7 @@ class _WatchSession:
                         self._announce(group)
                         watching = asyncio.create_task(self._follow(polling, view))
                         drawing = asyncio.create_task(view.draw(self._every)) if view else None
-                        await _wait_for_any(interrupted, enough, seconds=duration)
+                        await _wait_for_any(interrupted, limit_reached, seconds=duration)
                     await watching  # print the remaining updates
                     if drawing is not None:
                         drawing.cancel()
@@ -174,9 +174,9 @@ class _WatchSession:
         if self._output.json:
             self._print_object("watching", {"device": about, "names": list(group.names)})
         else:
-            what = "all values" if group.follows else plural(len(group.names), "value")
+            subject = "all values" if group.follows else plural(len(group.names), "value")
             self._output.note(
-                f"Watching {what} of unit {about['unit']} at "
+                f"Watching {subject} of unit {about['unit']} at "
                 f"{about['url']} every {self._every:g} s; press Ctrl-C to stop."
             )
 
@@ -191,8 +191,8 @@ class _WatchSession:
             )
 
     def _print_object(self, kind: str, data: dict[str, Any]) -> None:
-        whole = {"version": JSON_VERSION, "command": "modbus watch", "kind": kind, **data}
-        self._output.line(json.dumps(whole, ensure_ascii=False))
+        payload = {"version": JSON_VERSION, "command": "modbus watch", "kind": kind, **data}
+        self._output.line(json.dumps(payload, ensure_ascii=False))
 
 
 async def _wait_for_any(*events: asyncio.Event, seconds: float | None) -> None:

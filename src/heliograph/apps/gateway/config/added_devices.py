@@ -26,13 +26,13 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
     if not section.flow_style:
         column = section.start_mark.column
         at = _past_comments(text, _end_of_last_value(section), column)
-        result = _inserted(text, at, [" " * column + line[2:] for line in lines], end)
+        result = _insert_lines(text, at, [" " * column + line[2:] for line in lines], end)
     elif section.value or root.flow_style:
         comma = "" if text[: after - 1].rstrip().endswith((",", "{")) else ", "
         result = f"{text[: after - 1]}{comma}{_flow_style(lines)}{text[after - 1 :]}"
     else:  # `devices: {}`, which `gateway init` writes if no device responds
         head = text[:start].rstrip(" ")
-        result = _inserted(head + text[after:], len(head), lines, end)
+        result = _insert_lines(head + text[after:], len(head), lines, end)
     before, found = yaml.safe_load(text), yaml.safe_load(result)
     if None in [found["devices"].pop(name, None) for name in devices] or found != before:
         raise ValueError("the layout of its `devices` section is not supported")
@@ -65,7 +65,7 @@ def _past_comments(text: str, at: int, column: int) -> int:
     return at
 
 
-def _inserted(text: str, at: int, lines: Sequence[str], end: str) -> str:
+def _insert_lines(text: str, at: int, lines: Sequence[str], end: str) -> str:
     """Insert lines after the line that contains the offset `at`."""
     following = text.find("\n", at)
     if following < 0:

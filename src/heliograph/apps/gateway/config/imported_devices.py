@@ -28,8 +28,8 @@ def imported_entries(devices: Iterable[ConfiguredDevice]) -> Entries:
     found = Entries()
     for device in devices:
         if device.address is None or device.unit is None:
-            lacking = "address" if device.address is None else "unit"
-            problem = f"the configuration does not specify its {lacking}"
+            missing_key = "address" if device.address is None else "unit"
+            problem = f"the configuration does not specify its {missing_key}"
         else:
             problem = unit_problem(transport_from_url(device.address), device.unit)
         lines = [*_entry(device)]
@@ -68,10 +68,10 @@ def _entry(device: ConfiguredDevice) -> Iterator[str]:
         if every is not None:
             yield f"        every: {every:g}"
         if len(by_interval) > 1:
-            yield from _wrapped("        names: [", [*map(inline_yaml, names)])
+            yield from _wrap_names("        names: [", [*map(inline_yaml, names)])
 
 
-def _wrapped(line: str, names: list[str]) -> Iterator[str]:
+def _wrap_names(line: str, names: list[str]) -> Iterator[str]:
     for name in names[:-1]:
         if len(line) + len(name) >= _LINE_WIDTH and not line.isspace():
             yield line.rstrip()

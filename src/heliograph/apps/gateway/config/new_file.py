@@ -52,34 +52,34 @@ class Entries:
 async def entries(
     transports: Iterable[Transport],
     units: Sequence[int] = (),
-    there: Mapping[str, DeviceConfig] = EMPTY,
+    existing: Mapping[str, DeviceConfig] = EMPTY,
 ) -> Entries:
     """Identify the devices at some addresses, using read requests only.
 
     Args:
         transports: The addresses to probe.
         units: The unit IDs to try. If empty, all IDs on a line are tried.
-        there: The devices that the file already contains.
+        existing: The devices that the file already contains.
     """
-    given = [*transports]
-    found = await asyncio.gather(*[_probe(each, units) for each in given])
-    result, taken = Entries(), {(each.transport.place, each.unit) for each in there.values()}
-    for transport, (at, answer) in zip(given, found, strict=True):
-        if isinstance(answer, Exception):
-            result.blanks += _unresponsive_comments(transport, answer)
+    targets = [*transports]
+    found = await asyncio.gather(*[_probe(each, units) for each in targets])
+    result, taken = Entries(), {(each.transport.place, each.unit) for each in existing.values()}
+    for transport, (at, response) in zip(targets, found, strict=True):
+        if isinstance(response, Exception):
+            result.blanks += _unresponsive_comments(transport, response)
             result.unknown += 1
             continue
-        new = [each for each in answer if (at.place, each.unit) not in taken]
+        new = [each for each in response if (at.place, each.unit) not in taken]
         for each in new:
             if each.known:
-                name = _name(each, {*there, *result.devices})
+                name = _name(each, {*existing, *result.devices})
                 result.devices[name] = [
                     *_device(at, each, name),
                     *await _plausibility_comments(at, each),
                 ]
             else:
                 result.blanks += _unrecognized_comments(at, each)
-        result.unknown += len(new) == len(answer) and not any(each.known for each in new)
+        result.unknown += len(new) == len(response) and not any(each.known for each in new)
     return result
 
 
@@ -138,10 +138,10 @@ async def _plausibility_comments(transport: Transport, found: Identification) ->
         return []
     try:
         async with AsyncDevice(_likely_profiles(found)[0].schema, transport, found.unit) as device:
-            doubts = await inspect(device)
+            implausible = await inspect(device)
     except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
         return []
-    return [f"    # the profile may be wrong: {text}" for _, text in summaries(doubts)]
+    return [f"    # the profile may be wrong: {text}" for _, text in summaries(implausible)]
 
 
 def _unresponsive_comments(transport: Transport, error: Exception) -> Iterator[str]:

@@ -102,9 +102,9 @@ _DEBOUNCED_EVENTS: Final = frozenset(
 
 
 def _due_lines(device: _Device, now: float) -> list[EventLine]:
-    stable_s, since = now - device.changed, device.silent_since
+    stable_s, silent_since = now - device.changed, device.silent_since
     new = [each for each in device.missing if each not in device.logged_missing]
-    if device.failing and since is None:
+    if device.failing and silent_since is None:
         # Wait out flapping and weak links, but log a failure soon after startup immediately.
         required_s = (
             STABLE_AFTER_S
@@ -120,14 +120,16 @@ def _due_lines(device: _Device, now: float) -> list[EventLine]:
         [failure, *_] = device.failing.values()
         reasons = {"group": ", ".join(device.failing), "failure": failure}
         return [EventLine("gateway.device.failing", {}, {**device.labels, **reasons})]
-    if not device.failing and since is not None:
-        silent = device.changed - since
+    if not device.failing and silent_since is not None:
+        silent = device.changed - silent_since
         # A device that responds but lacks values may be about to go offline again.
         if stable_s < (STABLE_AFTER_S if device.lines > 1 or new else min(silent, _MIN_OUTAGE_S)):
             return []
         device.lines += 1
         device.silent_since = None
-        return [EventLine("gateway.device.recovered", {"since_silent": _ns(silent)}, device.labels)]
+        return [
+            EventLine("gateway.device.recovered", {"since_silent": _to_ns(silent)}, device.labels)
+        ]
     if device.failing or stable_s < (
         STABLE_AFTER_S if now - device.taken > STABLE_AFTER_S else _STARTUP_GRACE_S
     ):
@@ -137,17 +139,19 @@ def _due_lines(device: _Device, now: float) -> list[EventLine]:
         device.logged_missing |= dict.fromkeys(new, device.changed)
         reasons = {"mapping": _format_names(new), "reason": device.missing[new[0]]}
         found.append(EventLine("gateway.value.missing", {}, {**device.labels, **reasons}))
-    if back := [each for each in device.logged_missing if each not in device.missing]:
-        missed = device.changed - min(device.logged_missing.pop(each) for each in back)
-        names = {**device.labels, "mapping": _format_names(back)}
-        found.append(EventLine("gateway.value.returned", {"since_missing": _ns(missed)}, names))
+    if recovered := [each for each in device.logged_missing if each not in device.missing]:
+        missed = device.changed - min(device.logged_missing.pop(each) for each in recovered)
+        names = {**device.labels, "mapping": _format_names(recovered)}
+        found.append(EventLine("gateway.value.returned", {"since_missing": _to_ns(missed)}, names))
     return found
 
 
 def _format_names(names: list[str]) -> str:
-    more = len(names) - _MAX_LISTED_NAMES
-    return ", ".join(names[:_MAX_LISTED_NAMES]) + (f" and {more} more" if more > 0 else "")
+    omitted_count = len(names) - _MAX_LISTED_NAMES
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + (
+        f" and {omitted_count} more" if omitted_count > 0 else ""
+    )
 
 
-def _ns(seconds: float) -> int:
+def _to_ns(seconds: float) -> int:
     return round(seconds * 1e9)

@@ -111,7 +111,7 @@ class BrokerConnection:
 
     async def subscribed(self) -> None:
         """Wait until the broker has acknowledged all subscriptions, or the connection closes."""
-        await self._until(lambda: not self._subscribing)
+        await self._wait_until(lambda: not self._subscribing)
 
     async def ended(self) -> str:
         """Wait until the connection closes, and return the reason."""
@@ -127,13 +127,13 @@ class BrokerConnection:
             self._end(f"the broker has not acknowledged {_MAX_UNACKNOWLEDGED} messages")
         return info.mid
 
-    async def confirmed(self, message_ids: Iterable[int], most: int = 0) -> bool:
-        """Wait until at most `most` of these are unacknowledged. Return False on disconnect."""
-        return await self._until(
-            lambda: sum(each in self.unconfirmed for each in message_ids) <= most
+    async def confirmed(self, message_ids: Iterable[int], max_unconfirmed: int = 0) -> bool:
+        """Wait until at most `max_unconfirmed` are unacknowledged. Return False on disconnect."""
+        return await self._wait_until(
+            lambda: sum(each in self.unconfirmed for each in message_ids) <= max_unconfirmed
         )
 
-    async def _until(self, condition: Callable[[], bool]) -> bool:
+    async def _wait_until(self, condition: Callable[[], bool]) -> bool:
         """Wait for a condition that depends on acknowledgments. Return False on disconnect."""
         while not self._ended.done():
             if condition():

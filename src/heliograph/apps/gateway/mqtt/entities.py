@@ -158,10 +158,10 @@ def _is_bit(mapping: Mapping | None) -> bool:
     )
 
 
-def _value_template(series: str, then: str, part: str = "value_json['values']") -> str:
-    """Build a template that evaluates `then` with the value as `x`, or none if it is missing."""
+def _value_template(series: str, expression: str, part: str = "value_json['values']") -> str:
+    """Build a template that evaluates `expression` with the value as `x`, or none if missing."""
     found = f"{part}.get({json.dumps(series)})"
-    return f"{{% set x = {found} %}}{{{{ none if x is none else {then} }}}}"
+    return f"{{% set x = {found} %}}{{{{ none if x is none else {expression} }}}}"
 
 
 def _text_template(series: str) -> str:
@@ -201,8 +201,10 @@ def _string_entity(mapping: Mapping | None, series: str, rule: WriteRule | None)
         return {"p": "select", "options": [*options], "value_template": template}
     # A text entity would display `none` as the string "None".
     template = _text_template(series).replace("none if x is none", "'unknown' if x is none")
-    most = _MAX_STATE_CHARS if mapping is None else min(_MAX_STATE_CHARS, 2 * mapping.address_count)
-    return {"p": "text", "value_template": template, "max": most}
+    max_chars = (
+        _MAX_STATE_CHARS if mapping is None else min(_MAX_STATE_CHARS, 2 * mapping.address_count)
+    )
+    return {"p": "text", "value_template": template, "max": max_chars}
 
 
 def _unit(unit: str | None) -> _Unit:
@@ -218,13 +220,13 @@ def _sensor_entity(
     """Build the configuration of a read-only numeric sensor."""
     known_meaning, found = meaning(series), _unit(unit)
     quantity = "" if known_meaning is None else known_meaning.quantity
-    shown, device_class, decimals, factor = found
+    display_unit, device_class, decimals, factor = found
     ignored = device.ignore.get(series, None if mapping is None else mapping.ignore)
     counts = ignored is not None and bool(ignored.counter)
     state_class = "total_increasing" if counts else "measurement"
     if quantity in {"charge", "health"} and unit == "1":
         # Display the ratio as a percentage.
-        shown, factor, decimals = "%", 100, 1
+        display_unit, factor, decimals = "%", 100, 1
         device_class = "battery" if quantity == "charge" else None
     elif quantity == "power_factor":
         device_class = "power_factor"
@@ -235,13 +237,13 @@ def _sensor_entity(
             device_class = f"{device_class}_storage"
         else:
             state_class = "total"  # a decrease must not be taken for a meter reset
-    then = "x" if factor == 1 else f"(x * {factor!r}) | round({decimals})"
+    expression = "x" if factor == 1 else f"(x * {factor!r}) | round({decimals})"
     return {
         "p": "sensor",
-        "value_template": _value_template(series, then),
+        "value_template": _value_template(series, expression),
         "suggested_display_precision": 0 if factor == 1 and type(value) is int else decimals,
         "state_class": state_class,
-        **({} if shown is None else {"unit_of_measurement": shown}),
+        **({} if display_unit is None else {"unit_of_measurement": display_unit}),
         **({} if device_class is None else {"device_class": device_class}),
     }
 
@@ -251,15 +253,15 @@ def _number_entity(
 ) -> dict[str, Any]:
     """Build the configuration of a writable number, limited by its rule and its registers."""
     limits = getattr(None if mapping is None else mapping.codec, "limits", lambda: None)()
-    least, most, step = limits or (None, None, None)
+    minimum, maximum, step = limits or (None, None, None)
     lowest = max(
-        (each for each in (least, rule.minimum) if each is not None), default=_DEFAULT_MINIMUM
+        (each for each in (minimum, rule.minimum) if each is not None), default=_DEFAULT_MINIMUM
     )
     highest = min(
-        (each for each in (most, rule.maximum) if each is not None), default=_DEFAULT_MAXIMUM
+        (each for each in (maximum, rule.maximum) if each is not None), default=_DEFAULT_MAXIMUM
     )
     found = _unit(unit)
-    shown = found if found.factor == 1 else _Unit(unit)  # writes use the device's own unit
+    display_unit = found if found.factor == 1 else _Unit(unit)  # writes use the device's own unit
     return {
         "p": "number",
         "value_template": _value_template(series, f"x if {lowest!r} <= x <= {highest!r} else none"),
@@ -267,8 +269,10 @@ def _number_entity(
         "max": highest,
         "step": max(_MIN_STEP, step or (1 if type(value) is int else 0.01)),
         "mode": "box",
-        **({} if shown.name is None else {"unit_of_measurement": shown.name}),
-        **({} if shown.device_class is None else {"device_class": shown.device_class}),
+        **({} if display_unit.name is None else {"unit_of_measurement": display_unit.name}),
+        **(
+            {} if display_unit.device_class is None else {"device_class": display_unit.device_class}
+        ),
     }
 
 

@@ -117,12 +117,12 @@ def removal_payload(found: dict[str, Any], before: dict[str, Any]) -> dict[str, 
     Home Assistant removes an entity whose entry contains only its platform. Without this step, it
     would keep a retyped entity under both platforms.
     """
-    gone = {
+    removed = {
         key: {"p": part["p"]}
         for key, part in before.get("cmps", {}).items()
         if len(part) > 1 and found["cmps"].get(key, {}).get("p") != part["p"]
     }
-    return {**found, "cmps": {**found["cmps"], **gone}} if gone else None
+    return {**found, "cmps": {**found["cmps"], **removed}} if removed else None
 
 
 def _find_mapping(mappings: Iterable[str], series: str) -> str | None:

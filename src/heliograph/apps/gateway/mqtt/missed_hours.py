@@ -63,17 +63,17 @@ class Row(NamedTuple):
     sum: float
 
 
-def backfill_rows(rows: Sequence[Row], noted: Mapping[int, float]) -> list[Row]:
+def backfill_rows(rows: Sequence[Row], recorded: Mapping[int, float]) -> list[Row]:
     """Return the rows that fill the gaps in Home Assistant's statistics.
 
     Args:
         rows: The existing rows, in chronological order.
-        noted: The recorded counter values, by seconds since the epoch.
+        recorded: The recorded counter values, by seconds since the epoch.
     """
     found = []
     for before, after in pairwise(rows):
         for start in range(before.start + _HOUR_S, after.start, _HOUR_S):
-            state = noted.get(start + _HOUR_S)
+            state = recorded.get(start + _HOUR_S)
             if state is None or not before.state <= state <= after.state:
                 continue
             total = before.sum + state - before.state
@@ -117,7 +117,7 @@ class MissedHours:
                 abs(now - hour) > _MAX_SAMPLE_OFFSET_S
             ):  # the clock was stepped, or the machine was suspended
                 continue
-            self.note(hour)
+            self.record_hour(hour)
             await asyncio.sleep(_STATISTICS_DELAY_S)
             try:
                 async with asyncio.timeout(_TIMEOUT_S):
@@ -126,15 +126,15 @@ class MissedHours:
             except (OSError, ValueError, WebSocketException) as error:
                 self.failure = error
 
-    def note(self, hour: int) -> None:
+    def record_hour(self, hour: int) -> None:
         """Record the current counter values for `hour`, given in seconds since the epoch."""
         for name, total in self._totals().items():
             self._samples.setdefault(name, {})[hour] = total
         oldest = hour - _RETENTION_HOURS * _HOUR_S
         self._samples = {
-            name: kept
+            name: recent
             for name, hours in self._samples.items()
-            if (kept := {each: total for each, total in hours.items() if each >= oldest})
+            if (recent := {each: total for each, total in hours.items() if each >= oldest})
         }
         try:
             write_bytes(self._file, json.dumps(self._samples).encode())
@@ -172,7 +172,7 @@ class MissedHours:
         kind, factor = about.get("unit_class"), _UNIT_FACTORS.get(unit)
         if factor is None or not about["has_sum"]:
             return 0
-        answer = await session.call(
+        response = await session.call(
             "recorder/statistics_during_period",
             start_time=_isoformat(min(hours) - 2 * _HOUR_S),
             statistic_ids=[name],
@@ -182,13 +182,13 @@ class MissedHours:
         )
         rows = [
             Row(each["start"] // 1000, each["state"], each["sum"])
-            for each in answer.get(name, ())
+            for each in response.get(name, ())
             if each.get("state") is not None and each.get("sum") is not None
         ]
-        noted = {
+        recorded = {
             hour: each.value * _UNIT_FACTORS[each.unit] / factor for hour, each in hours.items()
         }
-        found = backfill_rows(rows, noted)
+        found = backfill_rows(rows, recorded)
         if not found:
             return 0
         metadata = {
@@ -210,8 +210,8 @@ class MissedHours:
         ]
         for form in forms:
             try:
-                given = {**metadata, **form}
-                await session.call("recorder/import_statistics", metadata=given, stats=stats)
+                fields = {**metadata, **form}
+                await session.call("recorder/import_statistics", metadata=fields, stats=stats)
                 break
             except RefusedCommandError:
                 if form is forms[-1]:
@@ -251,8 +251,8 @@ class _Session:
     async def log_in(self, token: str) -> None:
         await self._receive()
         await self._socket.send(json.dumps({"type": "auth", "access_token": token}))
-        answer = await self._receive()
-        if answer["type"] != "auth_ok":
+        response = await self._receive()
+        if response["type"] != "auth_ok":
             raise PermissionError(
                 "Home Assistant rejected the token; create a new one as an administrator"
             )
@@ -261,10 +261,10 @@ class _Session:
         """Execute a command and return its result."""
         self._number += 1
         await self._socket.send(json.dumps({"id": self._number, "type": command, **arguments}))
-        answer = await self._receive()
-        if not answer.get("success"):
-            raise RefusedCommandError(f"Home Assistant rejected {command}: {answer.get('error')}")
-        return answer["result"]
+        response = await self._receive()
+        if not response.get("success"):
+            raise RefusedCommandError(f"Home Assistant rejected {command}: {response.get('error')}")
+        return response["result"]
 
     async def _receive(self) -> dict[str, Any]:
         found: dict[str, Any] = json.loads(await self._socket.recv())

@@ -52,9 +52,9 @@ class OfflineBuffer:
         """The timestamp in the newest file's name, in nanoseconds since the epoch."""
         self._sent: set[Path] = set()
         """Files that were delivered but can't be deleted, for example on a read-only disk."""
-        self.earlier: bool = bool(self._files())
+        self.has_previous_run: bool = bool(self._files())
         """Whether a previous run may have left readings. Counting them would take too long."""
-        self.lost_more: bool = False
+        self.lost_previous_run: bool = False
         """Whether readings from a previous run may have been lost with a deleted directory."""
 
     @property
@@ -116,7 +116,7 @@ class OfflineBuffer:
                 path.unlink()
         found, self._lines = [*_parse_lines(b"".join(self._lines))], []
         self._saved.clear()
-        self.earlier = False
+        self.has_previous_run = False
         return None, found
 
     def keep_unacknowledged(self, path: Path | None, readings: list[Reading]) -> None:
@@ -146,23 +146,26 @@ class OfflineBuffer:
                 if error.errno == errno.ENOENT:
                     self._report_dropped(self._saved.total(), f"{self._directory} was removed")
                     self._saved.clear()
-                    self.lost_more, self.earlier = self.lost_more or self.earlier, False
+                    self.lost_previous_run, self.has_previous_run = (
+                        self.lost_previous_run or self.has_previous_run,
+                        False,
+                    )
 
     def _check_files(self, files: list[Path]) -> None:
         """Report the readings of any known file that is not in `files` as dropped."""
-        if gone := self._saved.keys() - {each.name for each in files}:
+        if deleted := self._saved.keys() - {each.name for each in files}:
             self._report_dropped(
-                sum(map(self._saved.pop, gone)), f"files of {self._directory} were removed"
+                sum(map(self._saved.pop, deleted)), f"files of {self._directory} were removed"
             )
 
     def _files(self) -> list[Path]:
         found = () if self._directory is None else self._directory.glob(f"*{_SUFFIX}")
         return sorted({*found} - self._sent)
 
-    def _evict(self, folder: Path, keep: Keep) -> None:
+    def _evict(self, directory: Path, keep: Keep) -> None:
         oldest = f"{max(0, time.time_ns() - round(keep.age * 1e9)):020}"
         size = dropped = 0
-        files = sorted(folder.glob(f"*{_SUFFIX}"), reverse=True)
+        files = sorted(directory.glob(f"*{_SUFFIX}"), reverse=True)
         self._check_files(files)
         for path in files:
             size += path.stat().st_size

@@ -156,7 +156,7 @@ class EventStats:
         now = time.monotonic()
         return now - self._last_success_at.get(place, now)
 
-    def tries(self, place: DeviceAddress) -> list[dict[str, Any]]:
+    def recent_attempts(self, place: DeviceAddress) -> list[dict[str, Any]]:
         """Return the requests of the last failed poll, and the successful request after them."""
         return self._attempts.get(place, [])
 
@@ -219,10 +219,10 @@ class EventStats:
     def _on_client_served(
         self, _event: str, _measurements: object, metadata: Mapping[str, Any], _config: object
     ) -> None:
-        remembered = metadata["source"] in {"memory", "joined"}
+        cached = metadata["source"] in {"memory", "joined"}
         minute = self._clients[metadata["client"], metadata["device"]]
         failed = metadata["source"] == "refused"
-        minute.add(time.monotonic(), {"requests": 1, "remembered": remembered, "failed": failed})
+        minute.add(time.monotonic(), {"requests": 1, "remembered": cached, "failed": failed})
 
     # -- Writes -----------------------------------------------------------------------------------
 

@@ -29,7 +29,7 @@ class ExportStatusReporter:
     Args:
         config: The configuration with which the gateway started.
         exports: Returns the export statistics, like `Gateway.exports`.
-        kept: Returns the state of the disk buffer.
+        buffer_state: Returns the state of the disk buffer.
         broker: Returns the MQTT publisher, or None if there is none.
     """
 
@@ -37,19 +37,19 @@ class ExportStatusReporter:
         self,
         config: GatewayConfig,
         exports: Callable[[], Mapping[str, Any]],
-        kept: Callable[[], Mapping[str, Any]],
+        buffer_state: Callable[[], Mapping[str, Any]],
         broker: Callable[[], Publisher | None],
     ) -> None:
         self._config = config
         self._exports = exports
-        self._kept = kept
+        self._buffer_state = buffer_state
         self._broker = broker
         self._unavailable_since: dict[str, float] = {}
         """The time since which each failing destination has been unavailable."""
         self._sent = 0
         """The highest exported count so far. The exporter lowers its count when it resends data."""
 
-    def look(self) -> None:
+    def poll_state(self) -> None:
         """Record which destinations are unavailable. Call this about once per second."""
         failures = {each["to"]: each["error"] for each in self._targets()}
         self._unavailable_since = {
@@ -66,7 +66,7 @@ class ExportStatusReporter:
 
     def _targets(self) -> Iterator[dict[str, Any]]:
         if exports := self._exports():
-            yield {"to": "Collector", "address": self._collector, **self._exported(exports)}
+            yield {"to": "Collector", "address": self._collector, **self._export_summary(exports)}
         broker, mqtt = self._broker(), self._config.mqtt
         if broker is not None and mqtt is not None:
             yield {
@@ -76,10 +76,10 @@ class ExportStatusReporter:
                 "waiting": broker.missed.waiting,
                 "sent": broker.sent,
                 "lost": broker.missed.lost,
-                "lost_more": broker.missed.lost_more,
+                "lost_more": broker.missed.lost_previous_run,
                 "kept": self._config.keep is not None,
                 "noun": "reading",
-                "earlier": broker.missed.earlier,
+                "earlier": broker.missed.has_previous_run,
                 "unkept": "they cannot be written to disk" if broker.missed.in_memory else "",
             }
 
@@ -92,7 +92,7 @@ class ExportStatusReporter:
         found = urlsplit(destination.shown)
         return f"{found.scheme}://{found.netloc}"
 
-    def _exported(self, exports: Mapping[str, Any]) -> dict[str, Any]:
+    def _export_summary(self, exports: Mapping[str, Any]) -> dict[str, Any]:
         errors = [each.get("error") or "no response" for each in exports.values() if each["away"]]
         self._sent = max(self._sent, sum(each["exported"] for each in exports.values()))
         found: dict[str, Any] = {
@@ -105,16 +105,16 @@ class ExportStatusReporter:
         }
         if self._config.keep is None:
             return {**found, "waiting": sum(each["queued"] for each in exports.values())}
-        kept = self._kept()
-        signals = kept.get("waiting", {}).values()
+        buffer = self._buffer_state()
+        signals = buffer.get("waiting", {}).values()
         oldest = min((each["since"] for each in signals if "since" in each), default=time.time())
         backlog_age_s = time.time() - oldest
         has_backlog = errors or backlog_age_s > _BACKLOG_THRESHOLD_S
         found["waiting"] = sum(each["items"] for each in signals) if has_backlog else 0
-        found["unkept"] = kept.get("problem", "")
+        found["unkept"] = buffer.get("problem", "")
         size = sum(each["bytes"] for each in signals)
         if has_backlog and backlog_age_s > _MIN_ESTIMATE_WINDOW_S and size:
-            remaining_s = (kept["limit"] - size) / size * backlog_age_s
+            remaining_s = (buffer["limit"] - size) / size * backlog_age_s
             found["room"] = _format_duration(
                 min(remaining_s, self._config.keep.age - backlog_age_s)
             )

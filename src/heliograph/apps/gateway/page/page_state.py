@@ -79,15 +79,15 @@ class PageState:
         polls: Polls,
         watch: AlarmWatch,
         health: ComponentHealth,
-        sending: ExportStatusReporter,
+        export_status: ExportStatusReporter,
         set_points: Iterable[SetPoint],
     ) -> None:
         self._config = config
         self._fleet = fleet
         self._polls = polls
-        self._watch = watch
+        self._alarm_watch = watch
         self._health = health
-        self._sending = sending
+        self._export_status = export_status
         self._set_points = set_points
         self._started = time.time()
         self._curves = ValueHistory()
@@ -96,43 +96,43 @@ class PageState:
         self._collecting = self._error_logged = False
         self._last_request_at = -_ACTIVE_WINDOW_S
         """The monotonic time of the latest request from a browser."""
-        self._opened: dict[str, float] = {}
+        self._details_requested_at: dict[str, float] = {}
         """The monotonic time at which a browser last requested each remote device's details."""
-        self._slow: Mapping[str, Exception] = {}
-        self._shown: dict[str, dict[str, Any]] = {}
+        self._slow_lines: Mapping[str, Exception] = {}
+        self._latest_devices: dict[str, dict[str, Any]] = {}
         """The devices of the latest `state`, by name."""
-        self._grouped: tuple[GatewayConfig | None, str] = None, ""
-        self._observed = EventStats(self._place)
+        self._grouping_cache: tuple[GatewayConfig | None, str] = None, ""
+        self._event_stats = EventStats(self._place)
         self._traffic = Traffic()
         self._devices_by_gateway: dict[str, set[str]] = {}
         """The devices that each live gateway in the fleet polls."""
-        self._down: dict[str, tuple[float, set[str]]] = {}
+        self._down_gateways: dict[str, tuple[float, set[str]]] = {}
         """For each gateway that is down: since when, and which devices it used to poll."""
 
     def start(self) -> None:
         """Start recording infrequent events, in case any gateway serves a page later."""
-        self._observed.attach_rare()
+        self._event_stats.attach_rare()
         if (peers := self._fleet.peers) is not None:
-            peers.read_here = self.read_here
-            peers.numbers_here = lambda name: dict(
+            peers.describe_local_devices = self.describe_local_devices
+            peers.local_numbers = lambda name: dict(
                 [*self._numbers(name).items()][:_MAX_PEER_VALUES]
             )
-            peers.traffic_here = lambda: rows(self._lists())
-            peers.traffic_there = self._traffic.take
+            peers.local_traffic = lambda: rows(self._lists())
+            peers.on_remote_traffic = self._traffic.take
 
     def begin(self) -> None:
         """Start collecting chart history and request statistics, unless already started."""
         if not self._collecting:
             self._collecting = True
             self._curves, self._curves_started = ValueHistory(), time.monotonic()
-            self._observed.attach_frequent()
+            self._event_stats.attach_frequent()
 
     def end(self) -> None:
         """Stop collecting."""
         self._collecting = False
-        self._observed.detach()
+        self._event_stats.detach()
 
-    def look(self) -> None:
+    def poll_state(self) -> None:
         """Sample the current state. Call this about once per second."""
         if self._collecting:
             try:
@@ -144,29 +144,33 @@ class PageState:
 
     def _sample(self) -> None:
         now, peers = time.monotonic(), self._fleet.peers
-        self._sending.look()
-        self._observed.clients()  # evicts idle clients
+        self._export_status.poll_state()
+        self._event_stats.clients()  # evicts idle clients
         new = self._fleet.living - self._devices_by_gateway.keys()
         self._update_fleet()
-        self._slow = self._polls.slow_lines()
-        self._opened = {
-            name: at for name, at in self._opened.items() if now - at < _ACTIVE_WINDOW_S
+        self._slow_lines = self._polls.slow_lines()
+        self._details_requested_at = {
+            name: at
+            for name, at in self._details_requested_at.items()
+            if now - at < _ACTIVE_WINDOW_S
         }
         # Poll for chart samples even without a browser, so that charts are complete when one opens.
         # Also poll a new gateway immediately, because it only counts requests once it was polled.
         for_curves = now > self._curve_due - _SAMPLE_LEAD_S
         due = new or for_curves or now - self._last_request_at < _ACTIVE_WINDOW_S
         if peers is not None and due and self._config().page is not None:
-            peers.look([*self._opened][-_MAX_OPEN_DEVICES:], numbers=for_curves)
+            peers.request_page_data(
+                [*self._details_requested_at][-_MAX_OPEN_DEVICES:], numbers=for_curves
+            )
         if now >= self._curve_due:
             # A device keeps its history when it moves to another gateway.
             devices = self._config().devices
             present: dict[str, dict[str, float]] = {name: {} for name in devices}
             if peers is not None:
-                for shown in peers.shown.values():
+                for descriptions in peers.remote_devices.values():
                     present |= {
                         name: _numbers(each)
-                        for name, (each, at) in shown.items()
+                        for name, (each, at) in descriptions.items()
                         if now - at < STALE_AFTER_S and name in devices
                         # A gateway that was suspended reports outdated readings.
                         if self._is_fresh(each.get("age", 0.0), _poll_interval(devices[name]))
@@ -187,7 +191,7 @@ class PageState:
         """Poll the other gateways if their reports are stale because no browser was active."""
         peers, now = self._fleet.peers, time.monotonic()
         if peers is not None and now - self._last_request_at >= _ACTIVE_WINDOW_S:
-            peers.look([])
+            peers.request_page_data([])
             for _ in range(10):
                 if peers.living <= self._traffic.present().keys():
                     break
@@ -196,30 +200,34 @@ class PageState:
     def state(self) -> dict[str, Any]:
         """Return the state of the whole fleet, without chart data."""
         config = self._config()
-        before = self._shown if time.monotonic() - self._last_request_at < _ACTIVE_WINDOW_S else {}
+        before = (
+            self._latest_devices
+            if time.monotonic() - self._last_request_at < _ACTIVE_WINDOW_S
+            else {}
+        )
         self._last_request_at = time.monotonic()
-        own = {each["name"]: each for each in self.read_here()}
-        self._shown = {
+        local_devices = {each["name"]: each for each in self.describe_local_devices()}
+        self._latest_devices = {
             name: carry_over_state(
-                before.get(name), own.get(name) or _overview(self._from_peer(device))
+                before.get(name), local_devices.get(name) or _overview(self._from_peer(device))
             )
             for name, device in config.devices.items()
         }
-        devices = [*self._shown.values()]
+        devices = [*self._latest_devices.values()]
         self._update_fleet()
         reports = {k: v for k, v in self._traffic.present().items() if k in self._fleet.living}
         reports[config.name] = self._lists()
 
-        def of_all(part: str) -> list[dict[str, Any]]:
+        def collect_rows(part: str) -> list[dict[str, Any]]:
             return [
                 {**row, "gateway": name} for name in sorted(reports) for row in reports[name][part]
             ]
 
         return {
-            "now": _ms(time.time()),
+            "now": _to_ms(time.time()),
             "gateway": config.name,
             "version": self._version,
-            "since": _ms(self._started),
+            "since": _to_ms(self._started),
             "name": config.path.absolute().parent.name if config.cluster is None else config.name,
             "curves": self._curve_timing(),
             "devices": devices,
@@ -228,16 +236,16 @@ class PageState:
             "gateways": self._gateways(
                 {name: each["gateway"][0] for name, each in reports.items()}
             ),
-            "clients": of_all("clients"),
+            "clients": collect_rows("clients"),
             "writes": self._writes(),
-            "sending": of_all("sending"),
-            "problems": of_all("problems"),
+            "sending": collect_rows("sending"),
+            "problems": collect_rows("problems"),
         }
 
-    def read_here(self, whole: Collection[str] = ()) -> list[dict[str, Any]]:
+    def describe_local_devices(self, detailed: Collection[str] = ()) -> list[dict[str, Any]]:
         """Describe the devices that this gateway polls, for its own page and those of its peers.
 
-        The devices named in `whole` include all values and the details of their last failed poll.
+        Devices named in `detailed` include all values and the details of their last failed poll.
         """
         self.begin()
         config, found = self._config(), []
@@ -245,7 +253,7 @@ class PageState:
             if name not in config.devices:
                 continue  # a reload is about to remove the device
             values = self._values(
-                config.devices[name], status, None if name in whole else _OVERVIEW_VALUES
+                config.devices[name], status, None if name in detailed else _OVERVIEW_VALUES
             )
             found.append(
                 {
@@ -253,18 +261,20 @@ class PageState:
                     "values": values[:_MAX_PEER_VALUES],
                 }
             )
-            if name in whole:
-                found[-1]["tries"] = self._observed.tries(self._place(name))
+            if name in detailed:
+                found[-1]["tries"] = self._event_stats.recent_attempts(self._place(name))
         return found
 
     def curves(self) -> dict[str, Any]:
         """Return the chart data for the values in the latest `state`."""
-        devices = self._shown.values()
+        devices = self._latest_devices.values()
         max_values, found = 1 if len(devices) > _MAX_TILED_DEVICES else _OVERVIEW_VALUES, {}
         for device in devices:
             name, values = device["name"], device["values"]
-            shown = values[:max_values] + [each for each in values[max_values:] if "alarm" in each]
-            curves = {each["name"]: self._curves.of(name, each["name"]) for each in shown}
+            visible = values[:max_values] + [
+                each for each in values[max_values:] if "alarm" in each
+            ]
+            curves = {each["name"]: self._curves.of(name, each["name"]) for each in visible}
             found[name] = {key: curve for key, curve in curves.items() if curve is not None}
         return {**self._curve_timing(), "curves": found}
 
@@ -275,12 +285,12 @@ class PageState:
             return None
         device, status = devices[name], self._polls.statuses().get(name)
         if status is None:
-            self._opened[name] = time.monotonic()
+            self._details_requested_at[name] = time.monotonic()
             found = self._from_peer(device)
         else:
             found = {**self._describe(device, status), "values": self._values(device, status)}
-            found["tries"] = self._observed.tries(self._place(name))
-        found = carry_over_state(self._shown.get(name), found)
+            found["tries"] = self._event_stats.recent_attempts(self._place(name))
+        found = carry_over_state(self._latest_devices.get(name), found)
         values = [
             each
             if (curve := self._curves.of(name, each["name"])) is None
@@ -294,10 +304,10 @@ class PageState:
     def _grouping(self) -> str:
         """Return the tag by which the page groups devices: the one that most devices have."""
         config = self._config()
-        if self._grouped[0] is not config:
+        if self._grouping_cache[0] is not config:
             counted = Counter(tag for device in config.devices.values() for tag in device.tags)
-            self._grouped = config, max(counted, key=lambda tag: counted[tag], default="")
-        return self._grouped[1]
+            self._grouping_cache = config, max(counted, key=lambda tag: counted[tag], default="")
+        return self._grouping_cache[1]
 
     def _entry(self, device: DeviceConfig) -> dict[str, Any]:
         """Return the configured attributes of a device."""
@@ -314,13 +324,17 @@ class PageState:
         place, groups = self._place(device.name), self._polls.groups(device.name)
         quiet = status.state in {"failing", "silent"}
         # The state only changes after all retries have failed, many seconds after the outage began.
-        lasted = max(status.lasted, self._observed.unanswered(place)) if quiet else status.lasted
+        duration_s = (
+            max(status.duration_s, self._event_stats.unanswered(place))
+            if quiet
+            else status.duration_s
+        )
         found: dict[str, Any] = {
             **self._entry(device),
             "by": self._config().name,
             "state": status.state,
-            "since": _ms(time.time() - lasted),
-            **self._observed.requests(place),
+            "since": _to_ms(time.time() - duration_s),
+            **self._event_stats.requests(place),
         }
         if status.failure:
             found["failure"] = status.failure
@@ -329,10 +343,10 @@ class PageState:
                 found["refused"] = codes[0]
         if status.doubts:
             found |= {"doubt": next(iter(status.doubts.values())), "doubted": len(status.doubts)}
-        if (problem := self._slow.get(str(device.transport))) is not None:
+        if (problem := self._slow_lines.get(str(device.transport))) is not None:
             found["slow"] = str(problem).removeprefix("too slow: ")
         if quiet:
-            found["age"] = round(lasted, 1)
+            found["age"] = round(duration_s, 1)
         elif at := max((group.at for group in groups), default=0.0):
             found["age"] = round(max(0.0, time.time() - at), 1)
         return found
@@ -359,13 +373,13 @@ class PageState:
             if each.reported or (name in device.limits and not device.sleeps)
         }
         known = readers.keys() | lost.keys()
-        names = _ranked(device, [n for group in groups for n in group.names if n in known])
-        raised = {each.mapping for each in self._watch.alarms if each.device == device.name}
-        shown = names[:max_values] + [
+        names = _rank_values(device, [n for group in groups for n in group.names if n in known])
+        raised = {each.mapping for each in self._alarm_watch.alarms if each.device == device.name}
+        visible = names[:max_values] + [
             name for name in names[len(names[:max_values]) :] if name in raised or name in lost
         ]
         found = []
-        for name in shown:
+        for name in visible:
             mapping, limits = mappings.get(name), device.limits.get(name)
             reader = readers.get(name)
             value = None if reader is None else reader.values[name]
@@ -386,7 +400,7 @@ class PageState:
             if name in raised:
                 entry["alarm"] = True
             if name in lost:
-                entry |= {"missing": lost[name].reason, "since": _ms(lost[name].since)}
+                entry |= {"missing": lost[name].reason, "since": _to_ms(lost[name].since)}
             found.append(entry)
         return found
 
@@ -408,7 +422,11 @@ class PageState:
         """Return a device's state as reported by the gateway that polls it."""
         name, peers = device.name, self._fleet.peers
         reader = self._fleet.poller_of(name)
-        known = None if peers is None or reader is None else peers.shown.get(reader, {}).get(name)
+        known = (
+            None
+            if peers is None or reader is None
+            else peers.remote_devices.get(reader, {}).get(name)
+        )
         found: dict[str, Any] = {"state": "elsewhere", "values": []}
         if known is not None:
             found, at = known
@@ -416,7 +434,7 @@ class PageState:
             found = {**found, "age": round(found.get("age", 0.0) + late, 1)}
             found.pop("numbers", None)
             if found["state"] in {"failing", "silent"}:  # the other gateway's clock may differ
-                found["since"] = _ms(time.time() - found["age"])
+                found["since"] = _to_ms(time.time() - found["age"])
             if (
                 late >= STALE_AFTER_S
             ):  # the report is stale: keep a failure, but don't claim success
@@ -455,11 +473,11 @@ class PageState:
     def _curve_timing(self) -> dict[str, Any]:
         # The browser drops points before `since`, so it must follow changes to the system clock.
         since = time.time() - (time.monotonic() - self._curves_started)
-        return {"every": round(1000 * self._curves.step), "since": _ms(since)}
+        return {"every": round(1000 * self._curves.step), "since": _to_ms(since)}
 
     def _alarms(self) -> list[dict[str, Any]]:
         devices, found = self._config().devices, []
-        for each in self._watch.alarms:
+        for each in self._alarm_watch.alarms:
             if each.device not in devices:
                 continue
             mapping = devices[each.device].schema.mappings.get(each.mapping)
@@ -470,7 +488,7 @@ class PageState:
                 "limit": each.limit,
                 "now": each.value,
                 "unit": "" if mapping is None else mapping.unit or "",
-                "since": _ms(each.since),
+                "since": _to_ms(each.since),
             }
             found.append(entry)
         return found
@@ -479,28 +497,34 @@ class PageState:
         """Return this gateway's export status, clients, writes and problems."""
         clients = self._clients()
         return {
-            "gateway": [{"since": _ms(self._started), "clients": len(clients)}],
-            "sending": self._sending.state(),
+            "gateway": [{"since": _to_ms(self._started), "clients": len(clients)}],
+            "sending": self._export_status.state(),
             "clients": clients,
-            "writes": [*self._observed.writes],
+            "writes": [*self._event_stats.writes],
             "problems": self._problems(),
         }
 
     def _gateways(self, reports: Mapping[str, Mapping[str, Any]]) -> list[dict[str, Any]]:
         """List the gateways. One that is missing from `reports` is unresponsive or runs 0.1.0."""
-        own = self._config().name
+        own_name = self._config().name
         living = [
             {
                 "name": name,
-                "state": "here" if name == own else "running" if name in reports else "mute",
+                "state": "here" if name == own_name else "running" if name in reports else "mute",
                 "devices": len(devices),
                 **{key: reports[name][key] for key in ("since", "clients") if name in reports},
             }
             for name, devices in self._devices_by_gateway.items()
         ]
         gone = [
-            {"name": name, "state": "gone", "devices": 0, "since": _ms(at), "took": sorted(devices)}
-            for name, (at, devices) in self._down.items()
+            {
+                "name": name,
+                "state": "gone",
+                "devices": 0,
+                "since": _to_ms(at),
+                "took": sorted(devices),
+            }
+            for name, (at, devices) in self._down_gateways.items()
         ]
         return sorted([*living, *gone], key=lambda each: str(each["name"]))
 
@@ -512,21 +536,25 @@ class PageState:
             if (reader := self._fleet.poller_of(name)) in self._devices_by_gateway:
                 self._devices_by_gateway[reader].add(name)
         for name in before.keys() - living:
-            self._down[name] = time.time(), before[name]
+            self._down_gateways[name] = time.time(), before[name]
         # A gateway that was shut down deliberately leaves the cluster, so it isn't listed as down.
         members = self._fleet.members
-        self._down = {k: v for k, v in self._down.items() if k in members and k not in living}
+        self._down_gateways = {
+            k: v for k, v in self._down_gateways.items() if k in members and k not in living
+        }
 
     def _problems(self) -> list[dict[str, Any]]:
         """List the problems that aren't already shown for a line, a gateway or the broker."""
         mqtt = self._config().mqtt
         broker = None if mqtt is None else f"{mqtt.host}:{mqtt.port}"
-        return self._observed.file_problems + [
+        return self._event_stats.file_problems + [
             each
             for each in self._health.state()
             if each["part"] != "line"
             and (each["part"] != "mqtt" or each["about"] != broker)
-            and (each["part"] != "peer" or each["about"].partition(" ")[0] not in self._down)
+            and (
+                each["part"] != "peer" or each["about"].partition(" ")[0] not in self._down_gateways
+            )
         ]
 
     def _writes(self) -> list[dict[str, Any]]:
@@ -536,21 +564,23 @@ class PageState:
             for each in self._set_points
             if each.until > time.time() and not each.reverted
         }
-        own = [{**each, "gateway": self._config().name} for each in self._observed.writes]
+        local_writes = [
+            {**each, "gateway": self._config().name} for each in self._event_stats.writes
+        ]
         found = []
-        for each in latest_writes([*own, *self._traffic.writes]):
+        for each in latest_writes([*local_writes, *self._traffic.writes]):
             lease = None if "refused" in each else leases.pop((each["device"], each["value"]), None)
             more = (
                 {}
                 if lease is None
-                else {"until": _ms(lease.until), "safe": format_value(lease.safe)}
+                else {"until": _to_ms(lease.until), "safe": format_value(lease.safe)}
             )
             found.append({**each, **more})
         return found
 
     def _clients(self) -> list[dict[str, Any]]:
         devices, found = self._config().devices, []
-        for client, name, counts in self._observed.clients():
+        for client, name, counts in self._event_stats.clients():
             serves = devices[name].serve if name in devices else ()
             entry = {
                 "client": client,
@@ -565,7 +595,7 @@ class PageState:
         return sorted(found, key=lambda each: -each["requests"])
 
 
-def _ms(seconds: float) -> int:
+def _to_ms(seconds: float) -> int:
     return round(1000 * seconds)
 
 
@@ -573,7 +603,7 @@ def _poll_interval(device: DeviceConfig) -> float:
     return min(group.every for group in device.groups)
 
 
-def _ranked(device: DeviceConfig, names: Sequence[str]) -> list[str]:
+def _rank_values(device: DeviceConfig, names: Sequence[str]) -> list[str]:
     """Sort values with an alarm limit first, then, for a built-in profile, by importance."""
     is_custom_schema = (
         device.content or ":" in device.place
@@ -611,9 +641,9 @@ def _numbers(device: Mapping[str, Any]) -> dict[str, float]:
     """Extract the numeric values from another gateway's description of a device."""
     if device["state"] != "ok":
         return {}
-    given = device.get("numbers") or {each["name"]: each["value"] for each in device["values"]}
+    numbers = device.get("numbers") or {each["name"]: each["value"] for each in device["values"]}
     return {
         name: found
-        for name, value in given.items()
+        for name, value in numbers.items()
         if (found := to_finite_float(value)) is not None
     }

@@ -179,28 +179,28 @@ class ModbusServer:
                 raise ValueError("it sent an incomplete request") from None
             self._clients[task] = self._clients.pop(task)  # now the most recently active
             with serve_span(place, unit, pdu) as answers:
-                answers.append(answer := await self._answer(unit, pdu, client))
-            writer.write(_HEADER.pack(number, 0, len(answer) + 1, unit) + answer)
+                answers.append(response := await self._answer(unit, pdu, client))
+            writer.write(_HEADER.pack(number, 0, len(response) + 1, unit) + response)
             async with asyncio.timeout(_IO_TIMEOUT_S):
                 await writer.drain()
             # Yield, so that a client that pipelines thousands of requests can't starve the others.
             await asyncio.sleep(0)
 
     async def _answer(self, unit: int, pdu: bytes, client: str) -> bytes:
-        target, began = self.targets.get(unit, self.targets.get(None)), time.monotonic_ns()
+        target, started_ns = self.targets.get(unit, self.targets.get(None)), time.monotonic_ns()
         if target is None:
             return exception_response(pdu, GATEWAY_TARGET_NO_RESPONSE)
         source: Source | Literal["refused"]
         try:
-            source, answer = await target.answer(pdu, client)
+            source, response = await target.answer(pdu, client)
         except RefusedError as refusal:
-            source, answer = "refused", exception_response(pdu, refusal.code)
+            source, response = "refused", exception_response(pdu, refusal.code)
         except Exception as error:  # noqa: BLE001 - the connection may serve other devices too
             self._faults.log(target.device, "serving", error)
-            source, answer = "refused", exception_response(pdu, DEVICE_FAILURE)
+            source, response = "refused", exception_response(pdu, DEVICE_FAILURE)
         if CLIENT_SERVED.handlers:
             CLIENT_SERVED.execute(
-                {"answer_time": time.monotonic_ns() - began},
+                {"answer_time": time.monotonic_ns() - started_ns},
                 {"device": target.device, "client": client, "source": source},
             )
-        return answer
+        return response

@@ -152,7 +152,7 @@ class SharedDevice:
             if len(self._in_flight) >= _MAX_PENDING_REQUESTS:
                 raise RefusedError(BUSY)
             source = "request"
-            request = self._serialized(self._unit.read(READS[function], address, count))
+            request = self._run_serialized(self._unit.read(READS[function], address, count))
             task = self._in_flight[key] = asyncio.create_task(request)
             task.add_done_callback(lambda task: self._on_done(key, task))
         # A client that disconnects must not cancel the request for the others.
@@ -170,10 +170,10 @@ class SharedDevice:
             RefusedError: The device rejected the request or did not respond.
         """
         key = self._link.ask(43, first, kind, self._unit.device_id)
-        found: tuple[dict[int, bytes], int | None] = await self._serialized(key)
+        found: tuple[dict[int, bytes], int | None] = await self._run_serialized(key)
         return found
 
-    async def _serialized(self, request: Coroutine[Any, Any, Any]) -> Any:
+    async def _run_serialized(self, request: Coroutine[Any, Any, Any]) -> Any:
         try:
             async with self._link.client_lock:
                 return await request
