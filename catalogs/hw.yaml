@@ -22,7 +22,8 @@ events:
   hw.power: {brief: A power value was read, measurements: [power], metadata: [id, type, name, parent], severity: debug, log: false}
   hw.voltage: {brief: A voltage was read, measurements: [voltage], metadata: [id, type, name, parent], severity: debug, log: false}
   hw.temperature: {brief: A temperature was read, measurements: [temperature], metadata: [id, type, name, parent], severity: debug, log: false}
-  hw.battery.charge: {brief: A battery's state of charge was read, measurements: [charge], metadata: [id, type, name, parent], severity: debug, log: false}
+  hw.battery.charge: {brief: A battery's state of charge was read, measurements: [charge], metadata: [id, type, name, parent],
+    severity: debug, log: false}
   hw.energy: {brief: An energy counter increased, measurements: [energy], metadata: [id, type, name, parent], severity: debug, log: false}
   hw.ended: {brief: A value is no longer current, metadata: [parent, "name?"], severity: debug, log: false}
 

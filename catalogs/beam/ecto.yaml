@@ -4,7 +4,7 @@
 catalog: ecto
 version: 1.0.1
 brief: Ecto repository queries.
-schema_url: https://heliograph.example/schemas/ecto/1.0.0
+schema_url: https://heliograph.example/schemas/ecto/1.0.1
 stability: development
 # Database error messages quote the rejected values.
 exceptions: class

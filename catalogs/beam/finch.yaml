@@ -4,7 +4,7 @@
 catalog: finch
 version: 1.0.1
 brief: HTTP requests that an application makes with Finch or Req.
-schema_url: https://heliograph.example/schemas/finch/1.0.0
+schema_url: https://heliograph.example/schemas/finch/1.0.1
 stability: development
 # Exception messages may quote the URL, including any token in it.
 exceptions: class

@@ -4,7 +4,7 @@
 catalog: oban
 version: 1.0.1
 brief: Oban jobs and queues.
-schema_url: https://heliograph.example/schemas/oban/1.0.0
+schema_url: https://heliograph.example/schemas/oban/1.0.1
 stability: development
 # Exception messages often quote the job's arguments.
 exceptions: class

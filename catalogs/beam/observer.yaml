@@ -3,7 +3,7 @@
 catalog: beam
 version: 0.1.1
 brief: Health of the connection to an observed Erlang or Elixir node.
-schema_url: https://heliograph.example/schemas/beam/0.1.0
+schema_url: https://heliograph.example/schemas/beam/0.1.1
 stability: development
 
 fields:

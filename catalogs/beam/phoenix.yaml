@@ -7,7 +7,7 @@
 catalog: phoenix
 version: 1.0.1
 brief: Requests, sockets, channels and live views of a Phoenix application.
-schema_url: https://heliograph.example/schemas/phoenix/1.0.0
+schema_url: https://heliograph.example/schemas/phoenix/1.0.1
 stability: development
 # Exception messages often quote the parameters that caused them.
 exceptions: class

@@ -4,7 +4,7 @@
 catalog: vm
 version: 1.0.1
 brief: Memory, run queue lengths and system counts of an Erlang VM.
-schema_url: https://heliograph.example/schemas/vm/1.0.0
+schema_url: https://heliograph.example/schemas/vm/1.0.1
 stability: development
 
 fields:

@@ -91,7 +91,7 @@ def test_two_nodes_join_talk_and_leave() -> None:
             assert one.until("message", name="sink")["message"] == "#{key => value}"
 
             for wrong, match in (
-                ("jump", "no command 'jump'"),
+                ("jump", "unknown command 'jump'"),
                 ("send", "NODE NAME TERM"),
                 ("send py2@127.0.0.1 printer {", ""),
                 ("send nobody@nowhere printer 1", "not a member"),
