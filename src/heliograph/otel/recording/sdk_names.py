@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compatibility imports for OpenTelemetry's logs API and SDK.
 
-Version 1.46 renamed these modules and deprecated the old names.
+Version 1.46 renamed these modules and deprecated the old names. Version 1.45 completed the support
+for log record limits.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from inspect import signature
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     # Type checking uses the pinned version, which has the old names.
@@ -59,6 +61,34 @@ else:
             ReadWriteLogRecord,
         )
 
+_PROVIDER_TAKES_LIMITS: Final = "log_record_limits" in signature(SdkLoggerProvider).parameters
+
+if not TYPE_CHECKING and not _PROVIDER_TAKES_LIMITS:
+
+    class LogRecordLimits(LogRecordLimits):
+        """Log record limits with the arguments of 1.45, where a length of -1 is unlimited."""
+
+        def __init__(
+            self,
+            max_log_record_attributes: int = 128,
+            max_log_record_attribute_length: int = -1,
+            **_fallbacks: int,
+        ) -> None:
+            # The base class would read the environment, and raise if a value is invalid.
+            count, length = max_log_record_attributes, max_log_record_attribute_length
+            self.max_attributes = self.max_log_record_attributes = count
+            self.max_attribute_length = None if length < 0 else length
+            self.max_log_record_attribute_length = self.max_attribute_length
+
+
+def limit_options(limits: LogRecordLimits) -> dict[str, Any]:
+    """Return the keyword arguments that pass `limits` to an SDK logger provider.
+
+    Before 1.45, there are none, and its loggers read the general limits from the environment.
+    """
+    return {"log_record_limits": limits} if _PROVIDER_TAKES_LIMITS else {}
+
+
 __all__ = [
     "LogRecord",
     "LogRecordLimits",
@@ -70,5 +100,6 @@ __all__ = [
     "SdkLoggerProvider",
     "SeverityNumber",
     "get_logger_provider",
+    "limit_options",
     "set_logger_provider",
 ]
