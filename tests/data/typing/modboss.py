@@ -7,6 +7,8 @@ from decimal import Decimal
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any, assert_type
 
+from pymodbus.client import AsyncModbusTcpClient, ModbusSerialClient, ModbusTcpClient
+
 from heliograph.modboss import (
     AsyncDevice,
     Device,
@@ -270,3 +272,8 @@ async def device_later(one: AsyncDevice[Thermostat]) -> None:
 assert_type(Device(Thermostat, Tcp("127.0.0.1")), Device[Thermostat])
 assert_type(AsyncDevice(Thermostat, Link(Tcp("127.0.0.1")), 2), AsyncDevice[Thermostat])
 Device(Thermostat, "127.0.0.1")  # error
+assert_type(Device(Thermostat, ModbusTcpClient("127.0.0.1")), Device[Thermostat])
+assert_type(Device(Thermostat, ModbusSerialClient("/dev/ttyUSB0")), Device[Thermostat])
+assert_type(AsyncDevice(Thermostat, AsyncModbusTcpClient("127.0.0.1")), AsyncDevice[Thermostat])
+assert_type(AsyncDevice(Thermostat, ModbusTcpClient("127.0.0.1")), AsyncDevice[Thermostat])
+Link(AsyncModbusTcpClient("127.0.0.1"))

@@ -91,3 +91,19 @@ class Client(Protocol):
         self, address: int, values: Sequence[int], device_id: int, /
     ) -> object:
         """Write holding registers, function 16."""
+
+
+class PymodbusClientLike(Protocol):
+    """The type of a synchronous or asynchronous pymodbus client.
+
+    It is structural because pymodbus is optional: without it, an imported type would become `Any`.
+    """
+
+    @property
+    @abstractmethod
+    def comm_params(self) -> object:
+        """The connection parameters."""
+
+    @abstractmethod
+    def read_coils(self, address: int, /) -> object:
+        """Read coils, function 1."""
