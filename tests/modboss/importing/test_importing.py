@@ -8,6 +8,7 @@ import json
 import struct
 import zipfile
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -509,3 +510,23 @@ def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> 
     (mapping,) = propose(write(tmp_path, "cells.csv", table)).mappings
 
     assert (mapping["codec"], mapping["count"], mapping["missing"]) == ("uint16[]", 3, 0xFFFF)
+
+
+def test_workbook_is_read_with_a_warning_if_openpyxl_hides_its_source(
+    tmp_path, monkeypatch, caplog
+):
+    path = workbook(tmp_path, "meter")
+    book = load_workbook(path, read_only=True)
+    public = [
+        SimpleNamespace(title=each.title, sheet_state="visible", iter_rows=each.iter_rows)
+        for each in book.worksheets
+    ]
+    renamed = SimpleNamespace(worksheets=public, close=book.close)
+    monkeypatch.setattr("openpyxl.load_workbook", lambda *_, **__: renamed)
+
+    title, *others = sheets._workbook(path)[0].rows[0]
+
+    assert title
+    assert not any(others)
+    (warning,) = caplog.messages
+    assert "merged cells are not expanded" in warning

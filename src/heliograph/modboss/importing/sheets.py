@@ -6,6 +6,7 @@ from __future__ import annotations
 import csv
 import html
 import itertools
+import logging
 import re
 import unicodedata
 import zipfile
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.importing.text_tables import Aligned
 
+_log: Final = logging.getLogger("heliograph.modboss")
 MAX_ROWS: Final = 10_000
 """Maximum number of rows read per sheet. The longest known manuals have 3,000."""
 MAX_COLUMNS: Final = 200
@@ -114,20 +116,26 @@ def _read_workbook(path: Path) -> list[Sheet]:
     except Exception as error:  # noqa: BLE001 - openpyxl raises anything for a damaged workbook
         raise TableError(f"{path} is not a readable workbook: {error}") from None
     try:
-        return [
-            _read_worksheet(each) for each in workbook.worksheets if each.sheet_state == "visible"
-        ]
+        visible = [each for each in workbook.worksheets if each.sheet_state == "visible"]
+        expand_merged = all(hasattr(each, "_get_source") for each in visible)
+        if not expand_merged:
+            _log.warning(
+                "%s: merged cells are not expanded, because this version of openpyxl is "
+                "unsupported; unmerge and fill them, or install openpyxl 3.1",
+                path,
+            )
+        return [_read_worksheet(each, expand_merged=expand_merged) for each in visible]
     finally:
         workbook.close()
 
 
-def _read_worksheet(sheet: Any) -> Sheet:
+def _read_worksheet(sheet: Any, *, expand_merged: bool) -> Sheet:
     cells = [*sheet.iter_rows(max_row=MAX_ROWS, max_col=MAX_COLUMNS, values_only=True)]
     width = max(
         (at for row in cells for at, each in enumerate(row, 1) if each is not None), default=0
     )
     rows = [[_cell_text(value) for value in row[:width]] for row in cells]
-    for left, top, right, bottom in _merged_ranges(sheet):
+    for left, top, right, bottom in _merged_ranges(sheet) if expand_merged else ():
         merged = rows[top - 1 : bottom]
         text = [each for row in merged[:1] for each in row[left - 1 : left]]
         for row in merged:

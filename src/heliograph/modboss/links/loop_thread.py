@@ -54,7 +54,11 @@ def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
 
     If the wait is interrupted, for example by `KeyboardInterrupt`, the coroutine is cancelled.
     """
-    if asyncio._get_running_loop() is not None:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:
         coroutine.close()
         raise RuntimeError(
             "a Device would block the running event loop; use an AsyncDevice, or call it in "
