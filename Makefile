@@ -32,7 +32,7 @@ QUICK  := -m "not (medium or thorough or slow)"
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help demo test test-all unit format generated docs bench clean lint types types-all layers \
-    generated-check slow coverage suites newest test-on simulate load soak outage sharing release
+    generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
 
@@ -63,7 +63,7 @@ docs: $(DEV) ## build the site in docs/_build/html
 # Coverage is measured while `make test` runs the quick tests, so that they run only once.
 test-all: export WITH_COVERAGE := yes
 test-all: $(DEV) ## run `make test` and every slower check
-	@MAKE="$(MAKE)" scripts/run-steps $@ test types-all slow suites coverage newest docs
+	@MAKE="$(MAKE)" scripts/run-steps $@ test types-all slow suites coverage oldest newest docs
 
 ##@ Steps of `make test`
 
@@ -107,6 +107,9 @@ coverage: $(DEV) ## measure the coverage of all but the slow tests, and enforce 
 	@$(BIN)/coverage combine -q
 	$(BIN)/coverage report
 	$(BIN)/coverage report --fail-under=100 --include="$$(grep '^src' scripts/full-coverage.txt | paste -sd, -)"
+
+oldest: $(DEV) ## test against the oldest allowed versions of OpenTelemetry and pymodbus
+	@WORKERS=$(WORKERS) scripts/test-oldest $(ARGS)
 
 newest: ## test against the newest allowed versions of the dependencies
 	@PYTHON="$(PYTHON)" WORKERS=$(WORKERS) scripts/test-newest $(ARGS)

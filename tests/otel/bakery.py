@@ -21,7 +21,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.model import Document
 from heliograph.otel.logs import LogBridge, OwnLogging
 from heliograph.otel.recording.recorded_span import OwnSpan
-from heliograph.otel.recording.sdk_names import LogRecordLimits
+from heliograph.otel.recording.sdk_names import LogRecordLimits, limit_options
 from heliograph.otel.spans import OwnTracing, SpanBridge
 from tests.otel.sdk_logs import (
     InMemoryLogRecordExporter,
@@ -160,7 +160,7 @@ def open_kitchen(path: str, choices: Choices | None = None) -> Kitchen:
         log_provider = LoggerProvider(
             Resource({"service.name": "bakery"}),
             shutdown_on_exit=False,
-            log_record_limits=choices.log_limits,
+            **limit_options(choices.log_limits),
         )
         log_provider.add_log_record_processor(SimpleLogRecordProcessor(log_exporter))
         logs = LogBridge(catalog, logger_provider=log_provider, telemetry=telemetry)
