@@ -3,14 +3,22 @@
 
 from __future__ import annotations
 
+import select
+import socket
+import ssl
+import threading
+from base64 import b64encode
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+import trustme
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, FlushResult, configure
+from heliograph.otel.delivery.http_settings import find_proxy
 from tests.otel.bakery import bakery
 from tests.otel.endpoints import Receiver, Reply, grpc_receiver, http_receiver
 from tests.timeouts import WAIT_TIMEOUT_S
@@ -81,3 +89,86 @@ def test_netrc_does_not_replace_a_header(
 
     (request,) = receiver.arrived
     assert request.headers["authorization"] == "Bearer key"
+
+
+@pytest.mark.parametrize(
+    ("entry", "expected"),
+    [("", b"url:p@ss"), ("machine 127.0.0.1 login me password secret", b"me:secret")],
+)
+def test_credentials_come_from_netrc_or_the_url(
+    entry, expected, receiver, export, monkeypatch, tmp_path
+):
+    (tmp_path / "netrc").write_text(entry, encoding="utf-8")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+
+    assert export(f"http://url:p%40ss@127.0.0.1:{receiver.port}")
+
+    (request,) = receiver.arrived
+    assert request.headers["authorization"] == f"Basic {b64encode(expected).decode()}"
+
+
+def test_proxy_gets_its_credentials(receiver, export, monkeypatch):
+    monkeypatch.setenv("http_proxy", f"http://me:secret@127.0.0.1:{receiver.port}")
+    monkeypatch.setenv("no_proxy", "other.example")
+
+    export("http://collector.example:4318")
+
+    assert receiver.arrived[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
+
+
+def test_no_proxy_accepts_address_ranges(monkeypatch):
+    monkeypatch.setenv("https_proxy", "proxy.example:3128")
+    monkeypatch.setenv("no_proxy", "192.0.2.0/25")
+
+    assert find_proxy("https://192.0.2.1") is None
+    assert find_proxy("https://192.0.2.200").endswith("proxy.example:3128")
+
+
+def test_invalid_proxy_fails_the_export_instead_of_configure(export, monkeypatch):
+    monkeypatch.setenv("http_proxy", "gopher://127.0.0.1:1")
+    monkeypatch.setenv("no_proxy", "other.example")
+
+    assert "unsupported scheme gopher" in export("http://collector.example").errors["traces"]
+
+
+def tunnel(listener, port, targets):
+    """Serve one CONNECT request, relaying it to a local port whatever its target."""
+    client, _ = listener.accept()
+    with client, socket.create_connection(("127.0.0.1", port)) as server:
+        with client.makefile("rb") as head:
+            targets.append(head.readline().split()[1])
+            while head.readline().strip():
+                pass
+        client.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+        peers = {client: server, server: client}
+        with suppress(OSError):
+            while ready := select.select(list(peers), [], [], WAIT_TIMEOUT_S)[0]:
+                if not (data := ready[0].recv(65536)):
+                    return
+                peers[ready[0]].sendall(data)
+
+
+@pytest.mark.parametrize("variable", ["REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"])
+def test_mutual_tls_through_a_proxy(variable, export, monkeypatch, tmp_path):
+    authority, targets = trustme.CA(), []
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.verify_mode = ssl.CERT_REQUIRED
+    authority.configure_trust(context)
+    authority.issue_cert("collector.example").configure_cert(context)
+    trusted, client = str(tmp_path / "ca.pem"), str(tmp_path / "client.pem")
+    authority.cert_pem.write_to_path(trusted)
+    authority.issue_cert("shop.example").private_key_and_cert_chain_pem.write_to_path(client)
+    monkeypatch.delenv("REQUESTS_CA_BUNDLE", raising=False)
+    monkeypatch.setenv(variable, trusted)
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", client)
+    monkeypatch.setenv("no_proxy", "other.example")
+
+    with http_receiver(tls=context) as receiver, socket.create_server(("127.0.0.1", 0)) as proxy:
+        monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
+        relay = threading.Thread(target=tunnel, args=(proxy, receiver.port, targets), daemon=True)
+        relay.start()
+
+        assert export("https://collector.example:4318")
+
+        relay.join(WAIT_TIMEOUT_S)
+    assert targets == [b"collector.example:4318"]

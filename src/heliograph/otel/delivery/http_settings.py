@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Proxy, TLS and authentication settings for OTLP/HTTP, read the way `requests` reads them.
+
+OpenTelemetry's exporters use `requests`, so deployments rely on its environment variables. It is
+slow to import, and is therefore only used if a proxy is configured.
+"""
+
+from __future__ import annotations
+
+import netrc
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote, urlsplit
+from urllib.request import getproxies
+
+from urllib3 import PoolManager, make_headers
+
+from heliograph.otel.settings.variable_parsing import loopback_host
+
+if TYPE_CHECKING:
+    from heliograph.otel.settings.configuration import Destination
+
+
+def find_proxy(endpoint: str) -> str | None:
+    """Return the URL of the proxy for an endpoint, or None to connect directly."""
+    # A proxy can't reach a collector on localhost.
+    if loopback_host(endpoint) or not getproxies().keys() - {"no"}:
+        return None
+    from requests.utils import get_environ_proxies, prepend_scheme_if_needed, select_proxy
+
+    proxy = select_proxy(endpoint, get_environ_proxies(endpoint))
+    return prepend_scheme_if_needed(proxy, "http") if proxy else None
+
+
+def create_pool_manager(destination: Destination, proxy: str | None) -> PoolManager:
+    """Return a pool manager with the destination's certificates, which uses `proxy` if given."""
+    uses_tls = any(urlsplit(url).scheme == "https" for url in (destination.endpoint, proxy or ""))
+    options = _tls_options(destination) if uses_tls else {}
+    if proxy is None:
+        return PoolManager(**options)
+    from requests.adapters import HTTPAdapter
+
+    manager: PoolManager = HTTPAdapter(pool_maxsize=1).proxy_manager_for(proxy, **options)
+    return manager
+
+
+def _tls_options(destination: Destination) -> dict[str, Any]:
+    import certifi
+
+    trusted = (
+        destination.certificate_file
+        or os.environ.get("REQUESTS_CA_BUNDLE")
+        or os.environ.get("CURL_CA_BUNDLE")
+        or certifi.where()
+    )
+    options: dict[str, Any] = {"ca_cert_dir" if Path(trusted).is_dir() else "ca_certs": trusted}
+    if destination.client_certificate_file is not None:
+        options["cert_file"] = destination.client_certificate_file
+        options["key_file"] = destination.client_key_file
+    return options
+
+
+def basic_auth_header(endpoint: str) -> dict[str, str]:
+    """Return the header for the credentials in `~/.netrc` or else in the URL, if there are any."""
+    url = urlsplit(endpoint)
+    credentials = _netrc_credentials(url.hostname or "")
+    if credentials is None and url.password is not None:
+        credentials = unquote(f"{url.username}:{url.password}")
+    return make_headers(basic_auth=credentials)
+
+
+def _netrc_credentials(host: str) -> str | None:
+    names = [os.environ["NETRC"]] if "NETRC" in os.environ else ["~/.netrc", "~/_netrc"]
+    for name in names:
+        # `expanduser` raises RuntimeError if the user has no home directory.
+        with suppress(OSError, RuntimeError, UnicodeError, netrc.NetrcParseError):
+            entry = netrc.netrc(Path(name).expanduser()).authenticators(host)
+            return f"{entry[0] or entry[1]}:{entry[2]}" if entry and any(entry) else None
+    return None
