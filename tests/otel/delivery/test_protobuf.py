@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any
 
 import pytest
@@ -22,7 +23,17 @@ from opentelemetry.trace import (
     set_span_in_context,
 )
 
+from heliograph import metrics
+from heliograph.metrics.points import (
+    Exemplar,
+    ExponentialPoint,
+    HistogramPoint,
+    MetricPoints,
+    NumberPoint,
+)
 from heliograph.otel.delivery.batched_requests import encode
+from heliograph.otel.delivery.export_queues import MetricBatch
+from heliograph.otel.metrics import to_metrics_data
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord, SeverityNumber
 from tests.otel.endpoints import REQUESTS
 from tests.otel.sdk_logs import encode_logs
@@ -93,3 +104,37 @@ def test_log_records() -> None:
 
     assert isinstance(request, bytes)
     assert REQUESTS["logs"].FromString(request) == encode_logs(records)
+
+
+@pytest.mark.parametrize("temporality", ["cumulative", "delta"])
+@pytest.mark.parametrize("tags", [{}, VALUES, {"caf\udce9": "caf\udce9", "huge": 2**70}])
+def test_metrics(temporality, tags):
+    exemplars = (Exemplar(1, 5, 2**127, 7, {"more": 1}), Exemplar(0.5, 6, 1, 2, {}))
+    numbers = (
+        *(NumberPoint(tags, 1, 9, value, exemplars) for value in (0, -3, 0.0, 2.5, 2**70)),
+        NumberPoint(tags, 10, 9, 1),  # the clock was set back
+    )
+    histograms = (
+        HistogramPoint(tags, 1, 9, 3, 0, 0.0, 2.0, (1.0, 2.0), (1, 2, 0), exemplars),
+        HistogramPoint(tags, 1, 9, 1, -2.0, inf, -inf, (-1.0,), (1, 0)),
+    )
+    exponentials = (
+        ExponentialPoint(tags, 1, 9, 4, 7.5, 0.0, 4.0, 3, 1, -2, (1, 0, 2), exemplars),
+        ExponentialPoint(tags, 1, 9, 1, 0.0, 0.0, 0.0, 20, 1, 5, ()),
+    )
+    collected = [
+        MetricPoints(definition, temporality, points)
+        for definition, points in (
+            (metrics.counter("shop.order.count", description="caf\udce9"), numbers),
+            (metrics.sum("shop.order.total"), numbers),
+            (metrics.last_value("shop.order.level", unit="m"), numbers),
+            (metrics.histogram("shop.order.size", buckets=[1, 2]), histograms),
+            (metrics.histogram("shop.order.weight", buckets="exponential"), exponentials),
+        )
+    ]
+    resource = Resource({"service.name": "shop"}, "https://schema")
+
+    ours = encode("metrics", MetricBatch(collected, resource))
+    theirs = encode("metrics", to_metrics_data(collected, resource))
+
+    assert REQUESTS["metrics"].FromString(ours) == REQUESTS["metrics"].FromString(theirs)

@@ -25,8 +25,9 @@ from heliograph.metrics import Aggregate
 from heliograph.otel.delivery.protobuf import REQUESTS, encode_spans
 from heliograph.otel.libraries.providers import LibraryMetrics, _Ids, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
-from heliograph.otel.metrics import sampled_span, scoped_metrics_data, to_metrics_data
+from heliograph.otel.metrics import sampled_span, to_metrics_data
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
+from heliograph.otel.recording.sdk_metrics import scoped_metrics_data
 from heliograph.otel.settings.configuration import Options, resolve_settings
 
 SETTINGS: Final = resolve_settings(Options(), {})
