@@ -1,0 +1,94 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`everything=True` instruments a library when the application imports it, and no earlier."""
+
+from __future__ import annotations
+
+import pytest
+
+pytestmark = pytest.mark.thorough
+
+CONFIGURE = """
+import sys
+from heliograph import otel
+otel.configure(everything=True, signals=["traces"])
+"""
+
+IMPORTED_LATER = """
+libraries = {"django", "fastapi", "flask", "grpc", "requests", "sqlalchemy", "sqlite3"}
+assert libraries.isdisjoint(sys.modules), libraries.intersection(sys.modules)
+
+from sqlite3 import connect
+connect(":memory:").execute("SELECT 1")
+
+import opentelemetry.instrumentation.flask  # this is what first imports Flask
+from flask import Flask
+app = Flask("shop")
+app.get("/orders")(lambda: "none")
+app.test_client().get("/orders")
+"""
+
+
+def test_libraries_are_instrumented_on_import(run):
+    spans, _ = run(CONFIGURE + IMPORTED_LATER)
+
+    assert sorted(span.name for span in spans) == ["GET /orders", "SELECT"]
+
+
+SETTINGS = """
+from django.http import HttpResponse
+from django.urls import path
+SECRET_KEY, ROOT_URLCONF, ALLOWED_HOSTS = "key", __name__, ["*"]
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+urlpatterns = [path("orders", lambda request: HttpResponse())]
+"""
+
+DJANGO = """
+import os, wsgiref.util
+from django.core.management import execute_from_command_line
+from django.core.wsgi import get_wsgi_application
+os.environ["DJANGO_SETTINGS_MODULE"] = "shop_settings"
+
+query = "from django.db import connection; connection.cursor().execute('VACUUM')"
+execute_from_command_line(["manage.py", "shell", "-c", query])
+
+request = {"PATH_INFO": "/orders", "SCRIPT_NAME": ""}
+wsgiref.util.setup_testing_defaults(request)
+get_wsgi_application()(request, lambda *_: None).close()
+"""
+
+
+def test_django_may_get_its_settings_after_configure(run, tmp_path):
+    (tmp_path / "shop_settings.py").write_text(SETTINGS, encoding="utf-8")
+
+    spans, _ = run(f"{CONFIGURE}sys.path.append({str(tmp_path)!r}){DJANGO}")
+
+    names = [span.name for span in spans]
+    assert (names.count("VACUUM"), names.count("GET orders")) == (1, 1), names
+
+
+def test_disabled_import_hook_instruments_immediately(run):
+    check = "assert hasattr(sys.modules['sqlite3'].connect, '__wrapped__')"
+    run(
+        CONFIGURE + check,
+        HELIOGRAPH_DISABLED_HOOKS="import_hook",
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="django,fastapi,flask,sqlalchemy",
+    )
+
+
+EXISTING = """
+import importlib.util, sys
+from sqlite3 import connect
+spec = importlib.util.find_spec("this")
+spec.loader = importlib.util.LazyLoader(spec.loader)
+sys.modules["this"] = lazy = importlib.util.module_from_spec(spec)
+spec.loader.exec_module(lazy)
+"""
+
+
+@pytest.mark.parametrize(("disabled", "expected"), [("", ["SELECT"]), ("existing_objects", [])])
+def test_imported_functions_are_rebound_without_loading_lazy_modules(run, disabled, expected):
+    check = "assert type(lazy) is not type(sys); connect(':memory:').execute('SELECT 1')"
+
+    spans, _ = run(EXISTING + CONFIGURE + check, HELIOGRAPH_DISABLED_HOOKS=disabled)
+
+    assert [span.name for span in spans] == expected
