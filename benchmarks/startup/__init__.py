@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Startup cost: the CPU time and memory of a script that sets up the export and emits one span.
+
+The scripts take turns, each in a new interpreter. CPU time covers all threads, so work that is
+merely deferred still counts for the whole script. This part needs Linux, for its memory figure.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from importlib.metadata import entry_points
+from statistics import median
+from typing import TYPE_CHECKING, NamedTuple
+
+from benchmarks.harness import Row, compared
+from heliograph.apps.collect import Receiver
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from benchmarks.harness import Effort
+    from heliograph.apps.collect import Batch
+
+TITLE = "Startup, in CPU time"
+DISTRIBUTIONS = ("opentelemetry-sdk",)
+
+_MAX_ROUNDS = 15
+_UNUSED_INSTRUMENTATIONS = ("django", "flask", "grpc", "requests", "sqlite3")
+
+_HELIOGRAPH = """
+import heliograph
+from heliograph import otel
+otel.configure(service_name="probe", endpoint=sys.argv[1], everything={everything})
+ready = time.process_time_ns()
+with heliograph.span("probe.order", dict(items=1)):
+    pass
+"""
+_SDK = """
+from opentelemetry import trace
+from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import BatchSpanProcessor
+provider = TracerProvider(resource=Resource.create({"service.name": "probe"}))
+provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(sys.argv[1] + "/v1/traces")))
+trace.set_tracer_provider(provider)
+ready = time.process_time_ns()
+with trace.get_tracer("probe").start_as_current_span("probe.order", attributes={"items": 1}):
+    pass
+"""
+# This exit handler is registered first, so it runs after the final export. It reads the peak memory
+# from /proc, because `ru_maxrss` would include that of the benchmark process before the fork.
+_REPORT = """
+import atexit, sys, time
+@atexit.register
+def report():
+    with open("/proc/self/status") as status:
+        print(ready, status.read().partition("VmHWM:")[2].split()[0])
+"""
+
+
+class Script(NamedTuple):
+    """Source code, and the value of OTEL_PYTHON_DISABLED_INSTRUMENTATIONS to run it with."""
+
+    code: str
+    disabled: str = ""
+
+
+class Cost(NamedTuple):
+    """The measurements of one run."""
+
+    ready_ns: float
+    total_ns: float
+    memory_mib: float
+
+
+def run(script: Script, endpoint: str, directory: str) -> Cost:
+    """Run a script outside the repository, whose pyproject.toml would add catalogs."""
+    import resource  # not available on Windows
+
+    environment = {
+        key: value
+        for key, value in os.environ.items()
+        if not key.startswith(("OTEL_", "HELIOGRAPH_", "PYTHONDONTWRITEBYTECODE"))
+        and not key.lower().endswith("_proxy")
+    }
+    environment["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = script.disabled
+    command = [sys.executable, "-c", _REPORT + script.code, endpoint]
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    done = subprocess.run(command, cwd=directory, env=environment, capture_output=True, check=True)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    seconds = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+    ready_ns, memory_kib = map(int, done.stdout.split())
+    return Cost(ready_ns, seconds * 1e9, memory_kib / 1024)
+
+
+def _everything_with(packages: tuple[str, ...]) -> Script:
+    """Return the `everything=True` script with only these instrumentation packages enabled."""
+    installed = entry_points(group="opentelemetry_instrumentor")
+    modules = {f"opentelemetry.instrumentation.{each}" for each in packages}
+    if missing := modules - {each.module for each in installed}:
+        raise LookupError(f"not installed: {', '.join(sorted(missing))}")
+    others = [
+        each.name
+        for each in installed
+        if each.module not in modules and not each.module.startswith("heliograph")
+    ]
+    return Script(_HELIOGRAPH.format(everything=True), ",".join(others))
+
+
+def rows(effort: Effort) -> Iterator[Row]:
+    """Measure the scripts, and compare them with the targets."""
+    scripts = [
+        Script(_HELIOGRAPH.format(everything=False)),
+        Script(_SDK),
+        _everything_with(_UNUSED_INSTRUMENTATIONS),
+        _everything_with(()),
+    ]
+    costs: list[list[Cost]] = [[] for _ in scripts]
+    batches: list[Batch] = []
+    rounds = min(effort.rounds, _MAX_ROUNDS) + 1  # the first one only writes bytecode
+    with Receiver(batches.append) as receiver, tempfile.TemporaryDirectory() as directory:
+        for number in range(rounds):
+            for offset in range(len(scripts)):
+                turn = (number + offset) % len(scripts)
+                costs[turn].append(run(scripts[turn], f"http://{receiver.http}", directory))
+    if sum(len(batch.spans) for batch in batches) != rounds * len(scripts):
+        raise RuntimeError("not every script exported exactly one span")
+    ready = [[cost.ready_ns for cost in each[1:]] for each in costs]
+    total = [[cost.total_ns for cost in each[1:]] for each in costs]
+    yield compared("until configure returns", ready[0], "SDK, traces only", ready[1], 1.25)
+    yield compared("one-span script", total[0], "SDK, traces only", total[1], 1.25)
+    yield compared(
+        "everything=True, five unused instrumentations", ready[2], "none enabled", ready[3], 1.1
+    )
+    memory_mib = round(median(cost.memory_mib for cost in costs[0][1:]), 1)
+    yield Row("resident memory of a one-span script", memory_mib, None, None, None, 35, "MiB")
