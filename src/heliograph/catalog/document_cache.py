@@ -85,10 +85,10 @@ class _CatalogPickler(pickle.Pickler):
 class _CatalogUnpickler(pickle.Unpickler):  # noqa: S301 - only reads the package's own files
     def __init__(self, file: Any, directory: Path) -> None:
         super().__init__(file)
-        self._directory = directory
+        self._path_of = cache(lambda name: str(directory / name))  # called for every entry
 
     def persistent_load(self, name: str) -> str:
-        return str(self._directory / name)
+        return self._path_of(name)
 
 
 def _reduce_mapping_proxy(mapping: Mapping[Any, Any]) -> tuple[Any, ...]:
