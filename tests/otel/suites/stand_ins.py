@@ -41,7 +41,8 @@ def pytest_runtest_teardown() -> None:
     spans, ENDED[:] = ENDED.copy(), []
     for span, exported in spans:
         sent = REQUESTS["traces"].FromString(encode_spans(readable([span])))
-        assert sent == encode_as_the_sdk([exported]), "heliograph encodes the span otherwise"
+        expected = encode_as_the_sdk(readable([exported]))  # `readable` redacts URLs
+        assert sent == expected, "heliograph encodes the span otherwise"
 
 
 class Tracers(_Tracers):
