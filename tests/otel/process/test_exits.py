@@ -96,8 +96,7 @@ assert not is_blocked()
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("own", [False, True], ids=["no handler", "a handler of the program"])
-def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait(own: bool) -> None:
+def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait() -> None:
     """A signal that another thread catches is missed like one that comes as the wait begins."""
     pool = """
 import multiprocessing, select, signal, time
@@ -123,9 +122,8 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    handler = EXITS_AT_SIGTERM if own else ""
     with http_receiver() as receiver:
-        assert schemas(receiver, BEGIN + handler + CONFIGURE + pool) == ["worker"]
+        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
@@ -311,14 +309,20 @@ whole = otel.configure(sys.argv[1], catalogs="modboss", tail_sampling=otel.TailS
 read("ended before")
 lock = whole._parts.pipeline._whole_traces._lock
 # As it is when the signal comes while heliograph ends a span.
-exec("with lock: os.kill(os.getpid(), signal.SIGTERM)", {**globals(), "__name__": "heliograph.x"})
+with lock:
+    os.kill(os.getpid(), signal.SIGTERM)
 """
 
 
 MISSES_ONE = """
-import signal
-send = signal.pthread_kill
-signal.pthread_kill = lambda *_: setattr(signal, "pthread_kill", send)
+send, calls = os.kill, []
+
+def miss_the_first_redelivery(pid, signum):
+    calls.append(signum)
+    if len(calls) != 2:
+        send(pid, signum)
+
+os.kill = miss_the_first_redelivery
 """
 
 
@@ -395,15 +399,15 @@ threading.Event().wait()
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("module", ["__main__", "opentelemetry.instrumentation.dbapi"])
-def test_a_program_takes_no_further_step_while_its_collector_hangs(module: str) -> None:
+@pytest.mark.parametrize("then", ["threading.Event().wait()", "sys.exit(1)"])
+def test_signal_terminates_the_process_although_the_collector_hangs(then: str) -> None:
     program = f"""
 import signal
 from heliograph import otel
 otel.configure(sys.argv[1], catalogs="modboss", delay=600, exit_timeout=1)
 read("last")
-exec("os.kill(os.getpid(), signal.SIGTERM)", dict(globals(), __name__={module!r}))
-os._exit(1)
+os.kill(os.getpid(), signal.SIGTERM)
+{then}
 """
     receiver, late = Receiver(), threading.Event()
     receiver.then(*[Reply(release=late)] * 9)
@@ -412,6 +416,23 @@ os._exit(1)
             schemas(receiver, BEGIN + program, -signal.SIGTERM)
         finally:
             late.set()
+
+
+@pytest.mark.thorough
+def test_signal_terminates_a_process_whose_exit_handler_hangs() -> None:
+    """Since Python 3.12, the signal handler can't start a thread at that point."""
+    hangs = """
+import signal
+
+def hang():
+    read("last")
+    signal.raise_signal(signal.SIGTERM)
+    threading.Event().wait()
+
+atexit.register(hang)
+"""
+    with http_receiver() as receiver:
+        assert schemas(receiver, BEGIN + hangs + CONFIGURE, -signal.SIGTERM) == ["last"]
 
 
 EXITS_AT_SIGTERM = """

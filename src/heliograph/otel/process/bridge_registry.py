@@ -8,7 +8,7 @@ import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from heliograph._util.forks.locks import hold_during_fork
-from heliograph.otel.process.exits import watch
+from heliograph.otel.process.exits import install_exit_hooks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,10 +42,6 @@ class ShutdownTarget(Protocol):
         """Export pending data within `timeout` seconds."""
         ...
 
-    def may_end(self) -> bool:
-        """Return whether the current thread holds none of the locks that shutdown needs."""
-        ...
-
 
 # Interval between flushes in a process that is about to be killed.
 _FLUSH_INTERVAL_S: Final = 1.0
@@ -56,7 +52,7 @@ _registered: Final[dict[int, ShutdownTarget]] = {}
 def register_for_shutdown(ending: ShutdownTarget) -> None:
     """Register a component to be shut down at process exit."""
     _registered[id(ending)] = ending
-    watch(_shut_down_all, _can_shut_down, _deadline)
+    install_exit_hooks(_shut_down_all, _deadline)
 
 
 def unregister_for_shutdown(ending: ShutdownTarget) -> None:
@@ -100,10 +96,6 @@ def _flush_until_killed() -> None:
         time.sleep(_FLUSH_INTERVAL_S)  # sleep first, because most processes exit within this time
         for each in running_bridges():
             each.flush(_FLUSH_INTERVAL_S)
-
-
-def _can_shut_down() -> bool:
-    return all(each.may_end() for each in running_bridges())
 
 
 lifecycle_lock: Final = threading.RLock()

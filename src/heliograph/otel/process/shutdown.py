@@ -10,8 +10,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
@@ -24,24 +24,9 @@ to run (`first`) or have run (`last`), or the process continues until it is kill
 # Extra time beyond the deadline, for the cleanup that follows the final export.
 _CLEANUP_GRACE_S: Final = 0.5
 
-ends: Final[list[tuple[Callable[[ShutdownPhase], object], Callable[[], bool]]]] = []
-"""Pairs of a shutdown function and a check that the current thread holds none of its locks."""
-deadlines: Final[list[Callable[[], Callable[[], float]]]] = []
+shutdown_functions: Final[list[Callable[[ShutdownPhase], object]]] = []
+deadline_factories: Final[list[Callable[[], Callable[[], float]]]] = []
 """Called when shutdown starts. Each returns a function that returns the monotonic deadline."""
-waited_for: Final[list[None]] = []
-"""An atomic counter, with one item for each `shut_down_and_wait` call in progress."""
-in_callbacks: Final[list[None]] = []
-"""An atomic counter, with one item for each thread that is inside `running_gauge_callbacks`."""
-
-
-@contextmanager
-def running_gauge_callbacks() -> Generator[None]:
-    """Mark a block that may call gauge callbacks, which could be waiting for the main thread."""
-    in_callbacks.append(None)
-    try:
-        yield
-    finally:
-        del in_callbacks[-1:]  # the list is empty in a child that was forked inside the block
 
 
 class Shutdown:
@@ -50,7 +35,12 @@ class Shutdown:
     def __init__(self, when: ShutdownPhase) -> None:
         self.when: ShutdownPhase = when
         self.done: threading.Event = threading.Event()
-        self._deadlines = [deadline() for deadline in deadlines]
+        self._deadlines: list[Callable[[], float]] = [create() for create in deadline_factories]
+        # Shutdowns run one after another, so this one also has to wait for an unfinished one.
+        for previous in _latest_shutdown:
+            if not previous.done.is_set():
+                self._deadlines += previous._deadlines
+        _latest_shutdown[:] = [self]
         # Python can't start threads at interpreter shutdown, so this one was started in advance.
         if _shutdown_thread and _shutdown_thread[0][0].is_alive():
             _shutdown_thread[0][1].put(self)
@@ -60,35 +50,33 @@ class Shutdown:
     def run(self) -> None:
         """Run the shutdown functions in the current thread."""
         try:
-            for end, _ in ends:
-                end(self.when)
+            for shut_down in shutdown_functions:
+                shut_down(self.when)
         except Exception:  # noqa: BLE001 - there is no caller to report it to
             _log.exception("The final export at process exit failed")
         finally:
             self.done.set()
 
-    def wait(self, timeout: float = float("inf")) -> bool:
-        """Wait up to `timeout` seconds. Return whether shutdown finished or timed out."""
-        stop = time.monotonic() + timeout
-        while not self.done.is_set():
-            now, until = (
-                time.monotonic(),
-                max(until() for until in self._deadlines) + _CLEANUP_GRACE_S,
-            )
-            if now >= until:
-                return True
-            if now >= stop:
-                return False
-            self.done.wait(min(until, stop) - now)
-        return True
+    def wait(self) -> None:
+        """Block until the shutdown finishes or its deadline expires."""
+        while (remaining := self._remaining()) > 0:
+            # The application's signal handler may call `sys.exit`, but we are exiting anyway.
+            with suppress(SystemExit):
+                if self.done.wait(remaining):
+                    return
+
+    def _remaining(self) -> float:
+        return max(each() for each in self._deadlines) + _CLEANUP_GRACE_S - time.monotonic()
 
 
+_latest_shutdown: Final[list[Shutdown]] = []
 _shutdown_thread: Final[list[tuple[threading.Thread, SimpleQueue[Shutdown | None]]]] = []
 """The shutdown thread and the queue that wakes it."""
 
 
 def start_thread() -> None:
     """Start the shutdown thread. It keeps running after the bridges have been shut down."""
+    _latest_shutdown.clear()  # in a forked child, the parent's shutdown never finishes
     requests: SimpleQueue[Shutdown | None] = SimpleQueue()
     thread = threading.Thread(target=_run, args=(requests,), name="heliograph-end", daemon=True)
     with suppress(RuntimeError):  # without a thread, shutdown runs in the calling thread
@@ -103,15 +91,7 @@ def _run(requests: SimpleQueue[Shutdown | None]) -> None:
 
 def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
     """Run the shutdown, and block until it finishes or its deadline expires."""
-    waited_for.append(None)
-    try:
-        end, is_over = Shutdown(when), False
-        while not is_over:
-            # The application's signal handler may call `sys.exit`, but we are exiting anyway.
-            with suppress(SystemExit):
-                is_over = end.wait()
-    finally:
-        del waited_for[-1:]  # the list is empty in a child that was forked during the wait
+    Shutdown(when).wait()
 
 
 def stop_thread() -> None:

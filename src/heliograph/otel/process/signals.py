@@ -1,14 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ends the export before a signal ends the process.
+"""Signal handlers that run the final flush before a signal terminates the process.
 
-*   SIGTERM and SIGHUP get a handler here if they have none: it ends the export, then lets the
-    signal end the process as it would have done. So does SIGINT where it raises no
-    KeyboardInterrupt: gunicorn's workers of uvicorn have its default handling.
-*   After uvicorn has handled SIGTERM and has stopped, it restores the previous handling and raises
-    the signal again. That second signal is held back until `atexit` has done its work.
-*   When gunicorn or uvicorn stops while a long request is under way, it waits for that request,
-    until something kills it. So the process exports from the signal on, too.
-*   A pool terminates its workers while they wait or end; see `repeat_sigterm`.
+*   SIGTERM, SIGHUP and SIGINT get a handler if their disposition is `SIG_DFL`. The handler starts
+    the flush in a thread and waits briefly. The main thread then resumes, as if the signal had
+    arrived later, because it may hold a lock that the flush needs. When the flush has finished, the
+    signal is redelivered and terminates the process.
+*   After a graceful shutdown, uvicorn restores the previous handler and raises the signal again.
+    That second signal is blocked until the `atexit` handlers have run.
+*   gunicorn and uvicorn drain in-flight requests and may be killed while they do, so their handlers
+    are wrapped to start flushing periodically.
+*   A pool's worker can miss SIGTERM; see `redeliver_missed_sigterm`.
+
+Don't add further special cases. An application that conflicts with these handlers can disable the
+`signals` hook.
 """
 
 from __future__ import annotations
@@ -21,278 +25,226 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from functools import partial
-from multiprocessing import active_children
-from multiprocessing.process import BaseProcess
+from functools import partial, wraps
+from multiprocessing import active_children, current_process
 from pathlib import Path
-from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_other_hooks
-from heliograph.otel.process.shutdown import (
-    Shutdown,
-    ends,
-    in_callbacks,
-    shut_down_and_wait,
-    waited_for,
-)
+from heliograph.otel.process.hooks import hook
+from heliograph.otel.process.shutdown import Shutdown, shut_down_and_wait
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import FrameType
 
-_DEADLY: Final = tuple(
+_TERMINATING_SIGNALS: Final = tuple(
     getattr(signal, name) for name in ("SIGTERM", "SIGHUP", "SIGINT") if hasattr(signal, name)
 )
-# Seconds until a signal is tried again that came in the middle of an update.
-_AGAIN: Final = 0.01
-# Seconds between two tries of a signal that Python may have missed.
-_MISSED: Final = 0.2
-# Seconds for which a signal's handler waits before it lets the main thread go on for a moment, if
-# that thread may hold the lock which the end waits for.
-_SLICE: Final = 0.5
-# The modules whose locks the end takes. An instrumentation holds none while it calls its library.
-_LOCKING: Final = re.compile(r"(heliograph|opentelemetry(?!\.instrumentation)|prometheus_client)\b")
-# The modules that call the program's code while they hold a lock which the end takes.
-_LOCKING_AROUND: Final = {"logging", "importlib._bootstrap"}
+_REDELIVERY_INTERVAL_S: Final = 0.2
+_MAIN_THREAD_PAUSE_S: Final = 0.5
 
-_held: Final[set[int]] = set()
-_by_signal: Final[list[tuple[Shutdown, int, list[BaseProcess]]]] = []
-"""The end that a signal has begun, that signal, and the children that the process had then."""
-_on_its_way: Final[dict[int, object]] = {}
-"""The signals that `_come_back` sends until their handler runs."""
+_blocked_for_uvicorn: Final[set[int]] = set()
+_received: Final[list[tuple[int, threading.Event]]] = []
+"""The first signal that was received, and an event that is set when its flush has finished."""
+_patched_servers: Final[set[str]] = set()
+_wakeup_fd: Final[list[int]] = []
+"""In a pool's worker, the socket to which Python writes the number of each signal."""
 
 
-def follow_signals() -> None:
-    """Set the handlers. Call this again when something else may have changed them."""
+@hook("signals")
+def install_handlers() -> None:
+    """Install the signal handlers. Call this again if other code may have replaced them."""
     if sys.platform == "win32":
-        return  # a program that ends another one sends no signal there
+        return  # Windows terminates processes without a signal
     if threading.current_thread() is not threading.main_thread():
-        return  # Python lets no other thread change how signals are handled
-    for number in _DEADLY:
-        present = signal.getsignal(number)
-        module = getattr(present, "__module__", None) or ""
-        # After uvicorn, an interrupt is an exception, but for gunicorn's workers.
-        raised_again = number != signal.SIGINT or "gunicorn.arbiter" in sys.modules
-        with suppress(ValueError):  # an interpreter beside the main one can't handle signals
-            if present is signal.SIG_DFL and not _is_handled_in_c(number):
-                signal.signal(number, _end_by)
-            elif raised_again and module.startswith("uvicorn.") and callable(present):
-                signal.signal(number, partial(_stop_by, export_first(present)))
-            elif module.startswith("gunicorn.workers.") and callable(present):
-                signal.signal(number, export_first(present))
-                signal.siginterrupt(number, False)  # as gunicorn has it
+        return  # only the main thread may install handlers
+    for signum in _TERMINATING_SIGNALS:
+        current = signal.getsignal(signum)
+        module = getattr(current, "__module__", None) or ""
+        # When uvicorn raises SIGINT again, it becomes a KeyboardInterrupt, except under gunicorn.
+        terminates = signum != signal.SIGINT or "gunicorn.arbiter" in sys.modules
+        with suppress(ValueError):  # a subinterpreter can't handle signals
+            if current is signal.SIG_DFL and not _is_handled_in_c(signum):
+                signal.signal(signum, _handle_termination)
+            elif terminates and module.startswith("uvicorn.") and callable(current):
+                signal.signal(signum, partial(_block_and_handle, _with_periodic_flush(current)))
+            elif module.startswith("gunicorn.workers.") and callable(current):
+                signal.signal(signum, _with_periodic_flush(current))
+                signal.siginterrupt(signum, False)  # restore gunicorn's setting
 
 
-def export_first(handler: Callable[..., None]) -> Callable[..., None]:
-    """Export from the signal on: the server waits for long requests, until something kills it."""
-
-    def handle(*arguments: Any) -> None:
-        Shutdown("killed soon")
-        handler(*arguments)
-
-    return handle
-
-
-def _is_handled_in_c(number: int) -> bool:
-    """Whether the program around Python, such as uWSGI, handles a signal; Python doesn't know."""
+def _is_handled_in_c(signum: int) -> bool:
+    """Return whether C code, such as uWSGI, has installed a handler that Python is unaware of."""
     try:
         status = Path("/proc/self/status").read_text("ascii", "replace")
-    except OSError:  # pragma: no cover - other systems
+    except OSError:  # pragma: no cover - systems other than Linux
         return False
     caught = re.search(r"^SigCgt:\s*([0-9a-f]+)$", status, re.MULTILINE)
-    return caught is not None and bool(int(caught[1], 16) >> (number - 1) & 1)
+    return caught is not None and bool(int(caught[1], 16) >> (signum - 1) & 1)
 
 
-def _end_by(number: int, frame: FrameType | None) -> None:
-    _on_its_way.pop(number, None)
+def _handle_termination(signum: int, _frame: FrameType | None) -> None:
     if not PROCESS_INITIALIZED[0]:
-        # A child whose exporter has not restarted has only its parent's data in its queues.
-        signal.signal(number, signal.SIG_DFL)
-        signal.raise_signal(number)
-        return
-    if waited_for or not (_by_signal or all(may_end() for _, may_end in ends)):
-        _come_back(number)
-        return
-    if os.getpid() == 1:
-        # The first process of a container: Linux ignores the default handling there. So the program
-        # goes on until it is killed, mostly ten seconds later.
-        shut_down_and_wait("killed soon")
-        return
-    if not _by_signal:
-        children = active_children()
-        _by_signal.append((Shutdown("now"), number, children))
-    while not _by_signal[0][0].wait(_SLICE):
-        if (in_callbacks or _may_hold_a_lock(frame)) and _come_back(number):
-            return
-    _die()
+        _terminate(signum)  # in a new child, the queued data still belongs to the parent
+    elif os.getpid() == 1:
+        # Linux ignores `SIG_DFL` for a container's first process, which runs until it is killed.
+        Shutdown("killed soon")
+    elif not _received:
+        flushed = threading.Event()
+        _received.append((signum, flushed))
+        try:
+            threading.Thread(
+                target=_flush_and_redeliver, args=(signum, flushed), daemon=True
+            ).start()
+        except RuntimeError:  # the interpreter is shutting down, or the thread limit is reached
+            release_signals()
+        if flushed.wait(_MAIN_THREAD_PAUSE_S):
+            _terminate(signum)
+    elif _received[0][1].is_set():
+        _terminate(_received[0][0])
 
 
-def _may_hold_a_lock(frame: FrameType | None) -> bool:
-    """Whether a signal has interrupted code whose locks the end needs, and not the program's."""
-    modules = [str(each.f_globals.get("__name__", "")) for each, _ in walk_stack(frame)]
-    beyond_python = (
-        name for name in modules if name and name.partition(".")[0] not in sys.stdlib_module_names
-    )
-    return bool(_LOCKING.match(next(beyond_python, "")) or _LOCKING_AROUND.intersection(modules))
-
-
-def _die() -> None:
-    end, number, children = _by_signal[0]
-    end.wait()
-    # Other threads have gone on. A pool has replaced the workers that a signal to its whole group
-    # has ended, and the new ones would take tasks for a program that is gone.
+def _flush_and_redeliver(signum: int, flushed: threading.Event) -> None:
+    children = active_children()
+    shut_down_and_wait()
+    # If the signal went to the whole process group, a pool has replaced its workers by now, and the
+    # new ones would be orphaned.
     for child in set(active_children()).difference(children):
         child.terminate()
-    signal.signal(number, signal.SIG_DFL)
-    signal.raise_signal(number)
+    flushed.set()
+    _redeliver(signum, until=lambda: False)
 
 
-def _come_back(number: int) -> bool:
-    """Let the main thread go on for a bit: the handler runs in the middle of whatever it does."""
-    if sys.platform == "win32":  # signals are not followed there
-        return False
-    main = threading.main_thread().ident or 0
-    mine = _on_its_way[number] = object()
-
-    def send() -> None:
-        # Python misses a signal that comes just as the main thread begins to wait for a lock.
-        # Without the GIL, on a busy machine, that moment lasts longer than `_AGAIN`.
-        while _on_its_way.get(number) is mine:
-            signal.pthread_kill(main, number)
-            time.sleep(_MISSED)
-            if signal.getsignal(number) is not _end_by:
-                return  # the program's own handler has it now, and must get it once
-
-    again = threading.Timer(_AGAIN, send)
-    again.daemon = True
-    try:
-        again.start()
-    except RuntimeError:  # the interpreter ends already, and starts no thread any more
-        return False
-    return True
+def _redeliver(signum: int, until: Callable[[], bool]) -> None:
+    """Send a signal repeatedly, because Python misses one that arrives just as a wait begins."""
+    while not until() and signal.getsignal(signum) is _handle_termination:
+        os.kill(os.getpid(), signum)
+        time.sleep(_REDELIVERY_INTERVAL_S)
 
 
-_wakeup: Final[list[int]] = []
-"""The socket to which Python writes the number of each signal, in a worker of a pool."""
-_handled: Final[list[None]] = []
-"""Has an item once the program's handler has got SIGTERM, so that it does not get it twice."""
-
-
-def repeat_sigterm() -> None:
-    """Repeat SIGTERM until its handler runs, in a worker of `multiprocessing.Pool`.
-
-    A pool takes the lock for which its workers wait, terminates them, and waits for their end.
-    A worker that has just woken up for that lock misses the signal, and waits again: Python calls
-    a handler only if the signal ends the wait. Other processes keep their one wakeup descriptor
-    for their event loops.
-
-    The program's own handler is wrapped, so that its `sys.exit` does not skip the last export.
-    """
-    if sys.platform == "win32" or _wakeup:
-        return
-    with suppress(OSError, RuntimeError, ValueError):  # no descriptor, no thread, not the main one
-        heard, end = socket.socketpair()  # no pipe: under gevent, reading one stops all threads
-        heard.settimeout(None)
-        end.setblocking(False)
-        told = end.detach()
-        threading.Thread(target=_repeat, args=(heard,), name="heliograph-end", daemon=True).start()
-        other = signal.set_wakeup_fd(told, warn_on_full_buffer=False)
-        _wakeup.append(told)
-        if other != -1:
-            signal.set_wakeup_fd(other)
-        _follow_own(ending=False)
-        run = BaseProcess.run
-
-        def run_then_follow(self: BaseProcess) -> None:
-            try:
-                run(self)
-            finally:
-                _follow_own(ending=True)  # also a handler that the pool's initializer has set
-
-        processes: Any = BaseProcess  # the class: a spawned worker does not have its object yet
-        processes.run = run_then_follow
-
-
-def _follow_own(*, ending: bool) -> None:
-    own = signal.getsignal(signal.SIGTERM)
-    if callable(own) and own is not _end_by:
-        with suppress(ValueError):  # not the main thread
-            signal.signal(signal.SIGTERM, partial(_call_own, own, ending))
-
-
-def _call_own(
-    own: Callable[[int, Any], object], ending: bool, number: int, frame: FrameType | None
-) -> None:
-    _handled[:] = [None]
-    try:
-        own(number, frame)
-    except SystemExit:
-        if not ending:
-            raise
-        # A pool also terminates workers that are ending already. The exception would skip their
-        # finalizers, and with them the last export.
-        signal.signal(number, _end_by)
-        _end_by(number, frame)
-
-
-def _repeat(heard: socket.socket) -> None:
-    while numbers := heard.recv(512):
-        if signal.SIGTERM in numbers:
-            time.sleep(_MISSED)
-            handler = signal.getsignal(signal.SIGTERM)
-            is_ours = getattr(handler, "func", handler) in (_end_by, _call_own)
-            if is_ours and not _by_signal and not _handled:
-                _come_back(signal.SIGTERM)
-
-
-def _stop_by(handler: Callable[[int, Any], object], number: int, frame: FrameType | None) -> None:
-    if sys.platform != "win32":
-        # Blocked in this thread alone: a signal from outside still finds another one.
-        signal.pthread_sigmask(signal.SIG_BLOCK, {number})
-    _held.add(number)
-    handler(number, frame)
+def _terminate(signum: int) -> None:
+    signal.signal(signum, signal.SIG_DFL)
+    signal.raise_signal(signum)
 
 
 def release_signals() -> None:
-    """End by a signal that has come: one that uvicorn has handled, or that `_come_back` sends."""
-    if _by_signal:
-        _die()
-    if sys.platform != "win32" and _held:
-        held = _held.copy()
-        _held.clear()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, held)
+    """Let a deferred signal terminate the process, if there is one."""
+    if _received:
+        shut_down_and_wait()
+        _terminate(_received[0][0])
+    if sys.platform != "win32" and _blocked_for_uvicorn:
+        blocked = _blocked_for_uvicorn.copy()
+        _blocked_for_uvicorn.clear()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
 
 
-def forget_signals() -> None:
-    """Forget, in the child of a fork, the signals that the parent has got."""
-    _by_signal.clear()
-    _handled.clear()
-    in_callbacks.clear()
-    waited_for.clear()  # or a child forked during its parent's end would put off each signal
+def reset_signals_in_child() -> None:
+    """Discard the signals that the parent had received before the fork."""
+    _received.clear()
     release_signals()
 
 
-# Python forgets the signals that a child has caught in its first moments. A child that is
-# terminated at once would live on, and its parent would wait for it. So they are blocked meanwhile.
+# -- gunicorn and uvicorn --------------------------------------------------------------------------
+
+
+@hook("signals")
+def patch_servers() -> None:
+    """Patch the imported servers, because they may install their handlers after `configure`."""
+    worker: Any = getattr(sys.modules.get("gunicorn.workers.base"), "Worker", None)
+    if worker is not None and "gunicorn" not in _patched_servers:
+        _patched_servers.add("gunicorn")
+        init_signals = worker.init_signals
+
+        def init_and_wrap_signals(self: Any) -> None:
+            init_signals(self)
+            install_handlers()
+
+        worker.init_signals = init_and_wrap_signals
+    server: Any = getattr(sys.modules.get("uvicorn.server"), "Server", None)
+    if server is not None and "uvicorn" not in _patched_servers:
+        _patched_servers.add("uvicorn")
+        # `wraps` preserves `__module__`, by which `install_handlers` recognizes uvicorn's handler.
+        server.handle_exit = wraps(server.handle_exit)(_with_periodic_flush(server.handle_exit))
+
+
+def _with_periodic_flush(handler: Callable[..., None]) -> Callable[..., None]:
+    def flush_and_handle(*arguments: Any) -> None:
+        Shutdown("killed soon")
+        handler(*arguments)
+
+    return flush_and_handle
+
+
+def _block_and_handle(
+    handler: Callable[[int, Any], object], signum: int, frame: FrameType | None
+) -> None:
+    if sys.platform != "win32":
+        # The mask only applies to this thread, so an external signal still reaches another one.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signum})
+    _blocked_for_uvicorn.add(signum)
+    handler(signum, frame)
+
+
+# -- Pools and forks -------------------------------------------------------------------------------
+
+
+@hook("signals")
+def redeliver_missed_sigterm(*_: object) -> None:
+    """In a worker of `multiprocessing.Pool`, redeliver SIGTERM until our handler has run.
+
+    A pool acquires the lock that its workers wait for, terminates them and joins them. Python only
+    runs a handler if the signal interrupts the wait, so a worker that has just been woken for that
+    lock misses the signal and blocks forever. Detecting this takes the process's only wakeup file
+    descriptor, which other processes need for their event loops.
+    """
+    if sys.platform == "win32" or _wakeup_fd or "PoolWorker" not in current_process().name:
+        return
+    with suppress(OSError, RuntimeError, ValueError):  # resource limits, or not the main thread
+        reader, writer = socket.socketpair()  # under gevent, reading a pipe blocks all threads
+        reader.settimeout(None)
+        writer.setblocking(False)
+        descriptor = writer.detach()
+        threading.Thread(
+            target=_watch_wakeup_fd, args=(reader,), name="heliograph-end", daemon=True
+        ).start()
+        previous = signal.set_wakeup_fd(descriptor, warn_on_full_buffer=False)
+        _wakeup_fd.append(descriptor)
+        if previous != -1:
+            signal.set_wakeup_fd(previous)
+
+
+def _watch_wakeup_fd(reader: socket.socket) -> None:
+    while signums := reader.recv(512):
+        if signal.SIGTERM in signums:
+            time.sleep(_REDELIVERY_INTERVAL_S)
+            _redeliver(signal.SIGTERM, until=lambda: bool(_received))
+
+
+# Python discards the signals that a child catches right after a fork. A child that is terminated
+# immediately would survive and block its parent, so our signals are blocked during the fork.
 if sys.platform != "win32":
     _forking: Final = threading.local()
 
-    def _before_fork() -> None:
-        ours = {number for number in _DEADLY if signal.getsignal(number) is _end_by}
+    def _block_before_fork() -> None:
+        ours = {
+            each for each in _TERMINATING_SIGNALS if signal.getsignal(each) is _handle_termination
+        }
         _forking.blocked = ours - signal.pthread_sigmask(signal.SIG_BLOCK, ())
         signal.pthread_sigmask(signal.SIG_BLOCK, _forking.blocked)
 
-    def _after_fork() -> None:
+    def _unblock_after_fork() -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, vars(_forking).pop("blocked", ()))
 
-    def _after_fork_in_child() -> None:
-        # Or the child's signals would be repeated to its parent.
-        if _wakeup and (other := signal.set_wakeup_fd(-1)) != _wakeup.pop():
-            signal.set_wakeup_fd(other)
-        _after_fork()
+    def _unblock_in_child() -> None:
+        # With the inherited wakeup descriptor, the child's signals would be sent to its parent.
+        if _wakeup_fd and (previous := signal.set_wakeup_fd(-1)) != _wakeup_fd.pop():
+            signal.set_wakeup_fd(previous)
+        _unblock_after_fork()
 
     os.register_at_fork(
-        before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child
+        before=_block_before_fork,
+        after_in_parent=_unblock_after_fork,
+        after_in_child=_unblock_in_child,
     )
-    restart_after_other_hooks()  # or the child's new threads would inherit the block
+    restart_after_other_hooks()  # otherwise, the child's new threads would inherit the mask
