@@ -7,12 +7,18 @@ would never be exported, leaving the server's spans without a parent.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
+
+from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
 
+_FEATURE: Final = "Ending the spans of canceled gRPC calls"
+
+
+@guarded(_FEATURE)
 def end_spans_of_cancelled_calls() -> None:
     """Patch the asynchronous client instrumentation, which must already be enabled."""
     from opentelemetry.instrumentation.grpc import _aio_client
@@ -25,7 +31,8 @@ def end_spans_of_cancelled_calls() -> None:
             return await wait(self, call, span)
         except BaseException as failure:
             if not isinstance(failure, Exception):  # the instrumentation has recorded the others
-                self.add_error_details_to_span(span, failure)
+                with guarded(_FEATURE):
+                    self.add_error_details_to_span(span, failure)
             span.end()
             raise
 

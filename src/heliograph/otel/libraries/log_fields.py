@@ -16,6 +16,7 @@ from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
 from heliograph.catalog.redaction import REDACTED, sensitive_log_fields
+from heliograph.otel.process.hooks import hook
 from heliograph.otel.recording.exceptions import span_tagged_on
 
 _DEFAULT_FIELDS: Final[dict[str, Any]] = {
@@ -37,6 +38,7 @@ _FORMAT: Final = (
 _format_message: Final = logging.Formatter.formatMessage
 
 
+@hook("log_fields")
 def correlate(service_name: str) -> None:
     """Start adding trace and span IDs to the records of all loggers."""
     _DEFAULT_FIELDS["otelServiceName"] = service_name
@@ -75,6 +77,7 @@ def _add_fields(record: logging.LogRecord) -> None:
             fields.setdefault(name, REDACTED if name in sensitive else value)
 
 
+@hook("log_fields")
 def set_format() -> None:
     """If OTEL_PYTHON_LOG_CORRELATION=true, set a format with IDs unless logging is configured."""
     if os.environ.get("OTEL_PYTHON_LOG_CORRELATION", "").strip().lower() == "true":
@@ -96,4 +99,9 @@ def _format_with_defaults(self: logging.Formatter, record: logging.LogRecord) ->
     return _format_message(self, record)
 
 
-logging.Formatter.formatMessage = _format_with_defaults  # type: ignore[method-assign] # there is no hook
+@hook("log_fields")
+def _patch_formatter() -> None:
+    logging.Formatter.formatMessage = _format_with_defaults  # type: ignore[method-assign] # there is no hook
+
+
+_patch_formatter()  # at import, because the application may log before it calls `configure`

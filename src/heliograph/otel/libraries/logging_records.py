@@ -34,6 +34,7 @@ from heliograph.catalog.exported import (
 from heliograph.catalog.redaction import REDACTED, is_secret, redact_text, sensitive_log_fields
 from heliograph.otel.libraries.log_fields import CORRELATION_FIELDS
 from heliograph.otel.process.forks import PROCESS_INITIALIZED, restart_after_fork
+from heliograph.otel.process.hooks import hook
 from heliograph.otel.recording.attributes import add_text, free_value
 from heliograph.otel.recording.exceptions import (
     class_name,
@@ -95,6 +96,7 @@ class LoggingRecords:
         self._events = events
         self._counts = counts
 
+    @hook("log_export")
     def attach(self) -> None:
         _listeners.append(self._on_record)
         _patch_logging()

@@ -13,11 +13,14 @@ from typing import Any, Final
 
 from opentelemetry.metrics import Histogram, NoOpHistogram, NoOpUpDownCounter, UpDownCounter
 
+from heliograph.otel.process.hooks import guarded
+
 _COUNTED_KEY: Final = "heliograph.counted"
 _FASTAPI_KEY: Final = "fastapi.telemetry"
 """The ASGI scope key that FastAPI sets when its built-in telemetry handles a request."""
 
 
+@guarded("Counting requests to mounted applications only once")
 def count_once(middleware: Any) -> None:
     """Patch OpenTelemetry's middleware so that only the outermost instance records metrics."""
     original_call = middleware.__call__

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry.trace import Status, StatusCode
 
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
+from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -32,7 +33,8 @@ def correct_outcome(span: Any) -> None:
         if isinstance(code, int) and 400 <= code < 500 and raised is not None:
             name = str(raised.get(EXCEPTION_TYPE)).rpartition(".")[2]
             if str(status.description).startswith(f"{name}:"):
-                span._status = Status()
+                with guarded("Clearing the error status of 4xx responses"):
+                    span._status = Status()
     elif attributes.get(_GRPC_STATUS) == 0 and (raised := _last_exception(span)) is not None:
         text = f"{raised.get(EXCEPTION_TYPE)}: {raised.get(EXCEPTION_MESSAGE)}"
         span.set_status(Status(StatusCode.ERROR, text))

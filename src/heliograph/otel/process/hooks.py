@@ -29,7 +29,6 @@ HookName: TypeAlias = Literal[
     "import_hook",
     "existing_objects",
     "prometheus_client",
-    "pymodbus",
 ]
 HOOK_NAMES: Final[tuple[HookName, ...]] = get_args(HookName)
 DISABLED_HOOKS_ENV_VAR: Final = "HELIOGRAPH_DISABLED_HOOKS"

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.catalog import Catalog
+from heliograph.otel.process.hooks import hook
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -85,6 +86,7 @@ def _configure_child(
     return _InheritedSettings(arguments, directory)
 
 
+@hook("spawn")
 def pass_settings_to_children(number: int, arguments: Mapping[str, Any]) -> None:
     """Make child processes call `configure` with the same arguments as bridge `number`."""
     catalogs = arguments["catalogs"]

@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every change to the host process is listed in the manual, and its hook can be disabled."""
+
+from __future__ import annotations
+
+import gc
+import json
+import os
+import re
+import subprocess
+import sys
+import weakref
+from pathlib import Path
+
+import pytest
+from opentelemetry.trace import SpanContext
+
+from heliograph import Telemetry
+from heliograph.otel import ConfigurationError, configure
+from heliograph.otel.process import hooks
+from heliograph.otel.recording.exceptions import span_tagged_on, tag_with_span
+from tests.timeouts import WAIT_TIMEOUT_S
+
+PAGE = Path(__file__).parents[3] / "docs/reference/processes.md"
+ALWAYS = "none"
+
+# For the changes that the page doesn't name literally: their hook, and the page's words for them.
+DESCRIBED = {
+    "atexit _util.at_exit": (ALWAYS, "`atexit` handler"),
+    "atexit otel.libraries.providers": (ALWAYS, "global providers"),
+    "atexit otel.libraries.shared_instruments": (ALWAYS, "global providers"),
+    "atexit otel.process.exits": ("atexit", "`atexit` handler"),
+    "finder modboss.pymodbus_requests": ("instrumentations", "`sys.meta_path`"),
+    "fork _util.forks.locks": (ALWAYS, "fork hooks"),
+    "fork otel.libraries.prometheus_metrics": (ALWAYS, "fork hooks"),
+    "fork otel.libraries.shared_instruments": (ALWAYS, "fork hooks"),
+    "fork otel.process.forks": (ALWAYS, "fork hooks"),
+    "fork otel.process.signals": (ALWAYS, "fork hooks"),
+    "gc.freeze otel.setup": ("gc", "oldest generation"),
+    "gc.get_objects otel.libraries.instrumentations": ("existing_objects", "heap"),
+    "inherited settings": ("spawn", "`configure`"),
+    "thread heliograph-end": (ALWAYS, "`heliograph-end`"),
+    "thread heliograph-otel-logs": (ALWAYS, "`heliograph-otel-*`"),
+    "thread heliograph-otel-metrics": (ALWAYS, "`heliograph-otel-*`"),
+    "thread heliograph-otel-traces": (ALWAYS, "`heliograph-otel-*`"),
+}
+
+
+def listed_hooks():
+    """Return the text of the page's table by hook name."""
+    section = PAGE.read_text("utf-8").partition("## Hooks")[2].partition("\n## ")[0]
+    rows = {}
+    for name, text in re.findall(r"^\| `?([a-z_]+)`? \| (.*) \|$", section, re.MULTILINE):
+        rows[name] = f"{rows.get(name, '')} {text}"
+    return rows
+
+
+def changed_hooks(*disabled, variable=""):
+    """Configure a new process, and return the hooks under which the page lists its changes."""
+    done = subprocess.run(
+        [sys.executable, Path(__file__).with_name("snapshot.py"), *disabled],
+        env={**os.environ, hooks.DISABLED_HOOKS_ENV_VAR: variable},
+        check=True,
+        stdout=subprocess.PIPE,
+        timeout=3 * WAIT_TIMEOUT_S,
+    )
+    rows, found = listed_hooks(), set()
+    for change in json.loads(done.stdout):
+        if change in DESCRIBED:
+            name, words = DESCRIBED[change]
+            assert words in rows[name], change
+            found.add(name)
+        else:
+            literal = "`" + ".".join(change.split(".")[-2:]) + "`"
+            names = {name for name, text in rows.items() if literal in text}
+            assert names, f"{change} is not listed in {PAGE.name}"
+            found |= names
+    return found
+
+
+def test_page_lists_every_hook():
+    assert list(listed_hooks()) == [*hooks.HOOK_NAMES, ALWAYS]
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform == "win32", reason="gunicorn and signal handlers need POSIX")
+class TestSnapshot:
+    def test_every_change_is_listed(self):
+        assert changed_hooks() >= {"signals", "atexit", "os_exit", "spawn", "gc", "log_fields"}
+
+    def test_disabled_hooks_change_nothing(self):
+        by_argument = [name for name in hooks.HOOK_NAMES if name not in {"log_fields", "spawn"}]
+        assert changed_hooks(*by_argument, variable="log_fields, spawn") == {ALWAYS}
+
+
+@pytest.mark.parametrize("disabled", [["signal"], "signals", 1])
+def test_invalid_argument_is_rejected(disabled):
+    with pytest.raises(ConfigurationError, match=r"disabled_hooks is .*any of signals, atexit"):
+        configure("none", telemetry=Telemetry(), disabled_hooks=disabled)
+
+
+def test_unknown_name_in_the_environment_is_logged(monkeypatch, caplog):
+    monkeypatch.delenv("HELIOGRAPH_STRICT_VARIABLES", raising=False)
+    monkeypatch.setenv("OTEL_SDK_DISABLED", "true")
+    monkeypatch.setenv(hooks.DISABLED_HOOKS_ENV_VAR, "sginals,spawn")
+    configure("none", catalogs="modboss", telemetry=Telemetry())
+
+    assert "HELIOGRAPH_DISABLED_HOOKS lists unknown hooks: sginals;" in caplog.text
+    assert not hooks.is_enabled("spawn")
+
+
+def test_failing_hook_warns_once_and_does_not_raise(monkeypatch, caplog):
+    monkeypatch.setattr(hooks, "_failed_features", set())
+    install = hooks.hook("prometheus_client")(lambda: sys._renamed)
+    install()
+    install()
+
+    (record,) = caplog.records
+    assert "The prometheus_client hook is unavailable" in record.message
+    assert "_renamed" in record.message
+
+
+class SoldOutError(Exception):
+    pass
+
+
+@pytest.mark.parametrize("kind", [ValueError, SoldOutError])
+def test_tagged_exception_is_neither_modified_nor_kept_alive(kind):
+    span, payload = SpanContext(1, 2, is_remote=False), {"referenced weakly"}
+    exception, alive = kind(payload), weakref.ref(payload)
+    tag_with_span(exception, span)
+
+    assert vars(exception) == {}
+    assert span_tagged_on(exception) == span
+    del exception, payload
+    if alive() is not None:
+        gc.collect()
+    assert alive() is None
+    # One of these is likely to reuse the address.
+    assert not any(span_tagged_on(each).is_valid for each in [kind() for _ in range(100)])
