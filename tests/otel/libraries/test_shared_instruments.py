@@ -318,6 +318,16 @@ def test_observed_totals_of_workers_add_up(
     assert [values(service)["a"] for service in services] == [9, 10]
 
 
+def test_observation_with_a_list_attribute_is_collected() -> None:
+    service = Service(None)
+    observation = Observation(1, {"ports": [80, 443]})
+    service.meter().create_observable_gauge("shop.open", [lambda _: [observation]])
+
+    ((*_, (point,)),) = service.said()
+
+    assert point["attributes"] == {"ports": (80, 443)}
+
+
 def test_a_total_is_not_added_again_after_its_callback_has_failed(
     tmp_path: Path, observed: dict[str, float]
 ) -> None:

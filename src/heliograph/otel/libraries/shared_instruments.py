@@ -177,8 +177,14 @@ def _numeric_only(name: str, callback: Any) -> Any:
             if value is None:
                 _warn_not_numeric(name, type(each.value).__name__)
             else:
-                same = value is each.value
-                yield each if same else Observation(value, each.attributes, each.context)
+                attributes = each.attributes
+                if isinstance(attributes, dict):
+                    # Older SDKs hash the values, so a list would fail the whole collection.
+                    attributes = {
+                        key: tuple(item) if isinstance(item, list) else item
+                        for key, item in attributes.items()
+                    }
+                yield Observation(value, attributes, each.context)
 
     return observe
 
@@ -347,6 +353,8 @@ class _ObservablePoller:
         """Run the callbacks. Duplicate observations are summed, except for gauges."""
         found: _Values = {}
         for each in self._call(CallbackOptions()):
+            if isinstance(each.value, float) and not isfinite(each.value):
+                continue  # older SDKs pass NaN on, which would corrupt the total for good
             attributes = scalars(each.attributes or {})
             key = frozenset((name, type(value), value) for name, value in attributes.items())
             _, more = found.get(key, (None, 0)) if self._is_counter else (None, 0)
