@@ -31,6 +31,7 @@ DESCRIBED = {
     "atexit otel.libraries.shared_instruments": (ALWAYS, "global providers"),
     "atexit otel.process.exits": ("atexit", "`atexit` handler"),
     "finder modboss.pymodbus_requests": ("instrumentations", "`sys.meta_path`"),
+    "finder wrapt.importer": ("import_hook", "`sys.meta_path`"),
     "fork _util.forks.locks": (ALWAYS, "fork hooks"),
     "fork otel.libraries.prometheus_metrics": (ALWAYS, "fork hooks"),
     "fork otel.libraries.shared_instruments": (ALWAYS, "fork hooks"),
