@@ -33,7 +33,7 @@ DESCRIBED = {
     "finder modboss.pymodbus_requests": ("instrumentations", "`sys.meta_path`"),
     "finder wrapt.importer": ("import_hook", "`sys.meta_path`"),
     "fork _util.forks.locks": (ALWAYS, "fork hooks"),
-    "fork otel.libraries.prometheus_metrics": (ALWAYS, "fork hooks"),
+    "fork otel.libraries.prometheus_metrics": ("prometheus_client", "fork hook"),
     "fork otel.libraries.shared_instruments": (ALWAYS, "fork hooks"),
     "fork otel.process.forks": (ALWAYS, "fork hooks"),
     "fork otel.process.signals": (ALWAYS, "fork hooks"),

@@ -19,9 +19,11 @@ from traceback import format_exception_only
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.catalog.prometheus_names import metric_name
 from heliograph.metrics.definitions import Definition, Scope
 from heliograph.metrics.points import WORKER, Exemplar, HistogramPoint, MetricPoints, NumberPoint
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
+from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -37,6 +39,20 @@ _MAX_SERIES: Final = 100_000
 """The cardinality limit for multiprocess metrics. prometheus_client itself has none."""
 _SAMPLE_SUFFIXES: Final = {"counter": "_total", "info": "_info"}
 """The suffix that a sample's name adds to the family name, by metric type."""
+_UCUM_UNITS: Final = (
+    {"ratio": "1"}
+    | {
+        metric_name("", unit, "histogram"): unit
+        for units in (
+            "d h min s ms us ns",
+            "By KiBy MiBy GiBy TiBy MBy GBy TBy",
+            "m V A J W g Cel Hz %",
+        )
+        for unit in units.split()
+    }
+    | {"kilobytes": "kBy"}
+)
+"""The OTLP unit for each Prometheus unit. Other units are exported unchanged."""
 
 
 def registry() -> Any:
@@ -47,12 +63,15 @@ def registry() -> Any:
 def collectors() -> list[Any]:
     """Return the collectors of the global registry, including those of nested registries."""
     known = registry()
-    # Skip collectors that expose our own or OpenTelemetry's metrics, which would create a loop.
-    return [
-        each
-        for each in (() if known is None else _collectors_in(known))
-        if not type(each).__module__.startswith(_EXCLUDED_MODULE_PREFIXES)
-    ]
+    found = []
+    with guarded("Exporting prometheus_client's metrics"):
+        # Skip collectors that expose our own or OpenTelemetry's metrics, which would create a loop.
+        found += [
+            each
+            for each in (() if known is None else _collectors_in(known))
+            if not type(each).__module__.startswith(_EXCLUDED_MODULE_PREFIXES)
+        ]
+    return found
 
 
 def _collectors_in(known: Any) -> Iterable[Any]:
@@ -208,16 +227,17 @@ def _samples(metric: MetricPoints, point: Any) -> Iterable[tuple[str, dict[str, 
 
 
 def definition_of(
-    name: str, kind: str, about: str, bounds: tuple[float, ...] = (), workers: Any = "each"
+    name: str, family: Any, bounds: tuple[float, ...] = (), workers: Any = "each"
 ) -> Definition:
     """Return the definition of a counter, gauge, histogram or summary."""
+    kind, unit = family.type, getattr(family, "unit", "")
     return Definition(
         name,
         {"counter": "sum", "histogram": "histogram", "summary": "summary"}.get(kind, "last_value"),  # type: ignore[arg-type] # the four instruments
         (),
         VALUE,
-        unit="",  # Prometheus names already include the unit
-        description=about,
+        unit=_UCUM_UNITS.get(unit, unit),
+        description=family.documentation,
         tagging=scalars,
         buckets=bounds,
         # prometheus_client's histograms accept negative values.
@@ -228,13 +248,28 @@ def definition_of(
     )
 
 
-def points_of(family: Any, start: int, now: int) -> MetricPoints | None:
-    """Convert a family to data points. Return None if it is empty or OTLP lacks its type."""
+def points_of(family: Any, start: int, now: int, *, since_start: bool) -> MetricPoints | None:
+    """Convert a family to data points. Return None if it is empty or OTLP lacks its type.
+
+    A series starts at its `_created` time, or at `start` if it has none. `since_start` means that
+    what was recorded before `start` has been subtracted, so that no series starts earlier.
+    """
+    created = {
+        series_of(family, each): int(seconds * 1e9)
+        for each in family.samples
+        if each.name == f"{family.name}_created" and 0 < (seconds := value_of(each.value)) < inf
+    }
+
+    def interval(sample: Any) -> tuple[int, int]:
+        end = _time_of(sample, now)
+        begin = created.get(series_of(family, sample), start) if created else start
+        return min(max(begin, start) if since_start else begin, end), end
+
     points: list[Point]
     name: str = family.name
     bounds: tuple[float, ...] = ()
     if family.type in {"histogram", "summary"}:
-        found = _distributions(family, start, now)
+        found = _distributions(family, interval, now)
         points, bounds = [*found], found[0].bounds if found else ()
     elif family.type == "gaugehistogram":
         report(f"metric {name}", "OpenTelemetry has no gauge histograms")
@@ -243,18 +278,26 @@ def points_of(family: Any, start: int, now: int) -> MetricPoints | None:
         sample_name = name + _SAMPLE_SUFFIXES.get(family.type, "")
         name = name if family.type == "counter" else sample_name
         points = [
-            NumberPoint(dict(each.labels), start, now, value, _exemplars([each], now))
+            NumberPoint(dict(each.labels), *interval(each), value, _exemplars([each], now))
             for each in family.samples
             if each.name == sample_name and isfinite(value := value_of(each.value))
         ]
         if family.type != "counter":
             for point in points:
                 point.start_time = None
-    definition = definition_of(name, family.type, family.documentation, bounds)
+    definition = definition_of(name, family, bounds)
     return MetricPoints(definition, "cumulative", tuple(points)) if points else None
 
 
-def _distributions(family: Any, start: int, now: int) -> list[HistogramPoint]:
+def _time_of(sample: Any, now: int) -> int:
+    """Return a sample's or exemplar's timestamp in nanoseconds, or `now` if it has no valid one."""
+    nanoseconds = nan if sample.timestamp is None else float(sample.timestamp) * 1e9
+    return int(nanoseconds) if 0 < nanoseconds < 2**63 else now
+
+
+def _distributions(
+    family: Any, interval: Callable[[Any], tuple[int, int]], now: int
+) -> list[HistogramPoint]:
     series: dict[object, list[Any]] = {}
     for each in family.samples:
         if each.name == family.name:
@@ -274,8 +317,7 @@ def _distributions(family: Any, start: int, now: int) -> list[HistogramPoint]:
         found.append(
             HistogramPoint(
                 labels,
-                start,
-                now,
+                *interval(samples[0]),
                 totals[-1],
                 collected.get("_sum", 0.0),
                 nan,  # prometheus_client does not track the minimum and maximum
@@ -309,7 +351,7 @@ def _exemplars(samples: Iterable[Any], now: int) -> tuple[Exemplar, ...]:
             ids = [int(labels[name], 16) for name in ("trace_id", "span_id")]
         except (KeyError, ValueError):
             continue
-        time = now if exemplar.timestamp is None else int(float(exemplar.timestamp) * 1e9)
+        time = _time_of(exemplar, now)
         rest = {name: text for name, text in labels.items() if name not in {"trace_id", "span_id"}}
         found.append(Exemplar(exemplar.value, time, ids[0], ids[1], rest))
     return tuple(found)

@@ -6,7 +6,8 @@ prometheus_client was imported or what a metric had already recorded.
 
 With multiprocess metrics, every change is written to the shared directory immediately, so nothing
 is lost if a worker is killed. To do that, each metric's class is replaced with a write-through
-subclass. The values of custom collectors are added before each report.
+subclass. The values of custom collectors are added before each report. The application's own
+subclasses of metrics count as custom collectors, because their methods may record anything.
 """
 
 from __future__ import annotations
@@ -17,14 +18,17 @@ import sys
 import threading
 import time
 import weakref
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
 from dataclasses import replace
-from functools import wraps
+from functools import cache, wraps
+from importlib import import_module
 from importlib.util import find_spec
+from itertools import accumulate
 from math import inf, isfinite
+from operator import attrgetter
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from heliograph.metrics.definitions import DefinitionError
 from heliograph.metrics.points import HistogramPoint, NumberPoint
@@ -43,22 +47,29 @@ from heliograph.otel.libraries.prometheus_families import (
     value_of,
 )
 from heliograph.otel.metrics import sampled_span
+from heliograph.otel.process.hooks import guarded, hook, is_enabled
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 
     from heliograph.metrics import Aggregate, Definition, MetricPoints
     from heliograph.metrics.points import Temporality
     from heliograph.metrics.series.values_without_events import Record
 
-    _Values = dict[object, float]
+    _Key = tuple[str, str]
+    _Values = dict[_Key, float]
     """The value of each sample of the cumulative metrics."""
+    _Inherited = list[tuple[Any, list[float], float]]
+    """For each series at the time of a fork: the child metric, its numbers and creation time."""
 
 _log: Final = logging.getLogger("heliograph.otel")
 _CUMULATIVE_TYPES: Final = frozenset({"counter", "histogram", "summary"})
-_NO_BASELINE: Final[Mapping[object, float]] = MappingProxyType({})
+_COUNT_SUFFIXES: Final = frozenset({"_total", "_count", "_bucket"})
+_COLLECTING_METHODS: Final = ("collect", "_samples", "_multi_samples", "_child_samples")
+_NO_BASELINE: Final[Mapping[_Key, float]] = MappingProxyType({})
 _MAX_ABSENT_SAMPLES: Final = 100_000
 """The number of vanished samples whose exported total is remembered."""
+_FORK_FEATURE: Final = "Excluding inherited prometheus_client totals in a forked child"
 _GAUGE_MODES: Final[Mapping[str, str]] = {"all": "each", "mostrecent": "last"}
 """prometheus_client's multiprocess gauge modes that have another name in heliograph."""
 
@@ -74,7 +85,8 @@ class PrometheusMetrics:
         self._lock = threading.RLock()
         self._baseline: _Values = {}
         """Values that this process, or its parent before a fork, has already exported."""
-        self._totals_at_fork: _Values = {}
+        self._inherited: _Inherited = []
+        """The values at the last fork, until they are added to the baseline."""
         self._start = time.time_ns()
 
     def begin(self, aggregate: Aggregate | None) -> None:
@@ -83,11 +95,14 @@ class PrometheusMetrics:
         If the aggregate is shared between workers, the metrics are stored in it. Otherwise, values
         get the current sampled span as an exemplar.
         """
-        if _active:
+        if _active or not is_enabled("prometheus_client"):
             return
         _active.append(self)
+        _register_fork_hook()
         if aggregate is not None and aggregate.workers is not None:
             self._shared = _RegistryMirror(aggregate)
+            for each in filter(_builtin_class, collectors()):
+                self._baseline.update(_already_polled.pop(each, {}))
         elif self._exemplars:
             _sampled_span_getters.append(sampled_span())
             _subscribe(_install_hooks)
@@ -99,7 +114,8 @@ class PrometheusMetrics:
             _sampled_span_getters.clear()
             _subscribers.clear()
             if self._shared is not None:
-                self._shared.end()
+                with guarded("Continuing prometheus_client's totals after reconfiguration"):
+                    self._shared.end(self._baseline)
                 self._shared = None
 
     @property
@@ -136,6 +152,9 @@ class PrometheusMetrics:
 
     def _since_baseline(self, families: Sequence[Any], *, keep: bool) -> list[MetricPoints]:
         """Return the points minus the baseline. With `keep`, they also become the new baseline."""
+        inherited, self._inherited = self._inherited, []
+        with guarded(_FORK_FEATURE):
+            self._baseline.update(_inherited_values(inherited))
         points = self._points(families, self._baseline)
         if keep:
             present: _Values = {}
@@ -149,13 +168,14 @@ class PrometheusMetrics:
         return points
 
     def _points(
-        self, families: Iterable[Any], before: Mapping[object, float] = _NO_BASELINE
+        self, families: Iterable[Any], before: Mapping[_Key, float] = _NO_BASELINE
     ) -> list[MetricPoints]:
         now = time.time_ns()
         found = []
         for each in families:
             try:
-                points = points_of(_subtract_baseline(each, before), min(self._start, now), now)
+                family = _subtract_baseline(each, before, self._start)
+                points = points_of(family, min(self._start, now), now, since_start=bool(before))
             except Exception as failure:  # noqa: BLE001 - a collector can return anything
                 report(f"metric {getattr(each, 'name', each)}", failure)
             else:
@@ -164,26 +184,63 @@ class PrometheusMetrics:
 
     # -- Forks ------------------------------------------------------------------------------------
 
-    def before_fork(self) -> None:
-        """Record the totals that a forked child will inherit, which only the parent exports."""
-        # Only read metrics that store their own values, so that no application code runs here.
-        own = [
-            each
-            for each in collectors()
-            if _stores_values(each) and each._type in _CUMULATIVE_TYPES
-        ]
-        self._totals_at_fork = _values([family for each in own for family in each.collect()])
+    def record_inherited(self) -> None:
+        """Copy the totals that a forked child has inherited, which only the parent exports.
+
+        This runs in the child, so it must not run application code or take prometheus_client's
+        locks, which a thread of the parent may have held. Everything else is left to the first
+        export, because most children exit or call `exec` before that.
+        """
+        self._inherited = []
+        with guarded(_FORK_FEATURE):
+            for metric in collectors():
+                # Write-through metrics need no baseline, because they never add a total twice.
+                if _has_plain_totals(metric) and not (self._shared and _stores_values(metric)):
+                    self._inherited += [
+                        (each, [cell._value for cell in cells], each._created)
+                        for each in _children(metric)
+                        # In its own multiprocess mode, prometheus_client resets a child's values.
+                        if not (cells := _cells(each))[0]._multiprocess
+                    ]
 
     def restart(self) -> None:
         """Reset the state in a forked child."""
         self._lock = threading.RLock()
-        self._baseline.update(self._totals_at_fork)
         self._start = time.time_ns()
+
+
+def _has_plain_totals(collector: Any) -> bool:
+    """Return whether a collector is a cumulative metric that reports its stored values as is."""
+    base = _builtin_class(collector)
+    return (
+        base is not None
+        and collector._type in _CUMULATIVE_TYPES
+        and all(
+            getattr(type(collector), name) is getattr(base, name) for name in _COLLECTING_METHODS
+        )
+    )
+
+
+def _inherited_values(inherited: _Inherited) -> Iterable[tuple[_Key, float]]:
+    """Yield the key and value of each sample that prometheus_client would have reported."""
+    for child, numbers, created in inherited:
+        name, labels = child._name, _labels(child)
+        yield _key(f"{name}_created", labels), created
+        if child._type == "counter":
+            yield _key(f"{name}_total", labels), numbers[0]
+            continue
+        *counts, total = numbers
+        yield _key(f"{name}_count", labels), sum(counts)
+        yield _key(f"{name}_sum", labels), total if isfinite(total) else 0
+        if child._type == "histogram":
+            format_bound = import_module("prometheus_client.utils").floatToGoString
+            for bound, count in zip(child._upper_bounds, accumulate(counts), strict=True):
+                yield _key(f"{name}_bucket", {**labels, "le": format_bound(bound)}), count
 
 
 def _values(families: Iterable[Any]) -> _Values:
     return {
-        _key(each): value
+        _key(each.name, each.labels): value
         for one in families
         if one.type in _CUMULATIVE_TYPES
         for each in one.samples
@@ -191,23 +248,32 @@ def _values(families: Iterable[Any]) -> _Values:
     }
 
 
-def _key(sample: Any) -> object:
-    return sample.name, repr(sorted(sample.labels.items()))
+def _key(name: str, labels: Mapping[str, Any]) -> _Key:
+    return name, repr(sorted(labels.items()))
 
 
-def _subtract_baseline(family: Any, before: Mapping[object, float]) -> Any:
+def _subtract_baseline(family: Any, before: Mapping[_Key, float], since_ns: int) -> Any:
     """Return a family with the baseline subtracted, except from series that were reset.
 
-    A series was reset if one of its counts decreased. A sum can decrease at any time.
+    A series was reset if one of its counts decreased, or if it was recreated after the baseline was
+    taken at `since_ns`. A sum can decrease at any time.
     """
     if family.type not in _CUMULATIVE_TYPES or not before:
         return family
-    changes = [(each, value_of(each.value) - before.get(_key(each), 0)) for each in family.samples]
-    reset_series = {
-        series_of(family, each)
-        for each, change in changes
-        if change < 0 and each.name.removeprefix(family.name) in {"_total", "_on_record", "_bucket"}
-    }
+    changes = []
+    reset_series = set()
+    for each in family.samples:
+        value, known = value_of(each.value), before.get(_key(each.name, each.labels), 0)
+        suffix = each.name.removeprefix(family.name)
+        if suffix == "_created":
+            # Require a recent time, because a collector may derive it from an imprecise uptime.
+            is_reset = value != known and value * 1e9 >= since_ns
+            changes.append((each, value))
+        else:
+            is_reset = value < known and suffix in _COUNT_SUFFIXES
+            changes.append((each, value - known))
+        if is_reset:
+            reset_series.add(series_of(family, each))
     found = copy(family)
     found.samples = [
         each
@@ -254,13 +320,15 @@ def prometheus_client_texts(
     return others, list(texts(found, openmetrics=openmetrics)) if found else []
 
 
-def _before_fork() -> None:
+def _record_inherited() -> None:  # pragma: no cover - a child reports no coverage
     for each in _active:
-        each.before_fork()
+        each.record_inherited()
 
 
-if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
-    os.register_at_fork(before=_before_fork)
+@cache
+def _register_fork_hook() -> None:
+    if hasattr(os, "register_at_fork"):  # pragma: no branch - absent on Windows only
+        os.register_at_fork(after_in_child=_record_inherited)
 
 
 # -- Multiprocess metrics --------------------------------------------------------------------------
@@ -299,8 +367,12 @@ class _SharedSeries:
 
 _series: Final[dict[str, _SharedSeries]] = {}
 """The current multiprocess metrics, by name."""
-_already_written: Final[dict[object, Sequence[float]]] = {}
-"""The values that had already been written when the previous multiprocess bridge shut down."""
+_already_written: Final[weakref.WeakKeyDictionary[Any, Sequence[float]]] = (
+    weakref.WeakKeyDictionary()
+)
+"""Each child's values that had been written when the previous multiprocess bridge shut down."""
+_already_polled: Final[weakref.WeakKeyDictionary[Any, _Values]] = weakref.WeakKeyDictionary()
+"""The same for each metric that is polled instead of written through."""
 
 
 class _RegistryMirror:
@@ -308,31 +380,37 @@ class _RegistryMirror:
 
     def __init__(self, aggregate: Any) -> None:
         self._aggregate: Aggregate = aggregate
-        self._gauges: dict[object, tuple[_SharedSeries, Mapping[str, Any]]] = {}
+        self._gauges: dict[object, tuple[_SharedSeries, NumberPoint]] = {}
         _subscribe(self.take)
 
-    def end(self) -> None:
+    def end(self, polled: _Values) -> None:
         """Remember the values written so far, so that the next bridge only adds the increase."""
-        for each in collectors():
-            if _stores_values(each) and each._type != "gauge" and each._name in _series:
-                _already_written.update(
-                    ((each._name, one._labelvalues), _values_of_child(one))
-                    for one in _children(each)
-                )
+        names = set(_series)
         _series.clear()
+        for each in filter(_builtin_class, collectors()):
+            if each._type == "gauge" or each._name not in names:
+                continue
+            if _stores_values(each):
+                _already_written.update({one: _values_of_child(one) for one in _children(each)})
+            else:
+                _already_polled[each] = {
+                    key: value
+                    for key, value in polled.items()
+                    if key[0].rpartition("_")[0] == each._name
+                }
 
     def take(self, metric: Any) -> None:
         """Start mirroring a metric, including its existing values."""
         children = _install_hooks(metric)
-        if children is None:
+        # A subclass of Gauge is polled, but its definition must still have the multiprocess mode.
+        if children is None and not (_builtin_class(metric) and metric._type == "gauge"):
             return
-        bounds = tuple([each for each in getattr(metric, "_upper_bounds", ()) if each < inf])
-        mode = getattr(metric, "_multiprocess_mode", "all").removeprefix("live")
-        definition = definition_of(
-            metric._name, metric._type, metric._documentation, bounds, _GAUGE_MODES.get(mode, mode)
-        )
+        bounds = metric._upper_bounds[:-1] if metric._type == "histogram" else ()
+        mode = metric._multiprocess_mode.removeprefix("live") if metric._type == "gauge" else "all"
+        (family,) = metric.describe()
+        definition = definition_of(family.name, family, tuple(bounds), _GAUGE_MODES.get(mode, mode))
         if self.series(definition) is not None:
-            for each in children:
+            for each in children or ():
                 _write_all(each)
 
     def series(self, definition: Definition) -> _SharedSeries | None:
@@ -354,14 +432,19 @@ class _RegistryMirror:
             series = self.series(metric.definition)
             if series is not None:
                 try:
-                    self._add(series, metric)
+                    self._add(series, metric, before)
                 except Exception as failure:  # noqa: BLE001 - for example, changed buckets
                     report(f"metric {metric.name}", failure)
         for key in before.keys() - self._gauges.keys():
-            ended, labels = before[key]
-            ended.end(labels)
+            ended, point = before[key]
+            ended.end(point.attributes)
 
-    def _add(self, series: _SharedSeries, metric: MetricPoints) -> None:
+    def _add(
+        self,
+        series: _SharedSeries,
+        metric: MetricPoints,
+        before: Mapping[object, tuple[_SharedSeries, NumberPoint]],
+    ) -> None:
         for point in metric.points:
             labels = point.attributes
             if isinstance(point, HistogramPoint):
@@ -369,16 +452,47 @@ class _RegistryMirror:
             elif isinstance(point, NumberPoint) and point.start_time is not None:
                 series.add(labels, [point.value])
             elif isinstance(point, NumberPoint):
-                series.set(labels, point.value)
-                self._gauges[metric.name, frozenset(labels.items())] = series, labels
+                key = metric.name, frozenset(labels.items())
+                self._gauges[key] = series, point
+                if series.definition.workers != "last":
+                    series.set(labels, point.value)
+                elif key not in before:
+                    series.begin(labels, point.value)
+                elif before[key][1].value != point.value:  # keep another worker's newer value
+                    series.set(labels, point.value)
+
+
+def _builtin_class(collector: Any) -> type | None:
+    """Return the Counter, Gauge, Histogram or Summary class that a collector is an instance of."""
+    client: Any = sys.modules["prometheus_client"]
+    kinds = client.Counter, client.Gauge, client.Histogram, client.Summary
+    return next((kind for kind in kinds if isinstance(collector, kind)), None)
 
 
 def _stores_values(collector: Any) -> bool:
-    """Return whether a collector is a metric that stores values, rather than calling a function."""
-    client: Any = sys.modules["prometheus_client.metrics"]
-    if not isinstance(collector, client.MetricWrapperBase) or collector._type not in _HOOKS:
+    """Return whether a collector is one of prometheus_client's own metrics, without a function."""
+    kind = _builtin_class(collector)
+    if kind is None or kind in _unsupported or type(collector) not in {kind, _classes.get(kind)}:
         return False
-    return not any("_child_samples" in vars(each) for each in _children(collector))
+    stores = False
+    with _using_internals(collector):
+        stores = not any("_child_samples" in vars(each) for each in _children(collector))
+    return stores  # noqa: RET504 - the block may be interrupted
+
+
+_unsupported: Final[set[type | None]] = set()
+"""The metric classes whose private attributes have changed, which are polled instead."""
+
+
+@contextmanager
+def _using_internals(metric: Any) -> Generator[None]:
+    """Stop hooking a metric's class if the block misses one of its private attributes."""
+    with guarded("Recording prometheus_client's exemplars and multiprocess metrics immediately"):
+        try:
+            yield
+        except AttributeError:
+            _unsupported.add(_builtin_class(metric))
+            raise
 
 
 def _children(metric: Any) -> list[Any]:
@@ -388,12 +502,17 @@ def _children(metric: Any) -> list[Any]:
     return [metric]
 
 
+def _cells(child: Any) -> list[Any]:
+    """Return the objects that hold a cumulative child's value, or its counts and its sum."""
+    if child._type == "counter":
+        return [child._value]
+    return [*([child._count] if child._type == "summary" else child._buckets), child._sum]
+
+
 def _values_of_child(child: Any) -> Sequence[float]:
     """Return a child's values in the format of `_SharedSeries.add`."""
-    if child._type == "counter":
-        return [child._value.get()]
-    counts = [child._on_record] if child._type == "summary" else child._buckets
-    return [*[each.get() for each in counts], child._sum.get(), inf, -inf]
+    values = [each.get() for each in _cells(child)]
+    return values if child._type == "counter" else [*values, inf, -inf]
 
 
 def _write_all(child: Any) -> None:
@@ -404,7 +523,7 @@ def _write_all(child: Any) -> None:
         series.begin(_labels(child), child._value.get())
         return
     numbers = _values_of_child(child)
-    known = _already_written.pop((child._name, child._labelvalues), [0.0] * len(numbers))
+    known = _already_written.pop(child, [0.0] * len(numbers))
     new = [a - b if isfinite(a) else a for a, b in zip(numbers, known, strict=True)]
     series.add(_labels(child), new)
 
@@ -418,7 +537,9 @@ def _labels(child: Any) -> dict[str, str]:
 
 def _on_init(child: Any, method: Any) -> None:
     method(child)
-    _write_all(child)
+    with _using_internals(child):
+        _check_values(child)
+        _write_all(child)
 
 
 def _on_record(child: Any, method: Any, amount: float = 1, exemplar: Any = None) -> None:
@@ -484,9 +605,19 @@ def _install_hooks(metric: Any) -> Sequence[Any] | None:
     if not _stores_values(metric):
         return None
     children = _children(metric)
+    # Read every private attribute that the hooks use, so that a missing one raises here instead.
+    attrgetter("_name", "_labelnames", "_labelvalues", "_metric_init")(metric)
+    for each in children[:1]:
+        _check_values(each)
     for each in (metric, *children):  # `labels` creates future children with the metric's class
         each.__class__ = _write_through_class(type(each))
     return children
+
+
+def _check_values(child: Any) -> None:
+    """Raise `AttributeError` unless a child stores its values where the hooks expect them."""
+    for each in [child._value] if child._type == "gauge" else _cells(child):
+        each.get()
 
 
 def _write_through_class(kind: Any) -> type:
@@ -495,7 +626,7 @@ def _write_through_class(kind: Any) -> type:
         return kind  # type: ignore[no-any-return] # a class
     if kind not in _classes:
         methods = {
-            name: _hooked_method(getattr(kind, name), change)
+            name: _hooked_method(kind, getattr(kind, name), change)
             for name, change in _HOOKS[kind._type].items()
             if hasattr(kind, name)
         }
@@ -503,10 +634,13 @@ def _write_through_class(kind: Any) -> type:
     return _classes[kind]
 
 
-def _hooked_method(method: Any, change: Any) -> Any:
+def _hooked_method(kind: type, method: Any, change: Any) -> Any:
     @wraps(method)
     def call_hook(self: Any, *args: Any, **options: Any) -> None:
-        change(self, method, *args, **options)
+        if kind in _unsupported:
+            method(self, *args, **options)
+        else:
+            change(self, method, *args, **options)
 
     return call_hook
 
@@ -526,6 +660,7 @@ def _subscribe(take: Callable[[Any], object]) -> None:
     _when_imported(_watch_registry)
 
 
+@hook("prometheus_client")
 def _watch_registry(known: Any = None) -> None:
     known = known or registry()
     for each in list(known._collector_to_names):
@@ -548,10 +683,13 @@ def _notify_subscribers(metric: Any) -> None:
         _watch_registry(metric)
         return
     for take in _subscribers:
-        try:
-            take(metric)
-        except Exception as failure:  # noqa: BLE001 - must not break registration or startup
-            report(f"metric {metric!r}", failure)
+        with _using_internals(metric):
+            try:
+                take(metric)
+            except AttributeError:
+                raise
+            except Exception as failure:  # noqa: BLE001 - must not break registration or startup
+                report(f"metric {metric!r}", failure)
 
 
 def _when_imported(task: Callable[[], None]) -> None:
@@ -567,19 +705,27 @@ class _ImportHook:
     """A `sys.meta_path` finder that runs a task after prometheus_client is imported."""
 
     task: Callable[[], None]
+    _searching_threads: ClassVar[set[int]] = set()
 
     @classmethod
     def find_spec(cls, name: str, _path: object = None, _target: object = None) -> Any:
-        if name != "prometheus_client":
+        thread = threading.get_ident()
+        if name != "prometheus_client" or thread in cls._searching_threads:
             return None
-        sys.meta_path.remove(cls)
-        spec = find_spec(name)
+        cls._searching_threads.add(thread)
+        try:
+            spec = find_spec(name)
+        finally:
+            cls._searching_threads.discard(thread)
         if spec is not None and spec.loader is not None:
             execute = spec.loader.exec_module
 
             def execute_and_notify(module: Any) -> None:
                 execute(module)
-                cls.task()
+                # The finder stays until now, because `find_spec` may only have been a probe.
+                if module.__name__ == name and cls in sys.meta_path:
+                    sys.meta_path.remove(cls)
+                    cls.task()
 
             spec.loader.exec_module = execute_and_notify  # type: ignore[method-assign]  # of this loader
         return spec

@@ -1,0 +1,246 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compare the exported totals with those that prometheus_client reports itself."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections import Counter as Totals
+
+import pytest
+from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, use_span
+from prometheus_client import Counter, Gauge, Histogram, Summary
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.samples import Timestamp
+
+from heliograph.otel.libraries import prometheus_metrics
+from heliograph.otel.libraries.prometheus_families import family_of
+from heliograph.otel.process import hooks
+from tests.otel.libraries.test_prometheus_metrics import Saying, exported, register
+from tests.otel.process.test_service import run_in_child
+from tests.timeouts import WAIT_TIMEOUT_S
+
+__all__ = ["exported", "register"]  # fixtures
+
+SAMPLED = NonRecordingSpan(SpanContext(10, 11, False, TraceFlags(TraceFlags.SAMPLED)))
+MODES = pytest.mark.parametrize("mode", ["cumulative", "delta", "workers"])
+
+
+class Tolerant(Counter):
+    def inc(self, amount=1):
+        super().inc(max(amount, 0))
+
+
+class Direct(Counter):
+    def add(self, amount):
+        Counter.inc(self, 2 * amount)
+
+
+class Milliseconds(Histogram):
+    def observe(self, amount):
+        super().observe(amount / 1000)
+
+
+class Twice(Summary):
+    def observe(self, amount):
+        super().observe(amount)
+        super().observe(amount)
+
+
+class Percent(Gauge):
+    def set(self, value):
+        super().set(100 * value)
+
+
+METRICS = pytest.mark.parametrize(
+    ("kind", "method"),
+    [
+        *((Counter, "inc"), (Tolerant, "inc"), (Direct, "add")),
+        *((Histogram, "observe"), (Milliseconds, "observe")),
+        *((Summary, "observe"), (Twice, "observe")),
+        *((Gauge, "set"), (Gauge, "dec"), (Percent, "set")),
+    ],
+)
+
+
+def totals_of(families):
+    return {
+        (each.name, each.labels.get("shop"), each.labels.get("le")): each.value
+        for family in families
+        for each in family.samples
+        if family.name == "compared" and not each.name.endswith("_created")
+    }
+
+
+class Backend:
+    """Reconstructs the totals from what a bridge exports."""
+
+    def __init__(self, exported, mode, directory):
+        self.mode, self.totals = mode, Totals()
+        self.source = exported(folder=directory) if mode == "workers" else exported(mode)
+
+    def metrics(self):
+        self.source.observe()
+        source = self.source._shared._aggregate if self.mode == "workers" else self.source
+        return [each for each in source.collect() if each.name.startswith("compared")]
+
+    def read(self):
+        metrics = self.metrics()
+        found = totals_of(family_of(each, str) for each in metrics)
+        if self.mode != "delta" or any(each.instrument == "last_value" for each in metrics):
+            return found
+        self.totals.update(found)
+        return dict(self.totals)
+
+
+@MODES
+@METRICS
+def test_totals_match(register, exported, tmp_path, mode, kind, method):
+    metric = register(kind("compared", "Compared", ["shop"]))
+    getattr(metric.labels("early"), method)(2)
+    backend = Backend(exported, mode, tmp_path)
+    for amount in (250, 0.5, True):
+        with use_span(SAMPLED):
+            getattr(metric.labels("early"), method)(amount)
+        getattr(metric.labels("late"), method)(amount)
+
+        assert backend.read() == pytest.approx(totals_of(metric.collect()))
+
+
+@MODES
+@pytest.mark.parametrize("kind", [Counter, Tolerant, Histogram, Milliseconds, Summary])
+def test_forked_child_exports_only_its_increase(
+    register, exported, tmp_path, monkeypatch, mode, kind
+):
+    metric = register(kind("compared", "Compared", ["shop"]))
+    backend = Backend(exported, mode, tmp_path)
+    record = getattr(metric.labels("a"), "inc" if issubclass(kind, Counter) else "observe")
+    record(3)
+    inherited = totals_of(metric.collect())
+    if mode == "workers":  # the parent's totals are in the same directory
+        backend.read()
+        inherited = dict.fromkeys(inherited, 0)
+
+    def child():
+        monkeypatch.undo()
+        backend.source.restart()
+        if mode == "workers":
+            backend.source._shared._aggregate.workers.restart()
+            backend.source._shared._aggregate.clear()
+        record(7)
+        increase = {key: each - inherited[key] for key, each in totals_of(metric.collect()).items()}
+        assert backend.read() == pytest.approx(increase)
+
+    collections = []
+    monkeypatch.setattr(metric, "collect", lambda: collections.append(1) or [])
+    assert os.waitpid(run_in_child(child), 0)[1] == 0
+    assert not collections
+
+
+@pytest.mark.parametrize("mode", ["cumulative", "delta"])
+@pytest.mark.parametrize("amount", [2, 7])
+def test_recreated_series_starts_over(register, exported, mode, amount):
+    metric, backend = register(Counter("compared", "", ["shop"])), Backend(exported, mode, None)
+    for each in (5, amount):
+        time.sleep(0.02)  # longer than the resolution of the system clock
+        metric.clear()
+        metric.labels("a").inc(each)
+        (point,) = backend.metrics()[0].points
+        total, created = metric.collect()[0].samples
+
+        assert point.value == total.value
+        assert point.start_time == pytest.approx(created.value * 1e9, abs=1000)
+
+
+@MODES
+@pytest.mark.parametrize(
+    ("unit", "expected"), [("", ""), ("bytes", "By"), ("seconds", "s"), ("loaves", "loaves")]
+)
+def test_units_are_translated(register, exported, tmp_path, mode, unit, expected):
+    register(Counter("compared", "Compared", unit=unit)).inc()
+
+    assert Backend(exported, mode, tmp_path).metrics()[0].unit == expected
+
+
+@pytest.mark.parametrize("timestamp", [1000, 1000.0, Timestamp(1000, 0)])
+def test_timestamps_are_kept(register, exported, timestamp):
+    register(Saying()).families = gauge, counter, histogram = [
+        GaugeMetricFamily("compared_gauge", ""),
+        CounterMetricFamily("compared_counter", ""),
+        HistogramMetricFamily("compared_histogram", ""),
+    ]
+    gauge.add_metric([], 1, timestamp)
+    counter.add_metric([], 1, 900, timestamp)
+    histogram.add_metric([], [("+Inf", 1)], 1, timestamp)
+
+    points = [each.points[0] for each in Backend(exported, "cumulative", None).metrics()]
+    assert [each.time for each in points] == [10**12] * 3
+    assert [each.start_time for each in points] == [None, 9 * 10**11, 10**12]
+
+
+@pytest.mark.parametrize("kind", [Counter, Tolerant])
+def test_next_bridge_continues_the_totals(register, exported, tmp_path, kind):
+    metric = register(kind("compared", "Compared"))
+    for _ in range(3):
+        metric.inc(2)
+        backend = Backend(exported, "workers", tmp_path)
+        assert backend.read() == totals_of(metric.collect())
+        backend.source.end()
+
+
+def test_polled_gauge_keeps_the_most_recent_value(register, exported, tmp_path):
+    backend = Backend(exported, "workers", tmp_path)
+    gauge = register(Percent("compared", "Compared", multiprocess_mode="mostrecent"))
+    gauge.set(1)
+    assert [*backend.read().values()] == [100]
+    prometheus_metrics._series["compared"].set({}, 50)  # as another worker would
+    assert [*backend.read().values()] == [50]
+    gauge.set(2)
+    assert [*backend.read().values()] == [200]
+
+
+@pytest.mark.parametrize("early", [True, False])
+def test_renamed_internals_fall_back_to_polling(
+    register, exported, tmp_path, monkeypatch, caplog, early
+):
+    def renamed(child):
+        return child._renamed
+
+    monkeypatch.setattr(prometheus_metrics, "_cells", renamed)
+    monkeypatch.setattr(prometheus_metrics, "_unsupported", set())
+    monkeypatch.setattr(hooks, "_failed_features", set())
+    metric = register(Counter("compared", "Compared", ["shop"]))
+    if early:
+        metric.labels("a").inc(2)
+    backend = Backend(exported, "workers", tmp_path)
+    metric.labels("a").inc(3)
+    metric.labels("b").inc(4)
+
+    assert backend.read() == totals_of(metric.collect())
+    assert len(caplog.records) == 1
+
+
+def test_disabled_hook_leaves_metrics_alone(register, exported, monkeypatch):
+    monkeypatch.setenv("HELIOGRAPH_DISABLED_HOOKS", "prometheus_client")
+    metric = register(Counter("compared", "Compared"))
+
+    assert not exported().collect()
+    assert type(metric) is Counter
+
+
+@pytest.mark.medium
+def test_probe_before_the_import_loses_nothing():
+    program = """
+import importlib.util, sys
+from heliograph.otel.libraries import prometheus_metrics
+finders, seen = list(sys.meta_path), []
+prometheus_metrics._subscribe(seen.append)
+for _ in range(2):
+    assert importlib.util.find_spec("prometheus_client")
+import prometheus_client
+assert prometheus_client.Counter("orders", "Orders") in seen
+assert sys.meta_path == finders
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=WAIT_TIMEOUT_S)
