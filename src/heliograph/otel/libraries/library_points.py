@@ -17,6 +17,7 @@ from heliograph.metrics.points import (
 )
 from heliograph.metrics.series.values_without_events import as_number, scalars
 from heliograph.otel.libraries.providers import library_metrics
+from heliograph.plain import unwrapped
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -57,10 +58,11 @@ def _definition(scope: InstrumentationScope, metric: Metric) -> Definition:
 
 
 def _labels(attributes: Mapping[str, Any]) -> Mapping[str, Any]:
-    return {
-        name: value if isinstance(value, str | int | float) else str(value)
-        for name, value in scalars(attributes).items()
-    }
+    return {name: _label(unwrapped(value)) for name, value in scalars(attributes).items()}
+
+
+def _label(value: object) -> str | int | float:
+    return value if isinstance(value, str | int | float) else str(value)
 
 
 def _point(point: Any, scope: Mapping[str, Any]) -> Point:

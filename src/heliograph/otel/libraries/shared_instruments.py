@@ -22,6 +22,7 @@ import logging
 import os
 import threading
 import weakref
+from collections.abc import Mapping
 from contextlib import contextmanager
 from functools import lru_cache, wraps
 from math import isfinite
@@ -47,9 +48,11 @@ from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
 from heliograph.otel.libraries.duplicate_exporters import is_second
 from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
+from heliograph.otel.process.hooks import guarded
+from heliograph.otel.recording.attributes import coerce_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from heliograph.metrics import Aggregate
     from heliograph.metrics.series.values_without_events import Record
@@ -123,7 +126,8 @@ class Meters(MeterProvider):
         """Add a reader, unless it duplicates the bridge's export."""
         if is_second(metric_reader, "metrics"):
             # An unregistered reader would log a warning on every export.
-            metric_reader._set_collect_callback(lambda *_, **__: None)
+            with guarded("Silencing a duplicate metric reader"):
+                metric_reader._set_collect_callback(lambda *_, **__: None)
         else:
             super().add_metric_reader(metric_reader)
             self.instruments.forward_to_sdk()
@@ -144,6 +148,10 @@ class Meters(MeterProvider):
     def restart(self) -> None:
         """Replace all locks in a forked child, because a parent thread may have held them."""
         self.instruments.restart()
+        with guarded("Resetting the SDK's meters after a fork"):
+            self._restart_meters()
+
+    def _restart_meters(self) -> None:
         for meter in self._meters.values():
             meter._instrument_registration_lock = threading.Lock()
             meter._instrument_ids_lock = threading.Lock()
@@ -158,14 +166,30 @@ def _registering(name: str) -> Any:
 
     @wraps(create)
     def create_and_register(self: Any, *args: Any, **options: Any) -> Any:
-        bounds = options.get("explicit_bucket_boundaries_advisory")
         instrument = create(self, *args, **options)
+        bounds = _usable_bounds(options.get("explicit_bucket_boundaries_advisory"))
         if isinstance(instrument, _OBSERVABLES):
-            callbacks = instrument._callbacks
-            callbacks[:] = [_numeric_only(instrument.name, each) for each in callbacks]
+            with guarded("Validating the values of observable instruments"):
+                callbacks = instrument._callbacks
+                callbacks[:] = [_numeric_only(instrument.name, each) for each in callbacks]
         return self.register_instrument(instrument, bounds)
 
     return create_and_register
+
+
+def _usable_bounds(advice: Any) -> Sequence[float] | None:
+    """Return the finite bucket bounds in order, or None to use the defaults."""
+    try:
+        return sorted({bound for bound in advice if isfinite(bound)})
+    except (TypeError, ValueError, OverflowError):  # absent, or not a collection of numbers
+        return None
+
+
+def _series_attributes(attributes: Any) -> Mapping[str, Any]:
+    """Return a measurement's attributes as scalars, accepting the same types as the SDK."""
+    if not isinstance(attributes, Mapping):
+        return {}
+    return scalars({coerce_name(name): value for name, value in attributes.items()})
 
 
 def _numeric_only(name: str, callback: Any) -> Any:
@@ -398,7 +422,7 @@ def _without_raw_target(record: Record) -> Record:
     """
 
     def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
-        if attributes and str(attributes.get("http.target")).startswith("/"):
+        if isinstance(attributes, Mapping) and str(attributes.get("http.target")).startswith("/"):
             attributes = {key: value for key, value in attributes.items() if key != "http.target"}
         record(amount, attributes, context)
 
@@ -431,12 +455,10 @@ def _definition(
         "measurement": VALUE,
         "unit": instrument.unit,
         "description": instrument.description,
-        "tagging": scalars,
+        "tagging": _series_attributes,
         "scope": Scope(scope.name, scope.version, scope.schema_url),
     }
     if isinstance(instrument, Histogram):
-        if bounds is not None:
-            bounds = sorted({bound for bound in bounds if isfinite(bound)})
         return Definition(
             instrument.name,
             "histogram",
