@@ -9,11 +9,10 @@ read by `load`.
 from __future__ import annotations
 
 import json
+from dataclasses import dataclass
 from functools import cache
 from importlib import resources
 from typing import TYPE_CHECKING
-
-from heliograph._util.records import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -3,9 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
-
-from heliograph._util.records import dataclass
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
