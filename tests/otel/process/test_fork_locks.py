@@ -46,7 +46,7 @@ def forked(work):
 
 @pytest.mark.medium
 def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch):
-    monkeypatch.setattr(locks, "PATIENCE", 1000.0)  # so that a deadlock is one
+    monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 1000.0)  # so that a deadlock is one
     telemetry, provider, numbers = Telemetry(), MeterProvider(shutdown_on_exit=False), count()
 
     def share():
@@ -90,7 +90,7 @@ def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch)
 
 
 def test_a_fork_goes_on_without_a_lock_that_does_not_come_free(tmp_path, monkeypatch):
-    monkeypatch.setattr(locks, "PATIENCE", 0.05)
+    monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 0.05)
     telemetry, taken, done = Telemetry(), threading.Event(), threading.Event()
     workers = Workers(tmp_path, "shop")
     aggregate = Aggregate([ORDERS], telemetry=telemetry, workers=workers)
