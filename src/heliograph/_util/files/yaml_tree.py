@@ -97,11 +97,16 @@ def from_plain(value: Any) -> Node:
 
 
 def read(
-    path: str | os.PathLike[str], problems: FileProblems, extra: str = "catalog"
+    path: str | os.PathLike[str],
+    problems: FileProblems,
+    extra: str = "catalog",
+    *,
+    merge_keys: bool = False,
 ) -> Table | None:
     """Read a YAML file that contains a mapping, and add any errors to `problems`.
 
-    `extra` names the extra to suggest if PyYAML is not installed.
+    `extra` names the extra to suggest if PyYAML is not installed. With `merge_keys`, `<<` is kept
+    as an ordinary key for the caller to resolve, instead of being reported.
 
     Returns:
         The tree, or None if the file can't be parsed. A tree may be returned along with problems,
@@ -120,20 +125,28 @@ def read(
     except ValueError as failure:
         problems.append(FileProblem(str(failure), start, "split it into several files"))
         return None
-    return parse(raw, name, problems, extra)
+    return parse(raw, name, problems, extra, merge_keys=merge_keys)
 
 
-def parse(raw: bytes, file: str, problems: FileProblems, extra: str = "catalog") -> Table | None:
+def parse(
+    raw: bytes,
+    file: str,
+    problems: FileProblems,
+    extra: str = "catalog",
+    *,
+    merge_keys: bool = False,
+) -> Table | None:
     """Parse YAML like `read`, but from bytes. `file` is the name to use in problems."""
     yaml = _import_yaml(extra)
     try:
-        return _build_tree(yaml, _decode(raw, file, problems), file, problems)
+        text = _decode(raw, file, problems)
+        return _build_tree(yaml, text, _TreeBuilder(file, problems, merge_keys=merge_keys))
     except StopReadingError:
         return None
 
 
-def _build_tree(yaml: Any, text: str, file: str, problems: FileProblems) -> Table:
-    builder = _TreeBuilder(file, problems)
+def _build_tree(yaml: Any, text: str, builder: _TreeBuilder) -> Table:
+    file, problems = builder.file, builder.problems
     try:
         for event in yaml.parse(text, Loader=getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
             builder.feed(event)
@@ -217,7 +230,8 @@ def _resolve(text: str) -> str | int | float | bool | None:
 class _TreeBuilder:
     """Builds the tree from parser events, without recursion."""
 
-    def __init__(self, file: str, problems: FileProblems) -> None:
+    def __init__(self, file: str, problems: FileProblems, *, merge_keys: bool) -> None:
+        self._merge_keys = merge_keys
         self.file = file
         self.problems = problems
         self.root: Node | None = None
@@ -319,7 +333,7 @@ class _TreeBuilder:
             )
             self.problems.add(what, where, "write a name before the colon")
             return None
-        if node.text == "<<":
+        if node.text == "<<" and not self._merge_keys:
             fix = "list the keys explicitly; merging hides where a key came from"
             self.problems.add("merge key '<<'", where, fix)
             return None

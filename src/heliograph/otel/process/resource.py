@@ -49,6 +49,11 @@ def detect_resource(attributes: Mapping[str, Any]) -> Resource:
         exiting = threading.current_thread() is threading.main_thread()
         if exiting or os.environ.get("OTEL_EXPERIMENTAL_RESOURCE_DETECTORS"):
             raise
+    return default_resource({**OTELResourceDetector().detect().attributes, **attributes})
+
+
+def default_resource(attributes: Mapping[str, Any]) -> Resource:
+    """Return the SDK's default resource plus `attributes`, ignoring environment variables."""
     defaults = {
         TELEMETRY_SDK_LANGUAGE: "python",
         TELEMETRY_SDK_NAME: "opentelemetry",
@@ -56,7 +61,7 @@ def detect_resource(attributes: Mapping[str, Any]) -> Resource:
         SERVICE_INSTANCE_ID: str(uuid.uuid4()),
         SERVICE_NAME: "unknown_service",
     }
-    return Resource({**defaults, **OTELResourceDetector().detect().attributes, **attributes})
+    return Resource({**defaults, **attributes})
 
 
 class ProcessResource(Resource):
