@@ -9,18 +9,15 @@ from __future__ import annotations
 
 import enum
 import logging
+import math
 from contextlib import suppress
 from decimal import Decimal
 from types import MappingProxyType, SimpleNamespace
 
 import pytest
-from opentelemetry._logs import LogRecord
-from opentelemetry.exporter.otlp.proto.common._log_encoder import encode_logs
 from opentelemetry.exporter.otlp.proto.common.metrics_encoder import encode_metrics
 from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans
 from opentelemetry.metrics import Observation
-from opentelemetry.sdk._logs import LoggerProvider
-from opentelemetry.sdk._logs.export import SimpleLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -35,7 +32,9 @@ from heliograph.otel.libraries import library_points
 from heliograph.otel.libraries.providers import _Ids, _LoggerProvider, _Tracers
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
+from heliograph.otel.recording.sdk_names import LogRecord, SdkLoggerProvider
 from heliograph.otel.settings.configuration import Options, resolve_settings
+from tests.otel.sdk_logs import SimpleLogRecordProcessor, encode_logs
 
 
 class Berth(str, enum.Enum):  # noqa: UP042 - unlike with StrEnum, `str` includes the class name
@@ -141,7 +140,7 @@ def own_tracer():
 
 
 def sdk_logger():
-    provider, records = LoggerProvider(SETTINGS.resource, shutdown_on_exit=False), []
+    provider, records = SdkLoggerProvider(SETTINGS.resource, shutdown_on_exit=False), []
     provider.add_log_record_processor(SimpleLogRecordProcessor(collecting(records)))
     return provider.get_logger("library"), lambda: records and encode_logs(records)
 
@@ -184,6 +183,8 @@ def differences(call, create_theirs, create_ours):
         except Exception as failure:  # noqa: BLE001 - collected, to show all differences
             yield f"{value!r:.30} raises {failure!r}"
             continue
+        if isinstance(value, float) and not math.isfinite(value):
+            continue  # dropped on purpose, although older SDKs export such measurements
         exported = False
         with suppress(Exception):
             exported = bool(export_theirs())
