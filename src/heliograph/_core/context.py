@@ -226,7 +226,7 @@ class Scope:
 
     def __init__(self) -> None:
         self._previous = state = _current_state()
-        self.version = 0
+        self.version: int = 0
         self.shared: dict[str, tuple[int, Any, bool]] = {}
         _state.set(_State(state.fields, state.baggage, state.block, self, 0))
 

@@ -109,19 +109,20 @@ class AttachedHandler:
         priority: int = 0,
         selects: Callable[[str], bool] = select_all,
     ) -> None:
-        self.telemetry = telemetry
-        self.handler_id = handler_id
-        self.handler = handler
-        self.on_failure = on_failure
-        self.kind = kind
-        self.events = events
-        self.config = config
-        self.priority = priority
-        self.selects = selects
+        self.telemetry: _Dispatcher = telemetry
+        self.handler_id: Hashable = handler_id
+        self.handler: Handler = handler
+        self.on_failure: FailurePolicy = on_failure
+        self.kind: HandlerKind = kind
+        self.events: tuple[str, ...] = events
+        self.config: Any = config
+        self.priority: int = priority
+        self.selects: Callable[[str], bool] = selects
         self.entry: Entry = (handler, config, self)
-        self.active = True
-        self.failures = 0
-        self.quarantine_ns = self.retry_at_ns = 0
+        self.active: bool = True
+        self.failures: int = 0
+        self.quarantine_ns: int = 0
+        self.retry_at_ns: int = 0
         self._logged_at_ns: int | None = None
 
     def enables(self, name: str) -> bool:
