@@ -113,16 +113,16 @@ class Measurement:
         timeout: int | None,
         on_failure: OnFailure,
     ) -> None:
-        self.name = name
-        self.event = event
+        self.name: str = name
+        self.event: Event[Any, Any] = event
         self.measure: Callable[[], Any] = measure
-        self.metadata = metadata
-        self.period = period
-        self.timeout = timeout
+        self.metadata: Mapping[str, Any] = metadata
+        self.period: int = period
+        self.timeout: int | None = timeout
         self.on_failure: OnFailure = on_failure
-        self.is_async = bool(code_flags(measure) & COROUTINE)
-        self.busy = PerProcess()
-        self.failing = False  # whether the last run failed
+        self.is_async: bool = bool(code_flags(measure) & COROUTINE)
+        self.busy: PerProcess = PerProcess()
+        self.failing: bool = False  # whether the last run failed
 
     def describe(self) -> MeasurementInfo:
         return MeasurementInfo(
@@ -143,8 +143,8 @@ class Session:
     __slots__ = ("calls", "failure", "finished", "loop", "tasks", "thread")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self.loop = loop
-        self.finished = asyncio.Event()
+        self.loop: asyncio.AbstractEventLoop = loop
+        self.finished: asyncio.Event = asyncio.Event()
         self.failure: BaseException | None = None
         self.tasks: dict[Measurement, asyncio.Task[None]] = {}
         self.calls: dict[ResultFuture, Call] = {}
@@ -165,8 +165,8 @@ class Call:
     __slots__ = ("name", "task")
 
     def __init__(self, name: str, task: asyncio.Task[_Result] | None) -> None:
-        self.name = name
-        self.task = task
+        self.name: str = name
+        self.task: asyncio.Task[_Result] | None = task
 
     def cancel(self) -> None:
         """Cancel the call if it runs in a task. Threads can't be canceled."""
