@@ -31,8 +31,8 @@ ALLOWED = {
     "cli": {"click", "rich", "uvloop"},
     # YAML of other programs has tags and merges, which `_util.files` rejects.
     "modboss": {"openpyxl", "pymodbus", "pytest", "yaml"},
-    # The exporters, which speak HTTP by requests and gRPC by grpcio, bring those and protobuf.
-    "otel": {"google", "grpc", "opentelemetry", "requests", "urllib3"},
+    # requests depends on certifi, and every instrumentation on wrapt.
+    "otel": {"certifi", "google", "grpc", "opentelemetry", "requests", "urllib3", "wrapt"},
     "otel_context": {"opentelemetry"},
     "partisan": {"anyio", "dns"},
     "testing": {"pytest"},
