@@ -34,6 +34,7 @@ def measured(*arguments: str) -> list[dict[str, dict[str, float]]]:
     return [json.loads(line) for line in done.stdout.splitlines()]
 
 
+@pytest.mark.flaky(reason="compares the CPU time of real processes")
 def test_a_request_takes_less_processor_time_than_pyzmqs() -> None:
     found: list[dict[str, dict[str, float]]] = []
     for _ in range(5):

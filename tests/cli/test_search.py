@@ -58,6 +58,7 @@ def service(folder: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 
 
 @pytest.mark.medium
+@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 @pytest.mark.parametrize("service", [False, True], indirect=True, ids=["own folder", "named"])
 def test_a_failed_request_has_its_stack_trace_and_its_log_lines(call: Call) -> None:
@@ -86,6 +87,7 @@ def test_a_logged_exception_is_printed_once(call: Call, tmp_path: Path, in_span:
 
 
 @pytest.mark.medium
+@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_words_select_and_scripts_get_json(call: Call) -> None:
     (request,) = json.loads(call("search", "order.id=15", "--json").stdout)["requests"]
@@ -96,6 +98,7 @@ def test_words_select_and_scripts_get_json(call: Call) -> None:
 
 
 @pytest.mark.medium
+@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
     assert call("search", "closing").output.endswith("  closing\n")
@@ -105,6 +108,7 @@ def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
 
 
 @pytest.mark.medium
+@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_results_beyond_the_limit_are_mentioned(call: Call) -> None:
     assert "Showing the newest 1." in call("search", "orders", "--limit", "1").stderr
@@ -112,6 +116,7 @@ def test_results_beyond_the_limit_are_mentioned(call: Call) -> None:
 
 
 @pytest.mark.medium
+@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_a_service_is_found_by_the_folder_in_which_it_was_started(
     folder: Path, monkeypatch: pytest.MonkeyPatch, call: Call

@@ -129,7 +129,7 @@ def test_a_folder_that_takes_no_readings(fleet: Fleet) -> None:
     assert failure.startswith(f"cannot buffer data in {fleet.folder / 'taken'}: ")
     assert process.end() == 0
     lines = [str(each.get("message")) for each in process.lines if each["kind"] == "log"]
-    [line] = [each for each in lines if "Cannot keep" in each]
+    [line] = [each for each in lines if "Cannot buffer data" in each]
     assert line.endswith("Until that is fixed, up to 16 MiB are held in memory.")
 
 

@@ -313,6 +313,7 @@ assert os.waitpid(child, 0)[1] == 0
 """
 
 
+@pytest.mark.flaky(reason="on Python 3.14, a real process forked without hooks fails 1 run in 120")
 def test_a_child_of_a_fork_in_c_delivers_its_own_events(tmp_path: Path) -> None:
     with http_receiver() as receiver:
         subprocess.run(

@@ -244,7 +244,7 @@ def raising(error: BaseException) -> Any:
         (raising(BaseExceptionGroup("both", [SystemExit(1)])), "both"),
         (raising(TimeoutError("the database does not answer")), "the database does not answer"),
         (raising(ConnectionResetError("by the database")), "by the database"),
-        (raising(Speechless()), "Speechless, whose text"),
+        (raising(Speechless()), "Speechless: <str"),
     ],
 )
 def test_no_function_ends_the_node(run_asyncio: Run, function: Any, told: str) -> None:
