@@ -62,6 +62,8 @@ docs: $(DEV) ## build the site in docs/_build/html
 
 # Coverage is measured while `make test` runs the quick tests, so that they run only once.
 test-all: export WITH_COVERAGE := yes
+# The slower tests wait for servers that may take a while to start.
+test-all slow coverage: export HELIOGRAPH_TEST_TIMEOUT ?= 120
 test-all: $(DEV) ## run `make test` and every slower check
 	@MAKE="$(MAKE)" scripts/run-steps $@ test types-all slow suites coverage oldest newest docs
 

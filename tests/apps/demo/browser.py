@@ -24,7 +24,7 @@ from tests.timeouts import WAIT_TIMEOUT_S
 
 __all__ = ["Browser", "Page"]
 
-_PATIENCE: Final = WAIT_TIMEOUT_S
+_PATIENCE: Final = max(WAIT_TIMEOUT_S, 90.0)  # some pages follow the demo, which runs for a minute
 _FLAGS: Final = (
     "--headless=new",
     "--disable-dev-shm-usage",  # a container's is small

@@ -16,7 +16,7 @@ from heliograph.apps.gateway.page.gateway_page import files
 from heliograph.web.asgi import application
 from heliograph.web.routes import HEADERS, Response, WebRequest
 
-SLOW = "31% of the readings were left out in the last minute; raise `every` of its devices"
+SLOW = "31% of the readings were skipped in the last minute; increase `every` for its devices"
 MINUTE = 60_000
 EVERY = 5 * MINUTE
 POINTS = 72
@@ -73,7 +73,7 @@ def device(number: int, hall: str, dice: random.Random) -> dict[str, Any]:
 def fall_silent(each: dict[str, Any], now: int, minutes: int, state: str = "failing") -> None:
     """Let a device have given no answer for so long."""
     each |= {"state": state, "since": now - minutes * MINUTE, "age": minutes * 60, "failed": 30}
-    each["failure"] = "no answer within 3 s"
+    each["failure"] = "no response within 3 s"
     each["tries"] = [
         {
             "at": now - 9000 + 3050 * index,
@@ -192,7 +192,7 @@ def _trouble(state: dict[str, Any]) -> None:
     lost = devices[-1]["values"][1]
     lost |= {
         "value": None,
-        "missing": "the device says that it has no value",
+        "missing": "the device reports that it has no value",
         "since": now - 26 * MINUTE,
     }
     state["lines"][2] |= {"busy": 0.97, "p95": 840, "problem": SLOW}
