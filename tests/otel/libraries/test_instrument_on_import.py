@@ -75,6 +75,31 @@ def test_disabled_import_hook_instruments_immediately(run):
     )
 
 
+WITHOUT_IMPORT_HOOK = """
+import logging.handlers, sys
+sys.path.append({directory!r})
+log = logging.handlers.BufferingHandler(100)
+logging.getLogger("heliograph.otel").addHandler(log)
+{configure}
+assert any("DJANGO_SETTINGS_MODULE" in each.getMessage() for each in log.buffer) == {warns}
+"""
+
+
+@pytest.mark.parametrize(("settings", "requests"), [("", 0), ("shop_settings", 1)])
+def test_django_keeps_its_settings_without_the_import_hook(run, tmp_path, settings, requests):
+    (tmp_path / "shop_settings.py").write_text(SETTINGS, encoding="utf-8")
+    script = WITHOUT_IMPORT_HOOK.format(
+        directory=str(tmp_path), configure=CONFIGURE, warns=not settings
+    )
+
+    spans, _ = run(
+        script + DJANGO, HELIOGRAPH_DISABLED_HOOKS="import_hook", DJANGO_SETTINGS_MODULE=settings
+    )
+
+    names = [span.name for span in spans]
+    assert (names.count("VACUUM"), names.count("GET orders")) == (1, requests), names
+
+
 EXISTING = """
 import importlib.util, sys
 from sqlite3 import connect
