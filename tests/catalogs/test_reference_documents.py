@@ -184,7 +184,7 @@ class TestPartisan:
 
         assert note is not None
         assert "\n" not in note
-        assert "original" in note
+        assert "Partisan" in note
 
     @pytest.mark.parametrize("name", HEARTBEATS)
     def test_a_heartbeat_measures_latency_in_nanoseconds(

@@ -524,7 +524,7 @@ def test_workbook_is_read_with_a_warning_if_openpyxl_hides_its_source(
     renamed = SimpleNamespace(worksheets=public, close=book.close)
     monkeypatch.setattr("openpyxl.load_workbook", lambda *_, **__: renamed)
 
-    title, *others = sheets._workbook(path)[0].rows[0]
+    title, *others = sheets._read_workbook(path)[0].rows[0]
 
     assert title
     assert not any(others)
