@@ -220,7 +220,7 @@ def test_values_are_set_there_and_missed_hours_filled_in(
     missed = MissedHours(home.url, home.token, tmp_path / "hours", lambda: now)
     for number, hour in enumerate(hours[2:6], 1):
         now = {"heliograph_pump_energy": Total(101_000 + 9750 * number, "Wh")}
-        missed.note(hour)
+        missed.record_hour(hour)
     assert [asyncio.run(missed.fill()) for _ in range(2)] == [4, 0]
     home.live(energy, hours[6], 142_000, 143_000)
 
@@ -398,4 +398,4 @@ def test_units_fit_their_classes() -> None:
     fitting = [each for each in entities._UNITS.values() if each.device_class is not None]
 
     assert [each for each in fitting if each.name not in known[each.device_class]] == []
-    assert {f"{each}_storage" for each in entities._COUNTED} <= known.keys()
+    assert {f"{each}_storage" for each in entities._TOTAL_CLASSES} <= known.keys()
