@@ -156,7 +156,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
         bridge = start(service_name="shop", workers=tmp_path)
         sell(bridge)
         ticker: Any = bridge._parts.ticker
-        while not ticker._task._exporter:  # it exports when it has become the exporter
+        while not ticker._task._leader_pid:  # it exports once it has become the leader
             time.sleep(0.01)
         assert bridge.flush(WAIT_TIMEOUT_S)
         worker = os.fork()

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The launcher's entry points do nothing unless an environment variable opts in."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from heliograph import _entry_points
+from heliograph._util import launcher
+from heliograph.otel.distribution import HeliographDistribution
+from heliograph.otel.instrumentor import HeliographInstrumentor
+
+
+@pytest.fixture(autouse=True)
+def not_requested(monkeypatch):
+    monkeypatch.delenv("OTEL_PYTHON_DISTRO", raising=False)
+    monkeypatch.delenv("HELIOGRAPH_CATALOGS", raising=False)
+
+
+def test_distro_is_created_only_if_selected(monkeypatch):
+    assert _entry_points.create_distro() is None
+
+    monkeypatch.setenv("OTEL_PYTHON_DISTRO", "heliograph")
+
+    assert isinstance(_entry_points.create_distro(), HeliographDistribution)
+
+
+def test_unrequested_instrumentor_only_records_the_launchers_providers(monkeypatch):
+    provider = object()
+    monkeypatch.setattr("opentelemetry.trace._TRACER_PROVIDER", provider)
+    monkeypatch.setattr(launcher, "launcher_providers", [])
+
+    instrumentor = _entry_points.create_instrumentor()
+
+    assert isinstance(instrumentor, _entry_points._NoOpInstrumentor)
+    assert provider in launcher.launcher_providers
+
+
+def test_catalogs_variable_enables_the_instrumentor(monkeypatch):
+    monkeypatch.setenv("HELIOGRAPH_CATALOGS", "modboss")
+
+    assert isinstance(_entry_points.create_instrumentor(), HeliographInstrumentor)
+
+
+def test_import_error_is_logged_instead_of_aborting_the_launcher(monkeypatch, caplog):
+    monkeypatch.setenv("HELIOGRAPH_CATALOGS", "modboss")
+    monkeypatch.setitem(sys.modules, "heliograph.otel.instrumentor", None)
+
+    assert isinstance(_entry_points.create_instrumentor(), _entry_points._NoOpInstrumentor)
+    assert "heliograph.otel can't be imported" in caplog.text
+
+
+def test_pymodbus_is_instrumented_only_if_the_bridge_is_in_use(monkeypatch):
+    assert type(_entry_points.create_pymodbus_instrumentor()).__name__ == "PymodbusInstrumentor"
+
+    monkeypatch.delitem(sys.modules, "heliograph.otel")
+
+    assert isinstance(_entry_points.create_pymodbus_instrumentor(), _entry_points._NoOpInstrumentor)
