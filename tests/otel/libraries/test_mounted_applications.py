@@ -58,3 +58,25 @@ assert re.findall("^http_server_active_requests.* (.+)$", metrics, re.M) == ["0"
 def test_a_request_is_counted_by_the_outermost_application(run, names):
     """With today's names, FastAPI observes its requests itself."""
     run(SERVICE, OTEL_SEMCONV_STABILITY_OPT_IN=names)
+
+
+FROZEN = """
+import gc
+import logging
+
+from fastapi import FastAPI
+
+from heliograph import otel
+
+app = FastAPI()
+gc.freeze()
+warnings = []
+logging.getLogger("heliograph.otel").addFilter(lambda record: warnings.append(record.getMessage()))
+otel.configure(service_name="shop", everything=True)
+assert any("before gc.freeze() are not instrumented" in each for each in warnings), warnings
+"""
+
+
+@pytest.mark.medium
+def test_application_hidden_by_gc_freeze_is_reported(run):
+    assert run(FROZEN) == ([], [])
