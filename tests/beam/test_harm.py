@@ -104,6 +104,7 @@ def test_an_observer_that_reads_nothing_suspends_no_process(shop, observer) -> N
     assert seen == "bounded"
 
 
+@pytest.mark.medium
 async def test_a_large_value_costs_neither_its_process_nor_the_node(shop, tmp_path: Path) -> None:
     catalog = tmp_path / "any.yaml"
     catalog.write_text(

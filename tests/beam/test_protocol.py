@@ -52,6 +52,7 @@ def test_epmd_is_asked_for_the_name_alone() -> None:
     assert node_port(b"\x77\x01") is None
 
 
+@pytest.mark.medium
 @given(st.lists(st.binary(max_size=40), min_size=3, max_size=3), st.integers(0, 2))
 def test_a_handshake_of_nonsense_is_refused(packets: list[bytes], honest: int) -> None:
     first = [b"snamed:\0\x03a@b\0\0\0\x01", b"N" + bytes(16) + b"\0\x03c@d"]
@@ -70,6 +71,7 @@ def test_a_frame_of_nonsense_raises_value_errors_alone(payload: bytes) -> None:
             parse(each)
 
 
+@pytest.mark.medium
 @given(TERMS)
 def test_every_control_message_gets_an_answer_or_none(term: object) -> None:
     operation = term if isinstance(term, tuple) else (19, term, 1, 2)

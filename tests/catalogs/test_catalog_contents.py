@@ -68,6 +68,7 @@ def test_lint_finds_nothing_worth_a_warning(name: str) -> None:
     assert findings == []
 
 
+@pytest.mark.medium
 def test_metrics_read_fields_that_their_events_carry(name: str) -> None:
     [document] = load(name).documents
     missing = [

@@ -53,6 +53,7 @@ def test_show_lists_data_of_an_exited_process(call: Call) -> None:
     assert "heliograph buffer send kept" in result.stderr
 
 
+@pytest.mark.medium
 def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
     port = refusing_port()
     bridge, telemetry = begin(folder, port)
@@ -70,6 +71,7 @@ def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
             assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
 
 
+@pytest.mark.medium
 def test_send_skips_stores_in_use(call: Call, folder: Path) -> None:
     bridge, telemetry = begin(folder, refusing_port())
     with bridge, http_receiver() as receiver:
@@ -144,6 +146,7 @@ def test_export_writes_otlp_json(call: Call) -> None:
     assert len(found.resource_spans[0].scope_spans[0].spans) == 3
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     refused = call(
@@ -203,6 +206,7 @@ def test_send_does_not_join_the_service_of_its_container(
     assert (result.stdout, result.stderr) == ("9 items sent, 0 left\n", "")
 
 
+@pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_a_wrong_token_deletes_nothing(call: Call) -> None:
     receiver = Receiver()

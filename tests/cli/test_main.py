@@ -70,6 +70,7 @@ def test_rows_in_a_pipe_need_no_rich() -> None:
     assert python("-c", textwrap.dedent(code)).stderr == "False\n"
 
 
+@pytest.mark.medium
 def test_version_matches_the_distribution() -> None:
     result = heliograph("--version")
 
@@ -133,6 +134,7 @@ def test_another_missing_module_is_our_own_mistake() -> None:
     assert "ModuleNotFoundError" in python("-c", textwrap.dedent(code)).stderr
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("arguments", "code"),
     [
@@ -147,6 +149,7 @@ def test_exit_codes(arguments: list[str], code: ExitCode) -> None:
     assert main(arguments) == code
 
 
+@pytest.mark.medium
 def test_data_goes_to_standard_output_and_talk_to_standard_error(tmp_path: Path) -> None:
     result = heliograph("catalog", "new", "shop", cwd=tmp_path)
 
@@ -179,6 +182,7 @@ def test_a_reader_that_closes_the_pipe_ends_it_silently(arguments: list[str]) ->
     assert process.returncode == ExitCode.OK
 
 
+@pytest.mark.medium
 def test_an_interrupt_ends_it_with_its_own_code(tmp_path: Path) -> None:
     pipe = tmp_path / "slow.yaml"
     os.mkfifo(pipe)

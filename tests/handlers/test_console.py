@@ -118,6 +118,7 @@ class TestALine:
         carried = ({"count": 1, "wait": 2500, "margin": 0.5}, {"order_id": "x", "card": "4111"})
         assert shown(*carried, catalog=shop) == "count=1  wait=2.50 µs  order_id=x"
 
+    @pytest.mark.medium
     @given(st.text(st.characters()), st.text(st.characters()))
     def test_has_no_control_characters_whatever_the_event_carries(
         self, key: str, text: str

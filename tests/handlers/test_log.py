@@ -118,6 +118,7 @@ class TestTheRecordNamesTheProgramsLine:
         asyncio.run(main())
         assert places() == dict.fromkeys(["a.b.start", "a.b.stop"], (__file__, "program"))
 
+    @pytest.mark.medium
     def test_of_a_device(self, places: Places) -> None:
         class Boiler(Schema):
             flow_temp = input_register(1, "int16")
@@ -134,6 +135,7 @@ class TestTheRecordNamesTheProgramsLine:
         assert "modboss.link.connected" in places()
         assert not [path for path, _ in places().values() if path.startswith(HELIOGRAPH)]
 
+    @pytest.mark.medium
     def test_of_a_node(self, places: Places) -> None:
         async def program() -> None:
             async with Node("a@127.0.0.1") as a, Node("b@127.0.0.1") as b:

@@ -442,6 +442,7 @@ device.close()
 """
 
 
+@pytest.mark.medium
 def test_a_forked_process_has_devices_of_its_own(server: VirtualServer) -> None:
     done = subprocess.run(
         [sys.executable, "-W", "error", "-c", FORKING, server.url],

@@ -334,6 +334,7 @@ def test_the_command_shows_the_first_differences(
     assert out.endswith("13 scenarios: 1 passed, 12 failed, 0 not demanded\n")
 
 
+@pytest.mark.medium
 def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path) -> None:
     empty = tmp_path / "empty.jsonl"
     empty.touch()

@@ -167,6 +167,7 @@ def test_a_span_that_ends_in_another_context_has_none_of_its_fields(
     assert export(work).span("shop.checkout").attributes == {"shop.tenant.name": "acme"}
 
 
+@pytest.mark.medium
 def test_an_events_own_field_wins(telemetry: Telemetry, export: Callable[..., FarSide]) -> None:
     def work() -> None:
         heliograph.bind(tenant="acme", order="A-1")
@@ -206,6 +207,7 @@ def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
     assert attributes == {"heliograph.orphan": True, "shop.tenant.name": "acme"}
 
 
+@pytest.mark.medium
 def test_strict_checks_of_all_catalogs_know_what_one_declares(
     telemetry: Telemetry, export: Callable[..., FarSide]
 ) -> None:
@@ -298,6 +300,7 @@ class context_of:  # noqa: N801 - it reads like a function
         context.detach(self.token)
 
 
+@pytest.mark.medium
 def test_numbers_have_the_tag_of_the_sender(
     telemetry: Telemetry, export: Callable[..., FarSide]
 ) -> None:

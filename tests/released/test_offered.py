@@ -28,6 +28,7 @@ def test_programs_find_what_they_use(release: Path) -> None:
     assert [*missing(kept(release, "offered.json"))] == []
 
 
+@pytest.mark.medium
 def test_a_catalog_that_has_changed_has_a_new_version() -> None:
     # A folder that is named after a commit is of the time before the first release.
     versions = [each for each in RELEASES if "." in each.name]

@@ -62,6 +62,7 @@ def journal(request: Any, tmp_path: Path) -> Iterator[Path]:
         yield Path(folder)
 
 
+@pytest.mark.medium
 def test_a_power_cut_costs_one_batch_at_most(
     tmp_path: Path, journal: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -192,6 +192,7 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     assert drain(first, max_size=2) == [2, 3]
 
 
+@pytest.mark.medium
 def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> None:
     parent = open_store()
     put(parent, 1)
@@ -423,6 +424,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
     )
 
 
+@pytest.mark.medium
 def test_readings_outlive_a_kill_once_a_full_disk_has_room(tmp_path: Path) -> None:
     in_a_small_disk(
         """

@@ -134,11 +134,13 @@ class TestUnasked:
 
 
 class TestStrict:
+    @pytest.mark.medium
     def test_a_test_that_emits_as_catalogued_passes(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(EMIT_WELL)
 
         shop.runpytest("--telemetry-strict").assert_outcomes(passed=1)
 
+    @pytest.mark.medium
     def test_violation_fails_with_event_location_error_and_fix(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(test_shop=EMIT_BADLY)
         result = shop.runpytest("--telemetry-strict")
@@ -155,6 +157,7 @@ class TestStrict:
             ),
         ]
 
+    @pytest.mark.medium
     def test_an_unknown_event_fails_its_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("import heliograph\ndef test(): heliograph.execute('shop.order.place', {})")
         result = shop.runpytest("--telemetry-strict")
@@ -162,6 +165,7 @@ class TestStrict:
         result.assert_outcomes(failed=1)
         result.stdout.fnmatch_lines(["*no catalog declares it; did you mean 'shop.order.placed'*"])
 
+    @pytest.mark.medium
     def test_the_toolkits_own_events_are_always_known(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
@@ -179,6 +183,7 @@ class TestStrict:
         result.assert_outcomes(passed=1)
         assert "heliograph" not in "\n".join(section(result, "telemetry coverage"))
 
+    @pytest.mark.medium
     def test_thread_events_count_for_the_running_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
@@ -216,6 +221,7 @@ class TestStrict:
         result.assert_outcomes(failed=1)
         result.stdout.fnmatch_lines(["a.b, emitted at *", "*it ran*"])
 
+    @pytest.mark.medium
     def test_teardown_violation_is_an_error_of_the_test(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
@@ -268,11 +274,13 @@ class TestStrict:
             ["E*assert 1 == 2", "*- Captured telemetry *", "a.b, emitted at *"]
         )
 
+    @pytest.mark.medium
     def test_failure_without_violations_adds_no_section(self, shop: pytest.Pytester) -> None:
         shop.makepyfile("def test(): assert 1 == 2")
 
         shop.runpytest("--telemetry-strict").stdout.no_fnmatch_line("*Captured telemetry*")
 
+    @pytest.mark.medium
     def test_a_skipped_test_stays_skipped(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             """
@@ -287,6 +295,7 @@ class TestStrict:
 
         shop.runpytest("--telemetry-strict").assert_outcomes(skipped=1)
 
+    @pytest.mark.medium
     def test_violation_outside_tests_fails_the_run(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(
             test_shop="""
@@ -305,6 +314,7 @@ class TestStrict:
             "  no catalog declares it; declare it, or correct the name",
         ]
 
+    @pytest.mark.medium
     def test_violation_after_the_last_phase_is_not_lost(self, shop: pytest.Pytester) -> None:
         shop.makeconftest(
             """
@@ -318,6 +328,7 @@ class TestStrict:
         assert result.ret == pytest.ExitCode.TESTS_FAILED
         assert "a.b, emitted at conftest.py:2" in section(result, "telemetry outside of tests")
 
+    @pytest.mark.medium
     def test_afterwards_nobody_observes(self, shop: pytest.Pytester) -> None:
         before = default()._router._observers
         shop.makepyfile(EMIT_BADLY)
@@ -355,6 +366,7 @@ class TestLenient:
             passed=1 - failed, failed=failed
         )
 
+    @pytest.mark.medium
     def test_classes_and_modules_and_running_tests_can_be_marked(
         self, shop: pytest.Pytester
     ) -> None:
@@ -424,6 +436,7 @@ class TestCoverage:
             "  shop.order.lost  shop.yaml:8",
         ]
 
+    @pytest.mark.medium
     def test_coverage_alone_is_not_strict(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(EMIT_BADLY)
 
@@ -437,6 +450,7 @@ class TestCoverage:
         report = json.loads((shop.path / "reports" / "telemetry.json").read_text(encoding="utf-8"))
         assert report["catalogs"]["shop"]["emitted"] == ["shop.order.placed"]
 
+    @pytest.mark.medium
     def test_a_file_that_cannot_be_written_fails_the_run(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(EMIT_WELL)
         result = shop.runpytest("--telemetry-coverage-json", "shop.yaml/telemetry.json")
@@ -456,6 +470,7 @@ class TestCoverage:
         message = "telemetry coverage is 50.00 %, below the required 50.1 %"
         assert (message in lines(result)) == bool(ret)
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("percent", ["101", "-1", "half", "nan"])
     def test_invalid_percentage_is_rejected(self, shop: pytest.Pytester, percent: str) -> None:
         result = shop.runpytest(f"--telemetry-fail-under={percent}")
@@ -463,11 +478,13 @@ class TestCoverage:
         assert result.ret == pytest.ExitCode.USAGE_ERROR
         result.stderr.fnmatch_lines([f"*invalid percentage from 0 to 100 value: '{percent}'*"])
 
+    @pytest.mark.medium
     def test_a_run_that_fails_otherwise_keeps_its_exit_status(self, shop: pytest.Pytester) -> None:
         result = shop.runpytest("--telemetry-fail-under", "50")
 
         assert result.ret == pytest.ExitCode.NO_TESTS_COLLECTED
 
+    @pytest.mark.medium
     def test_collecting_alone_covers_nothing(self, shop: pytest.Pytester) -> None:
         shop.makepyfile(EMIT_WELL)
         result = shop.runpytest("--collect-only", "--telemetry-fail-under", "50")
@@ -498,6 +515,7 @@ class TestCatalogs:
         assert table[1].split() == ["modboss", str(events), "2", f"{200 // events}%"]
         assert any(line.startswith("not counted") and "partisan" in line for line in table)
 
+    @pytest.mark.medium
     def test_built_in_catalog_counts_only_if_named(self, pytester: pytest.Pytester) -> None:
         pytester.makeini("[pytest]\ntelemetry_catalogs = modboss heliograph")
         pytester.makepyfile("def test(): ...")
@@ -551,6 +569,7 @@ class TestWorkers:
             "  no catalog declares it; declare it, or correct the name",
         ]
 
+    @pytest.mark.medium
     def test_a_worker_hands_over_and_prints_nothing(self, shop: pytest.Pytester) -> None:
         shop.makeconftest(
             """

@@ -47,6 +47,7 @@ def test_quantiles_are_estimated_within_their_bucket(
     assert quantile(point, q) == pytest.approx(expected)
 
 
+@pytest.mark.medium
 @given(st.lists(st.floats(0.001, 1000), min_size=1), st.floats(0, 1))
 def test_an_estimate_is_as_good_as_the_bucket_is_narrow(values: list[float], q: float) -> None:
     bounds = (0.0, 0.01, 0.1, 1.0, 10.0, 100.0)

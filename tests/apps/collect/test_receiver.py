@@ -362,6 +362,7 @@ def test_grpc_refuses_what_it_cannot_take(
     assert receiver.intake.refused == refused
 
 
+@pytest.mark.medium
 def test_grpc_takes_what_many_senders_send_at_once() -> None:
     release, taken = threading.Event(), []
 

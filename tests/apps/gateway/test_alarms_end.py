@@ -55,6 +55,7 @@ def test_an_alarm_ends_whatever_became_of_its_cause(tmp_path: Path, change: str)
         asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_an_alarm_that_goes_on_is_not_raised_again_after_a_restart(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90}) as (_, document):
@@ -68,6 +69,7 @@ def test_an_alarm_that_goes_on_is_not_raised_again_after_a_restart(tmp_path: Pat
     assert sorted(events.names) == ["gateway.alarm.raised", "gateway.device.alarm"]
 
 
+@pytest.mark.medium
 def test_a_damaged_file_of_alarms_begins_anew(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -145,6 +147,7 @@ def test_hours_go_over_midnight(
     assert not any(hours.contains(minute) for minute in others)
 
 
+@pytest.mark.medium
 def test_a_silence_is_normal_in_its_hours_alone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -130,6 +130,7 @@ def two_folders(place: Path) -> list[Path]:
     return folders
 
 
+@pytest.mark.medium
 def test_two_gateways_with_a_device_of_one_name_are_told_so(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:
@@ -229,6 +230,7 @@ def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_a_program_that_comes_later_has_the_present_values(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:
@@ -251,6 +253,7 @@ def test_a_program_that_comes_later_has_the_present_values(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_reload_applies_some_settings_and_warns_about_the_rest(
     tmp_path: Path, broker: Broker, server: VirtualServer, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -300,6 +303,7 @@ RULES = {
 }
 
 
+@pytest.mark.medium
 def test_a_refused_subscription_is_named(
     tmp_path: Path, foreign_tool: Any, server: VirtualServer
 ) -> None:
@@ -398,6 +402,7 @@ def test_the_doctor_names_a_broker_that_is_away(tmp_path: Path, server: VirtualS
     assert found == ("failed", "Connection refused")
 
 
+@pytest.mark.medium
 def test_rules_that_hide_devices_from_home_assistant_are_named(
     tmp_path: Path, foreign_tool: Any, server: VirtualServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

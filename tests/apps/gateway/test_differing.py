@@ -12,6 +12,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from heliograph.apps.gateway import owner
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
@@ -120,6 +122,7 @@ def test_the_units_behind_one_address_stay_together(tmp_path: Path) -> None:
         server.close()
 
 
+@pytest.mark.medium
 def test_no_gateway_stands_in_for_a_device_that_it_has_otherwise(tmp_path: Path) -> None:
     (tmp_path / "room.yaml").write_text(SCHEMA)
     schema = Schema.from_file(tmp_path / "room.yaml")

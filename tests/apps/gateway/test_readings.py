@@ -93,6 +93,7 @@ def taking(**takers: Callable[[DeviceReading], object]) -> Callable[[Gateway], N
     return add
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("log", [True, False])
 def test_a_reading_has_all_values_as_the_device_file_types_them(
     tmp_path: Path, *, log: bool
@@ -119,6 +120,7 @@ def test_a_reading_has_all_values_as_the_device_file_types_them(
     asyncio.run(main())
 
 
+@pytest.mark.medium
 def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

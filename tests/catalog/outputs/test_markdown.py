@@ -162,6 +162,7 @@ def test_a_catalog_without_anything_is_a_page_all_the_same() -> None:
 plain = st.text(st.characters(min_codepoint=32, max_codepoint=0x17F, exclude_characters="`\x7f"))
 
 
+@pytest.mark.medium
 @given(plain)
 @example("1. First")
 @example("# No heading")

@@ -355,6 +355,7 @@ class TestScan:
         )
         assert result.stderr == "1 file: 1 error\n"
 
+    @pytest.mark.medium
     def test_events_that_nothing_executes_are_warned_of(self, call: Call) -> None:
         result = call("catalog", "scan", "src", "--catalog", "shop.yaml")
 
@@ -398,6 +399,7 @@ class TestScan:
         ]
         assert [each["rule"] for each in document["findings"]] == ["unexecuted-event"]
 
+    @pytest.mark.medium
     def test_exceptions_of_the_command_line_and_of_the_project(
         self, call: Call, folder: Path
     ) -> None:

@@ -68,6 +68,7 @@ def test_everything_about_a_span(call: Call) -> None:
     )
 
 
+@pytest.mark.medium
 def test_installed_catalogs_are_loaded_by_name(call: Call) -> None:
     lines = call("catalog", "show", "modboss.read").stdout.splitlines()
 

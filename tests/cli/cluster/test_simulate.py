@@ -34,6 +34,7 @@ def test_a_scenario_is_simulated(call: Call, scenario: Path) -> None:
     assert result.stderr.startswith("half: 60 nodes, seed 1, ")
 
 
+@pytest.mark.medium
 def test_the_report_in_json_is_the_same_byte_for_byte(call: Call, scenario: Path) -> None:
     one = call("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
     two = call("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
@@ -45,6 +46,7 @@ def test_the_report_in_json_is_the_same_byte_for_byte(call: Call, scenario: Path
     assert report["rows"][0]["living"] == 30
 
 
+@pytest.mark.medium
 def test_a_plot_is_drawn(call: Call, scenario: Path, folder: Path) -> None:
     call("cluster", "simulate", "half.toml", "--plot", "half.svg")
 

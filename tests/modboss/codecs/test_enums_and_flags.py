@@ -313,6 +313,7 @@ def test_the_bits_of_registers_come_back(bits: list[bool]) -> None:
     assert Bits().decode(registers, about(count)) == bits
 
 
+@pytest.mark.medium
 @given(st.lists(st.booleans(), min_size=1, max_size=40))
 def test_coils_come_back(bits: list[bool]) -> None:
     sent = Bits().encode(bits, about(len(bits), "coil"))

@@ -149,6 +149,7 @@ def test_floats_come_back(name: str, data: st.DataObject) -> None:
         assert unpacked(each, encode(each, value)) == value
 
 
+@pytest.mark.medium
 @given(data=st.data())
 def test_digits_come_back(data: st.DataObject) -> None:
     count = data.draw(st.integers(1, 8))
@@ -172,6 +173,7 @@ scales = st.sampled_from(["0.1", "0.01", "0.001", "0.5", "0.25", "10", "3", "1.8
 offsets = st.sampled_from(["0", "-40", "0.5", "273.15", "-1e-3"])
 
 
+@pytest.mark.medium
 @given(st.integers(*INTEGERS["int64"]), scales, offsets)
 def test_a_scaled_value_is_the_float_nearest_to_the_decimal_one(
     number: int, scale: str, offset: str
@@ -194,6 +196,7 @@ def test_a_scaled_value_goes_back_to_where_it_came_from(
     assert encode(each, decode(each, registers)) == registers
 
 
+@pytest.mark.medium
 @given(st.integers(*INTEGERS["int64"]), scales.map(Decimal), offsets.map(Decimal))
 def test_decimals_are_exact_in_any_context(number: int, scale: Decimal, offset: Decimal) -> None:
     registers = encode(codec("int64"), number)

@@ -503,6 +503,7 @@ def test_a_value_that_moves_with_a_wrong_scale_gets_its_change() -> None:
     assert watched({"grid_frequency*": 10})["grid_frequency"].change == "a scale 10 times smaller"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("first", [0, 3])
 @pytest.mark.parametrize(
     ("name", "value"), [("grid_frequency", 499.65), ("grid_frequency", 712.3), ("current", 1.0123)]
@@ -524,6 +525,7 @@ def test_no_change_is_proposed_for_a_device_file_that_has_fitted(name: str) -> N
     assert "earlier readings were plausible" in doubt.reason
 
 
+@pytest.mark.medium
 def test_a_value_that_stands_still_among_other_wrong_ones_is_no_broken_sensor(
     tmp_path: Path,
 ) -> None:

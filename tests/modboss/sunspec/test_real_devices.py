@@ -489,6 +489,7 @@ def test_an_alarm_bit_is_a_number_for_limits():
     assert SunSpec.mappings["103.St"].codec.to_number("MPPT") == 4
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("most", "requests"), [(100, 8), (60, 11)])
 async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(most, requests):
     virtual = device(

@@ -116,6 +116,7 @@ def test_signals_pass_through_a_real_collector(
         assert scope.schema_url == "https://bakery.example/schemas/2.1.0"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Path) -> None:
     telemetry = Telemetry()

@@ -88,6 +88,7 @@ def lines(caplog: pytest.LogCaptureFixture, level: int) -> list[str]:
 class TestDeadline:
     """Flush and shutdown return by their deadline, whoever is on the other side."""
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         "other_side", [hanging, garbage, closing], ids=lambda each: each.__name__
     )
@@ -112,6 +113,7 @@ class TestDeadline:
         assert (ended.dropped["traces"], ended.queued["traces"]) == (3, 0)
         assert bridge.health().signals["traces"].dropped == {"shutdown": 3}
 
+    @pytest.mark.medium
     def test_a_refused_connection_fails_at_once(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
@@ -126,6 +128,7 @@ class TestDeadline:
         assert not result
         assert result.errors["traces"] == "connection refused"
 
+    @pytest.mark.medium
     def test_a_hanging_collector_holds_no_thread_after_the_shutdown(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
@@ -162,6 +165,7 @@ def test_a_slow_collector_is_waited_for_within_the_deadline(
 class TestAnswers:
     """What becomes of a batch is decided by the answer."""
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("status", [429, 502, 503, 504])
     def test_retryable_failure_keeps_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
@@ -178,6 +182,7 @@ class TestAnswers:
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert len(receiver.taken("traces")) == 2
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
     def test_non_retryable_failure_drops_and_counts_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
@@ -265,6 +270,7 @@ class TestAnswers:
 
             assert bridge.shutdown(120).exported == {"traces": 1}  # there is no later time
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("when", ["3600", "Wed, 21 Oct 2099 07:28:00 GMT", "soon", "-1"])
     def test_a_flush_does_not_wait_beyond_its_deadline_for_that(
         self, when: str, start: Start, telemetry: Telemetry
@@ -278,6 +284,7 @@ class TestAnswers:
             assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
             assert time.monotonic() - began < 60
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("kind", "body", "status"),
         [
@@ -315,6 +322,7 @@ class TestAnswers:
             assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
             assert "4 MiB" in (bridge.health().signals["traces"].error or "")
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("reply", "sent"),
         [
@@ -347,6 +355,7 @@ class TestAnswers:
             assert len(receiver.taken("traces")) == 3
         assert "accepted 3 spans with a warning: the response exceeds 4 MiB" in caplog.text
 
+    @pytest.mark.medium
     @pytest.mark.parametrize(
         ("code", "kept"),
         [
@@ -370,6 +379,7 @@ class TestAnswers:
             assert (result.status, result.queued["traces"]) == ("failed", int(kept))
             assert sum(bridge.health().signals["traces"].dropped.values()) == int(not kept)
 
+    @pytest.mark.medium
     def test_a_used_up_quota_over_grpc_is_no_matter_of_size(
         self, start: Start, telemetry: Telemetry
     ) -> None:
@@ -384,6 +394,7 @@ class TestAnswers:
             assert health.dropped in ({"refused": 20}, {"refused": 30}, {"refused": 40})
             assert health.queued >= 60
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
     def test_a_collector_for_which_all_is_too_large_is_left_alone(
         self, protocol: str, start: Start, telemetry: Telemetry
@@ -398,6 +409,7 @@ class TestAnswers:
             assert bridge.health().signals["traces"].dropped == {"unencodable": 2}
             assert bridge.health().signals["traces"].queued == 62
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
     def test_the_port_of_the_other_protocol_is_named(
         self, protocol: str, start: Start, telemetry: Telemetry
@@ -412,6 +424,7 @@ class TestAnswers:
         assert ("4318" if protocol == "http/protobuf" else "4317") in error
         assert error.isprintable()
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("form", ["retryinfo", "details", "broken"])
     def test_grpc_says_when_to_come_back_too(
         self, form: str, start: Start, telemetry: Telemetry
@@ -504,6 +517,7 @@ class TestTls:
             assert "certificate verify failed" in warning
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     protocol: str, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
@@ -583,6 +597,7 @@ def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: 
         assert after - before < 100_000
 
 
+@pytest.mark.medium
 def test_drops_become_few_events_however_many_they_are(
     start: Start, telemetry: Telemetry, monkeypatch: pytest.MonkeyPatch
 ) -> None:

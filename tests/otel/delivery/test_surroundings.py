@@ -51,6 +51,7 @@ def export() -> Callable[..., FlushResult]:
     return export
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_a_collector_on_this_machine_needs_no_proxy(
     protocol: str, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
@@ -61,6 +62,7 @@ def test_a_collector_on_this_machine_needs_no_proxy(
             assert export(f"http://{host}:{receiver.port}", protocol=protocol)
 
 
+@pytest.mark.medium
 def test_a_failure_names_the_proxy(
     receiver: Receiver, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -405,6 +405,7 @@ def test_exponential_buckets_are_kept(tmp_path: Path) -> None:
     assert (kind, points[0]["count"]) == ("ExponentialHistogram", 1)
 
 
+@pytest.mark.medium
 def test_a_child_does_not_count_what_it_inherits(
     tmp_path: Path, observed: dict[str, float], callback: Any
 ) -> None:

@@ -291,6 +291,7 @@ with Aggregate([counter("shop.orders", event="shop.order")]) as aggregate:
 """
 
 
+@pytest.mark.medium
 def test_child_does_not_see_its_parents_totals() -> None:
     program = subprocess.run(
         [sys.executable, "-c", FIRST],

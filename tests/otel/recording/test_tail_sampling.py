@@ -89,6 +89,7 @@ def test_failed_traces_are_whole_and_of_the_rest_a_share_that_says_so():
     assert len({span.trace_id for span in found}) * 2 == len(found)
 
 
+@pytest.mark.medium
 def test_slow_traces_are_kept():
     with bridged(tail_sampling=TailSampling(rest=0, slow=0)) as (telemetry, found):
         bake(telemetry)
@@ -98,6 +99,7 @@ def test_slow_traces_are_kept():
     assert found == []
 
 
+@pytest.mark.medium
 def test_span_buffer_is_bounded_and_released_at_shutdown(monkeypatch):
     monkeypatch.setattr(tail_sampling, "_MAX_BUFFERED_SPANS", 10)
     monkeypatch.setattr(tail_sampling, "_MAX_TRACKED_TRACES", 5)
@@ -146,6 +148,7 @@ def test_unsampled_traces_are_evicted_first(monkeypatch):
     assert len({span.trace_id for span in found}) == 1
 
 
+@pytest.mark.medium
 def test_sampling_rate_holds_behind_a_sampler_without_threshold():
     sampler = ParentBasedTraceIdRatio(0.1)
     rule = TailSampling(rest=0.5)
@@ -196,6 +199,7 @@ def test_a_sender_that_breaks_its_own_threshold_is_not_counted():
     assert [span.trace_state for span in found] == ["", ""]
 
 
+@pytest.mark.medium
 def test_the_next_service_chooses_the_same_traces():
     headers = []
     rule = TailSampling(rest=0.25)

@@ -59,6 +59,7 @@ def sold(**options):
         return [each.event_name for each in receiver.taken("logs")]
 
 
+@pytest.mark.medium
 def test_the_projects_own_table_names_it(folder):
     (folder / "own.yaml").write_text(SHOP.read_text())
     (folder / "pyproject.toml").write_text(TABLE)
@@ -91,12 +92,14 @@ def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_fa
     assert [each.key for each in event.attributes] == ["ferry.port"]
 
 
+@pytest.mark.medium
 def test_a_variable_names_it(folder, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", f"{SHOP}, ")
 
     assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
 
 
+@pytest.mark.medium
 def test_events_that_no_catalog_declares_are_named_once(folder, caplog):
     assert set(sold()) == {"heliograph.catalog.violation"}
 
@@ -104,6 +107,7 @@ def test_events_that_no_catalog_declares_are_named_once(folder, caplog):
     assert "not exported: mail.sent, shop.order.placed." in line
 
 
+@pytest.mark.medium
 def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog):
     (folder / "pyproject.toml").write_text(TABLE)
 
@@ -112,12 +116,14 @@ def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog
     assert "own.yaml" in caplog.text
 
 
+@pytest.mark.medium
 def test_explicit_catalogs_exclude_all_others(folder, caplog):
     assert set(sold(catalogs=SHOP)) == {"shop.order.placed"}
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent. Declare them" in line  # heliograph.catalog is left out
 
 
+@pytest.mark.medium
 def test_undeclared_event_is_logged_on_first_occurrence(folder, caplog):
     telemetry = Telemetry()
     returned = telemetry.event("shop.order.returned")
@@ -136,6 +142,7 @@ def test_undeclared_event_is_logged_on_first_occurrence(folder, caplog):
     assert "not exported: shop.order.returned." in late
 
 
+@pytest.mark.medium
 def test_names_that_a_program_makes_up_are_noticed_up_to_a_limit(folder, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry):

@@ -162,6 +162,7 @@ def test_a_fault_names_its_place(tmp_path: Path, before: str, after: str, messag
         settled(tmp_path, text, KEY="k", HELIOGRAPH_STRICT_VARIABLES="true")
 
 
+@pytest.mark.medium
 def test_the_propagators_become_opentelemetrys_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -129,6 +129,7 @@ def test_services_with_hosts_and_ports(run: Run, server: NameServer) -> None:
         look(run, source)
 
 
+@pytest.mark.medium
 def test_an_answer_that_is_cut_short_is_asked_for_by_tcp(run: Run, server: NameServer) -> None:
     server.cut = True
     server.zone = {

@@ -70,6 +70,7 @@ def unfounded(node: Node, number: int) -> Any:
     return Causal(Atom("talk"), name, Atom("sink"), order, clock, number).term()
 
 
+@pytest.mark.medium
 def test_patience_ends(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"], protocol=IMPATIENT) as (a, b):
@@ -94,6 +95,7 @@ def test_a_node_may_be_left_while_messages_wait(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
@@ -113,6 +115,7 @@ def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> N
     )
 
 
+@pytest.mark.medium
 def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> None:
     async def main() -> None:
         async with make("a", causal_labels=["talk"]) as a, make("b") as b:
@@ -142,6 +145,7 @@ def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     run(main)
 
 
+@pytest.mark.medium
 def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run) -> None:
     async def main() -> None:
         options: dict[str, Any] = {"causal_labels": ["talk"]}
@@ -163,6 +167,7 @@ def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run)
     run(main)
 
 
+@pytest.mark.medium
 def test_causal_message_carries_trace_context(run: Run) -> None:
     carrying = Carrying()
 

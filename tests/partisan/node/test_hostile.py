@@ -101,6 +101,7 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
     run(main)
 
 
+@pytest.mark.medium
 def test_so_are_thousands_of_them_in_one_read(run_asyncio: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with make("a", protocol=SLOW_PINGS) as a:
@@ -212,6 +213,7 @@ TOO_MUCH = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("what", TOO_MUCH)
 def test_message_beyond_receiver_limits_is_not_sent(
     run: Run, telemetry_events: Captured, what: str
@@ -273,6 +275,7 @@ def test_more_elements_than_a_receiver_counts_are_not_sent(run_asyncio: Run) -> 
     run_asyncio(main)
 
 
+@pytest.mark.medium
 def test_small_frames_hold_no_run_that_is_larger(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=10_000)) as (a, b):

@@ -229,6 +229,7 @@ class TestHyParView:
 
         run(main)
 
+    @pytest.mark.medium
     def test_a_node_that_leaves_is_gone_and_says_so(self, run: Run) -> None:
         async def main() -> None:
             async with group(4, MANAGERS["hyparview"]) as cluster:
@@ -270,6 +271,7 @@ class TestJoining:
 
         run(main)
 
+    @pytest.mark.medium
     @pytest.mark.parametrize("manager", ["full_mesh", "hyparview"])
     def test_nodes_with_other_channels_talk_and_say_so(
         self, run: Run, telemetry_events: Captured, manager: str
@@ -320,6 +322,7 @@ class TestJoining:
 
 
 class TestOtherManagers:
+    @pytest.mark.medium
     def test_a_star_has_servers_in_its_middle(self, run: Run) -> None:
         async def main() -> None:
             async with AsyncExitStack() as stack:
@@ -339,6 +342,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @pytest.mark.medium
     def test_a_list_is_kept_to_and_those_who_come_back_are_found(self, run: Run) -> None:
         async def main() -> None:
             addresses = {f"s{n}@127.0.0.1": f"127.0.0.1:{free_port()}" for n in range(3)}
@@ -397,6 +401,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @pytest.mark.medium
     def test_an_overlay_of_ones_own_is_the_example(self, run: Run) -> None:
         ring = runpy.run_path(str(EXAMPLES / "ring.py"))["Ring"]
 
@@ -459,6 +464,7 @@ class TestRelaying:
 
         run(main)
 
+    @pytest.mark.medium
     def test_the_configuration_limits_the_hops_of_a_message(self, run: Run) -> None:
         async def main() -> None:
             async with AsyncExitStack() as stack:
@@ -568,6 +574,7 @@ class TestHostility:
 
         run(main)
 
+    @pytest.mark.medium
     def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a:

@@ -34,6 +34,7 @@ def detector(**options: Any) -> Detector:
 # -- Local health ----------------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @given(st.lists(st.booleans()), st.integers(1, 20))
 def test_health_stays_within_its_bounds(steps: list[bool], limit: int) -> None:
     health = LocalHealth(limit)
@@ -134,6 +135,7 @@ def test_a_timeout_is_always_between_the_shortest_and_the_longest(
             assert after <= before or heard_by == suspicion.heard_by
 
 
+@pytest.mark.medium
 @given(st.integers(1, 100), st.integers(1, 10), st.sets(names), st.sets(names))
 def test_the_more_confirm_the_sooner_it_ends(
     shortest: int, factor: int, some: set[Atom], more: set[Atom]

@@ -128,6 +128,7 @@ def test_replicas_converge_for_many_seeds() -> None:
     assert sum(converged(seed).written for seed in range(10, 110)) > 1_000
 
 
+@pytest.mark.medium
 def test_a_restarted_node_gets_back_more_than_is_announced_at_once() -> None:
     replicas = Replicas(1)
     first, *_ = replicas.specs

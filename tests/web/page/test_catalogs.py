@@ -48,6 +48,7 @@ def test_service_catalogs_come_first(tmp_path: Path) -> None:
     assert found["faults"] == []
 
 
+@pytest.mark.medium
 def test_conflicting_catalog_is_shown_with_its_error(tmp_path: Path) -> None:
     routes = live_page(Page(folder=tmp_path, authenticated=True))
     events = "events: {heliograph.catalog.violation: {brief: Mine}}"

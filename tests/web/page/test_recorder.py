@@ -79,6 +79,7 @@ def traces(history: History) -> list[dict[str, Any]]:
     return found
 
 
+@pytest.mark.medium
 def test_spans_are_there_though_the_exporters_queue_is_full(
     history: History, recording: Recorder, buy: Callable[[int], None]
 ) -> None:
@@ -88,6 +89,7 @@ def test_spans_are_there_though_the_exporters_queue_is_full(
     assert {each["name"] for each in traces(history)} == {"shop.buy"}
 
 
+@pytest.mark.medium
 def test_locked_database_never_blocks_and_drops_are_counted(
     history: History,
     recording: Recorder,
@@ -169,6 +171,7 @@ def test_a_child_writes_what_it_does(
     assert len({each["from"] for each in traces(history)}) == 2
 
 
+@pytest.mark.medium
 def test_spans_that_no_catalog_declares_are_there(history: History, recording: Recorder) -> None:
     telemetry = Telemetry()
     with (
@@ -180,6 +183,7 @@ def test_spans_that_no_catalog_declares_are_there(history: History, recording: R
     assert trace["name"] == "stall.pay"
 
 
+@pytest.mark.medium
 def test_a_framework_s_redirect_to_the_page_is_no_request(tmp_path: Path) -> None:
     routes = live.live_page(Page(folder=tmp_path, authenticated=True))
     history, recording = live._recorders[tmp_path.resolve()]

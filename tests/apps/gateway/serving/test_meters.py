@@ -61,6 +61,7 @@ def serve(tmp_path, source, values, *kinds, unit=30, **more):
     return run
 
 
+@pytest.mark.medium
 def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"
 
@@ -96,6 +97,7 @@ def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
     serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
 
+@pytest.mark.medium
 def test_single_phase_device_is_served_as_phase_one(tmp_path):
     async def test(_, port):
         async with AsyncDevice(named_schema("eastron/sdm630"), Tcp("127.0.0.1", port)) as meter:

@@ -126,6 +126,7 @@ def test_an_answer_that_nobody_waits_for_is_nothing() -> None:
     assert islander.handle(on.Peeked(spec(1).name, RING[1]), 0) == []
 
 
+@pytest.mark.medium
 def test_of_several_of_our_kind_one_is_drawn_by_lot() -> None:
     epoch = new_epoch(new_identity(random.Random(2).randbytes), 0)
     ours = {1: view(1, 0, 2, epoch=epoch), 2: view(2, 1, 0, epoch=epoch)}

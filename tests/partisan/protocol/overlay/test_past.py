@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -59,6 +60,7 @@ def test_a_departure_counts_until_it_is_long_ago_or_the_node_is_in_a_later_epoch
     assert not past.avoids(A, config.departed_for)
 
 
+@pytest.mark.medium
 @given(st.lists(st.tuples(st.integers(0, 9), st.booleans()), max_size=60))
 def test_disconnect_ids_increase_despite_eviction(
     steps: list[tuple[int, bool]],
