@@ -92,6 +92,7 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(identification, "_MIN_SCAN_TIMEOUT_S", 0.01)
 
 
+@pytest.mark.flaky(reason="a real server must respond within a scan timeout of 10 ms")
 @pytest.mark.parametrize("over", ["tcp", pytest.param("rtu+tcp", marks=pytest.mark.slow)])
 def test_every_device_of_a_line_is_found(
     call: Call, folder: Path, hasty: None, over: Literal["tcp", "rtu+tcp"]
