@@ -494,9 +494,12 @@ signal.signal(signal.SIGTERM, lambda *_: stop.set())
 
 def save():
     threading.main_thread().join()
-    signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
-    if stop.wait(30):
-        read("saved")
+    # Python misses a signal that arrives just as the main thread starts to wait, so repeat it.
+    for _ in range(300):
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+        if stop.wait(0.1):
+            read("saved")
+            break
 
 def work():
     threading.Thread(target=save).start()
