@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from heliograph.modboss import DeviceError, ReplyTimeoutError, Tls, Transport
+from heliograph.modboss import DeviceError, ReplyTimeoutError, Tls, Transport, UnreachableError
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.modboss.virtual.server import Over
 
@@ -37,9 +37,9 @@ def in_loop(
 
 
 async def soon(read: Callable[[], Awaitable[T]]) -> T:
-    """Read, again if need be: on a busy machine an answer may miss a time-out that is short."""
+    """Read with retries, because a busy machine may miss a short connect or response timeout."""
     for _ in range(100):
-        with suppress(ReplyTimeoutError):
+        with suppress(ReplyTimeoutError, UnreachableError):
             return await read()
     raise AssertionError("nothing answers any more")
 
