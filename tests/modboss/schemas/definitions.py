@@ -63,7 +63,7 @@ def of_data(given: dict[str, Any]) -> type[Schema]:
     for each in every_mapping(given):
         options = translated(each)
         if options["type"] not in OBJECT_TYPES:
-            options |= {"type": "holding_register", "kind": options["type"]}
+            options |= {"type": "holding_register", "bogus": options["type"]}
         # The original takes options as a list of pairs alone; what we refuse is refused there, too.
         mappings.append(tuple(options) if options.pop("options_as_map", False) else options)
     codecs: dict[str, types.SimpleNamespace] = {}

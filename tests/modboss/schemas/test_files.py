@@ -166,7 +166,8 @@ coils: 4
         ),
         (
             "bad.yaml:11: mapping 'b': there is no option 'type'; there are codec, mode, gap_safe, "
-            "unit, description, meaning, alarm_below, alarm_above, ignore_below, ignore_above, "
+            "unit, description, meaning, quantity, kind, display_name, "
+            "alarm_below, alarm_above, ignore_below, ignore_above, "
             "counter, count, shared, scale_factor, multiply_by, negative_if, add, subtract, bit, "
             "bits, byte_order, encoding, enum, flags, maximum, minimum, missing, offset, pad, "
             "parts, scale, unlisted, word_order, zone"

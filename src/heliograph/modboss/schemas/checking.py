@@ -33,6 +33,7 @@ from heliograph.modboss.schemas.impossible_values import Ignore
 from heliograph.modboss.schemas.mapping import Mapping
 from heliograph.modboss.schemas.mapping_options import JOINING, LIMITS, OPTIONS, is_comment_key
 from heliograph.modboss.schemas.notation import address_fix
+from heliograph.modboss.schemas.value_types import KINDS, QUANTITY_NAMES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -51,6 +52,8 @@ _MAX_LISTED: Final = 8
 """Maximum number of names or addresses listed in an error message."""
 
 _MODES: Final = ("r", "rw", "w")
+_STRING_OPTIONS: Final = ("unit", "description", "meaning", "quantity", "kind", "display_name")
+_CHOICES: Final[dict[str, Sequence[str]]] = {"quantity": sorted(QUANTITY_NAMES), "kind": KINDS}
 
 _NUMERIC_CODECS: Final = (Number, Bcd, Array, Part, Raw, SignedInt, UnsignedInt)
 """Codecs whose values can be numbers."""
@@ -168,8 +171,13 @@ class _DefinitionCheck:
                 fix = did_you_mean(str(option), known, f"there are {', '.join(known)}")
                 text = f"there is no option {shown(option)}; {fix}"
                 self.fault("unknown_mapping_option", text, option=option)
-            elif option in {"unit", "description", "meaning"} and not isinstance(value, str | None):
+            elif option in _STRING_OPTIONS and not isinstance(value, str | None):
                 text = f"{option} is {shown(value)}; it must be a string"
+                self.fault("invalid_mapping_option", text, option=option)
+            elif option in _CHOICES and value not in {None, *_CHOICES[option]}:
+                choices = _CHOICES[option]
+                fix = did_you_mean(value, choices, f"expected one of {', '.join(choices)}")
+                text = f"{option} is {shown(value)}; {fix}"
                 self.fault("invalid_mapping_option", text, option=option)
             elif any(option in pair for pair in LIMITS) and not (
                 value is None or _is_number(value)
@@ -353,6 +361,9 @@ class _DefinitionCheck:
             unit=options.get("unit"),
             description=options.get("description"),
             meaning=options.get("meaning"),
+            quantity=options.get("quantity"),
+            kind=options.get("kind"),
+            display_name=options.get("display_name"),
             alarm_below=options.get("alarm_below"),
             alarm_above=options.get("alarm_above"),
             ignore=Ignore(

@@ -166,6 +166,6 @@ def _parse_option(key: str, cell: Cell) -> Any:
         return bits(value)
     if key in JOINING:
         return references(value)
-    if key in {"unit", "description", "meaning"} and value is not None:
+    if key in {"unit", "description", "meaning", "display_name"} and value is not None:
         return cell.text or value  # keep the unit 1 as a string
     return value

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from heliograph.modboss.codecs.base import Codec, Metadata
 from heliograph.modboss.errors import (
@@ -73,6 +73,12 @@ class Mapping:
     """Rules for dropping impossible readings."""
     meaning: str | None = None
     """The value's standard name in the profile vocabulary, if it differs from `name`."""
+    quantity: str | None = None
+    """What the value measures, named like a Home Assistant device class, such as `energy`."""
+    kind: Literal["measurement", "total", "total_increasing", "setting", "diagnostic"] | None = None
+    """How the value behaves. A `total_increasing` only decreases when it resets."""
+    display_name: str | None = None
+    """The name to show in user interfaces, if it differs from `name`."""
 
     @property
     def end_address(self) -> int:
