@@ -1,0 +1,85 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decide whether an event reports a failure, and which `error.type` it has.
+
+Spans, metrics and log events all use this module, so that they agree. The first of these that
+applies is the failure:
+
+1.  The exception that ended a span.
+2.  A result that is an `Error` or an exception. On a point event, a field of type `exception`
+    counts as a result.
+3.  A span's HTTP error status: 5xx, and also 4xx for a client, as the semantic conventions specify.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from heliograph import Ok
+from heliograph.catalog.exported import error_type
+from heliograph.catalog.model import RESPONSE_STATUS
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from heliograph.catalog.model import EventSpec
+
+ErrorFields: TypeAlias = tuple[tuple[str, bool], ...]
+"""The metadata keys that may hold a failure, each with whether its value is sensitive."""
+
+StatusFields: TypeAlias = tuple[tuple[str, int], ...]
+"""The metadata keys that hold an HTTP status, each with the lowest status that is an error."""
+
+_FAILING_TYPES: Final = {
+    "point": {"result", "exception"},
+    "start": {"result", "exception"},
+    "stop": {"result"},
+    "exception": {"result", "exception"},
+}
+
+
+class Failure(NamedTuple):
+    """Why an operation failed."""
+
+    error_type: str
+    cause: object = None
+    """The exception or the result, or None for an HTTP status."""
+    sensitive: bool = False
+
+
+def error_fields(event: EventSpec) -> ErrorFields:
+    """Return the results and exceptions that decide an event's outcome, in order of precedence."""
+    uses = [use for use in event.metadata if use.field.type in _FAILING_TYPES[event.kind]]
+    if event.kind == "exception":
+        uses.sort(key=lambda use: use.field.type != "exception")
+    return tuple((use.key, use.field.sensitive) for use in uses)
+
+
+def status_fields(event: EventSpec, span_kind: str) -> StatusFields:
+    """Return the HTTP statuses that decide the outcome of an event that ends a span."""
+    if event.kind not in {"stop", "exception"}:
+        return ()
+    return tuple(
+        (use.key, min_error_status(span_kind))
+        for use in event.metadata
+        if use.field.attribute == RESPONSE_STATUS and not use.field.sensitive
+    )
+
+
+def min_error_status(span_kind: str) -> int:
+    """Return the lowest HTTP status that fails a span of this kind."""
+    return 400 if span_kind == "client" else 500
+
+
+def find_failure(
+    metadata: Mapping[str, Any], errors: ErrorFields, statuses: StatusFields = ()
+) -> Failure | None:
+    """Return the failure that an event's metadata reports, or None for a success."""
+    for key, sensitive in errors:
+        value = metadata.get(key)
+        if type(value) is not Ok and (found := error_type(value, sensitive=sensitive)) is not None:
+            return Failure(found, value, sensitive)
+    for key, minimum in statuses:
+        status = metadata.get(key)
+        if isinstance(status, int) and status >= minimum:
+            return Failure(f"{status:d}")  # the string form of an `HTTPStatus` may be its name
+    return None
