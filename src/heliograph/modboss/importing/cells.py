@@ -20,10 +20,27 @@ _HEXADECIMAL: Final = re.compile(
     rf"([0-9a-f]{{2,5}})(?:(?: *{_SEP} *[0-9a-f]{{2,5}})* *{_SEP} *([0-9a-f]{{2,5}}))?",
     re.IGNORECASE,
 )
+_GROUPED_DIGITS: Final = re.compile(
+    r"(?<![\w.,'’])([1-9][0-9]{0,2})[,.'’ ]([0-9]{3})(?!\w|[.,'’][0-9])"
+)
+
+
+def without_thousands_separators(text: str, *, always: bool = False) -> str:
+    """Remove the separator from addresses such as `1,002`, `40.001` and `40 001`.
+
+    Unless `always` is set, `100,101` is left alone, because it lists the registers of one value.
+    """
+
+    def join(found: re.Match[str]) -> str:
+        is_list = 0 < int(found[2]) - int(found[1]) < 4 and not found[2].startswith("0")
+        return found[0] if is_list and not always else found[1] + found[2]
+
+    return _GROUPED_DIGITS.sub(join, text)
 
 
 def is_numeric(text: str) -> bool:
     """Return whether a cell holds a number or an address, which rules out a heading."""
+    text = without_thousands_separators(text)
     return bool(text) and _ADDRESS.fullmatch(protocol_addresses_in(text) or text) is not None
 
 
@@ -32,6 +49,7 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
 
     With `hexadecimal`, numbers without a prefix or suffix are also parsed as hexadecimal.
     """
+    text = text if hexadecimal else without_thousands_separators(text)
     found = (_HEXADECIMAL if hexadecimal and "x" not in text.lower() else _ADDRESS).fullmatch(text)
     if found is None:
         return None
@@ -39,6 +57,8 @@ def addresses_of(text: str, *, hexadecimal: bool) -> tuple[int, int | None] | No
         None if each is None else _parse_address(each, hexadecimal) for each in found.groups()
     ]
     assert first is not None
+    if last is not None and last < first and "," in text:
+        return None  # neither a list nor a number with a thousands separator
     return (first, last if last is not None and last >= first else None)
 
 
@@ -105,7 +125,7 @@ def ucum(text: str) -> str | None:
     # Only case distinguishes milli from mega. But in a table that writes `kwh`, `mwh` means MWh.
     if code in {"MW", "MW.h"} and re.search(r"mW|mw\b", text):
         return f"m{code[1:]}"
-    return code
+    return "MV" if code == "mV" and text.strip() == "MV" else code
 
 
 def unit_of(text: str) -> tuple[str | None, Fraction | None]:
@@ -241,11 +261,31 @@ _FLAG: Final = re.compile(
 def states_of(text: str) -> dict[int, str]:
     """Parse an enumeration of at least two entries, such as `0: off; 1: on`."""
     states = {
-        (int(number, 0 if "x" in number else 10), name.strip(" /"))
+        (int(number, 0 if "x" in number else 10), _strip_label(name))
         for number, name, _ in _STATE.findall(text)
     }
     found = dict(sorted(states))
     return found if 1 < len(found) == len(states) and not mentions_bits(text) else {}
+
+
+def _strip_label(label: str) -> str:
+    """Strip separators from a label, and the bracket that closes a list such as `(0: a, 1: b)`."""
+    label = label.strip(" /")
+    is_unbalanced = label.count(")") + label.count("]") > label.count("(") + label.count("[")
+    return label[:-1].rstrip() if is_unbalanced and label.endswith((")", "]")) else label
+
+
+_NEGATIVE: Final = rf"[\[(]? ?[-\u2212–] ?(?=[0.,]*[1-9]){NUMERAL}"
+_NEGATIVE_RANGE: Final = re.compile(
+    rf"(?:^|[;:] ?|(?=[\[(])){_NEGATIVE} ?[^\s\d]{{0,3}} ?(?:\.\.+|…|~|to|bis|[-–]) ?\+?[0-9]"
+)
+
+
+def has_negative_minimum(minimum: str, notes: str) -> bool:
+    """Return whether a minimum is negative, or the notes have a range such as `-20...100`."""
+    return bool(
+        re.match(rf"{_NEGATIVE}|(?:±|\+/?-) ?[0-9]", minimum) or _NEGATIVE_RANGE.search(notes)
+    )
 
 
 def mentions_bits(text: str) -> bool:
@@ -260,7 +300,7 @@ def flags_of(text: str) -> dict[int, str]:
     mentioned in a sentence.
     """
     found = [(int(number), name) for number, _, name in _FLAG.findall(text) if int(number) < 64]
-    flags = {number: name.strip(" /") for number, name in found}
+    flags = {number: _strip_label(name) for number, name in found}
     is_list = len(found) > 1 or any(sign for _, sign, _ in _FLAG.findall(text))
     return flags if is_list and len(flags) == len(found) else {}
 

@@ -24,6 +24,8 @@ _PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
         "mV": ("V", Fraction(1, 1000)),
     }
 )
+_MAX_RATIO_SCALE: Final = Fraction(1, 1000)
+"""With a scale this small, a register cannot reach 100%, so it must hold a ratio from 0 to 1."""
 
 
 def common_names(names: Sequence[str], units: Sequence[str | None]) -> list[str]:
@@ -48,15 +50,21 @@ def _find_common_name(name: str, unit: str | None) -> str | None:
     return f"{found.quantity}_{found.place}" if found.place else found.quantity
 
 
-def common_units(name: str, options: dict[str, Any]) -> None:
-    """Convert a mapping with a standard name to its standard unit in place, as kW.h to W.h."""
+def common_units(name: str, options: dict[str, Any]) -> str | None:
+    """Convert a mapping with a standard name to its standard unit in place, as kW.h to W.h.
+
+    Returns a note for the user to review, if the table's unit and scale contradict each other.
+    """
     known = meaning(name)
     if known is not None and known.quantity.startswith("energy"):
         options.setdefault("missing", 0)  # many devices report a total of 0 while asleep
     unit, factor = _PREFIXED.get(options.get("unit", ""), (None, Fraction(1)))
     if known is None or unit is None or QUANTITIES[known.quantity].unit != unit:
-        return
-    scale = Fraction(str(options.pop("scale", 1))) * factor
+        return None
+    scale = Fraction(str(options.pop("scale", 1)))
+    is_ratio = options["unit"] == "%" and 0 < scale <= _MAX_RATIO_SCALE
+    scale *= 1 if is_ratio else factor
     options["unit"] = unit
     if scale != 1:
         options["scale"] = int(scale) if scale.denominator == 1 else float(scale)
+    return "the scale, which is too small for % and is taken to yield a ratio" if is_ratio else None

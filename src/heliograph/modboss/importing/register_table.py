@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from heliograph.modboss.importing.cells import addresses_of, unit_of
+from heliograph.modboss.importing.cells import addresses_of, unit_of, without_thousands_separators
 from heliograph.modboss.importing.headings import columns_of, scaling_of
 
 if TYPE_CHECKING:
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 # Numbers that vendors assign to the first object of a type.
 _FIRST_ADDRESSES: Final = frozenset({1, 10_001, 30_001, 40_001, 100_001, 300_001, 400_001})
+_MINIMUM_HEADING: Final = re.compile(
+    r"\bm[ií]n(?:im\w+|wert|val\w*|_\w+)?\b|lower limit|range|bereich|范围|最小", re.IGNORECASE
+)
 
 
 @dataclass(slots=True)
@@ -27,6 +30,10 @@ class RegisterTable:
     columns: Columns = field(default_factory=dict)
     hexadecimal: bool = False
     """Whether the addresses are hexadecimal."""
+    has_thousands_separators: bool = False
+    """Whether some addresses are written like `1,002`."""
+    minimum_column: int | None = None
+    """The index of the column with each value's minimum or range."""
     scaling: Scaling = "times"
     registers: float = 1.0
     """Registers per unit of the count column, which may be in registers, bytes or bits."""
@@ -48,14 +55,20 @@ class RegisterTable:
         """Return a row's first non-empty cell with this role, or an empty string."""
         return next(iter(self.cells(row, role)), "")
 
+    def minimum(self, row: list[str]) -> str:
+        """Return a row's minimum or range, or an empty string."""
+        at = self.minimum_column
+        return row[at] if at is not None and at < len(row) else ""
+
 
 def table_of(headings: list[str], rows: list[list[str]], found: ParsedTable) -> RegisterTable:
     """Infer a table's conventions from its columns, recording assumptions in `found`."""
     rows = [row for row in rows if len({*row} - {""}) > 1]  # others are text between tables
     column_cells = [[row[at] for row in rows if at < len(row)] for at in range(len(headings))]
     columns, unused = columns_of(headings, column_cells)
-    found.unused |= dict.fromkeys(headings[at] for at in unused)
-    table = RegisterTable(columns)
+    minimum = next((at for at, each in enumerate(headings) if _MINIMUM_HEADING.search(each)), None)
+    found.unused |= dict.fromkeys(headings[at] for at in unused if at != minimum)
+    table = RegisterTable(columns, minimum_column=minimum)
 
     def column(role: Role) -> tuple[str, list[str]]:
         places = columns.get(role, [])[:1]
@@ -95,6 +108,10 @@ def _infer_address_format(
     table.hexadecimal = "hex" in heading.lower() or any(
         re.search("[0-9][A-Fa-f]", each) for each in hex_like
     )
+    grouped = [each for each in cells if without_thousands_separators(each) != each]
+    if grouped and not table.hexadecimal:
+        table.has_thousands_separators = True
+        found.guess(f"addresses such as {grouped[0]!r} have a thousands separator")
     _prefer_protocol_addresses(table, headings, rows, found)
     if table.hexadecimal and "hex" not in heading.lower():
         found.guess("addresses are hexadecimal, since some have letters")

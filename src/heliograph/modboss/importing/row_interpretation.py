@@ -14,6 +14,7 @@ from heliograph.modboss.importing.cells import (
     addresses_of,
     example_in,
     flags_of,
+    has_negative_minimum,
     is_numeric,
     is_unit,
     mentions_bits,
@@ -23,6 +24,7 @@ from heliograph.modboss.importing.cells import (
     scale_of,
     states_of,
     unit_of,
+    without_thousands_separators,
 )
 from heliograph.modboss.importing.headings import count_header_rows, merge_header_rows
 from heliograph.modboss.importing.register_table import RegisterTable, table_of
@@ -168,6 +170,8 @@ class _RowParser:
         notes = self._collect_remarks(row)
         name, address, kind = self._reassemble(row)
         text = " ".join(dict.fromkeys(filter(None, row)))
+        if self._table.has_thousands_separators:
+            address = without_thousands_separators(address, always=True)
         if (requested := protocol_addresses_in(address)) is not None:
             address, self._parsed.uses_protocol_addresses = requested, True
         place = addresses_of(address, hexadecimal=self._table.hexadecimal)
@@ -205,6 +209,9 @@ class _RowParser:
         self._parse_size(entry, row, place[1])
         self._parse_type(entry, kind, row)
         self._parse_scale(entry, row)
+        # With an offset or a negative scale, an unsigned register also yields negative values.
+        if "offset" not in entry.options and entry.options.get("scale", 1) > 0:
+            entry.can_be_negative = has_negative_minimum(self._table.minimum(row), notes)
         access = self._table.cell(row, "access") or (allowed[1] if allowed else "")
         if _WRITABLE.search(access) or (self._table.yes_is_writable and _YES.fullmatch(access)):
             entry.options["mode"] = "w" if _WRITE_ONLY.fullmatch(access) else "rw"

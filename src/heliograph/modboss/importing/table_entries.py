@@ -43,6 +43,8 @@ class TableEntry:
     """The length in a string type, such as 16 in `STRING16`, in characters or in registers."""
     has_width: bool = True
     """Whether the type specifies a bit width, which `INT` does not."""
+    can_be_negative: bool = False
+    """Whether the table lists a negative minimum for the register's contents."""
     default_codec: str | None = None
     """The default codec, if the text above the table specifies one."""
     factor: str | None = None
@@ -181,7 +183,7 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
             _set_string_size(entry, gap, 1 if registers > characters else 2)
         elif entry.codec is None:
             codec = _guess_codec(entry, step, gap)
-            has_sign = signed or re.search(r"\bsigned\b", entry.notes, re.IGNORECASE) is not None
+            has_sign = signed or entry.can_be_negative or re.search(r"(?i)\bsigned\b", entry.notes)
             entry.codec = codec.removeprefix("u") if has_sign else codec
             if codec == entry.default_codec:
                 found.guesses[f"where the table has no type, it means {codec}"] = None
@@ -192,6 +194,9 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
             found.guesses[
                 "an INT has 32 bits" if has_short_type else "an INT has all its registers"
             ] = None
+        if entry.can_be_negative and entry.codec and entry.codec.startswith("uint"):
+            entry.codec = entry.codec.removeprefix("u")
+            entry.add_review_note("the sign, since the type is unsigned but the minimum negative")
 
 
 def _address_step(entries: list[TableEntry]) -> int:

@@ -1,0 +1,84 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Cells of a register table that yield a wrong value if they are taken literally."""
+
+from __future__ import annotations
+
+import pytest
+
+from heliograph.modboss.importing.cells import states_of, ucum
+from heliograph.modboss.importing.proposed_device_file import propose
+
+
+@pytest.fixture
+def imported(tmp_path):
+    def import_rows(*rows):
+        (tmp_path / "table.csv").write_text("\n".join(rows), encoding="utf-8")
+        return propose(tmp_path / "table.csv")
+
+    return import_rows
+
+
+@pytest.mark.parametrize(
+    ("cells", "addresses"),
+    [
+        (["100", "1,002"], [100, 1002]),
+        (["1.002", "1.004"], [1002, 1004]),
+        (["1 002", "1'004"], [1002, 1004]),
+        (["40,001-40,002", "40,041"], [40001, 40041]),
+        (["400,001", "400,401"], [400001, 400401]),
+    ],
+)
+def test_thousands_separators_are_removed_and_reported(imported, cells, addresses):
+    found = imported("Address;Name;Type", f"{cells[0]};Heat;U32", f"{cells[1]};Cold;U32")
+    assert [each["address"] for each in found.mappings] == addresses
+    assert any("have a thousands separator" in each for each in found.guesses)
+
+
+def test_comma_between_adjacent_registers_is_a_list(imported):
+    found = imported("Address;Name;Unit", "99,100;Heat;kWh", "400,401;Cold;kWh", "12,02;Wet;kWh")
+    assert [(each["address"], each["codec"]) for each in found.mappings] == [
+        (99, "uint32"),
+        (400, "uint32"),
+    ]
+    assert found.left_out == ["table, row 4: 'Wet' has the address '12,02'"]
+
+
+@pytest.mark.parametrize(
+    ("heading", "cell", "codec"),
+    [
+        ("Min", "-20", "int16"),
+        ("Min. value", "\N{MINUS SIGN}0.5", "int16"),
+        ("Range", "-20...100", "int16"),
+        ("Range", "±100", "int16"),
+        ("Remarks", "Outside (-20 °C to 100 °C)", "int16"),
+        ("Min", "0", "uint16"),
+        ("Min", "-", "uint16"),
+        ("Range", "0-100", "uint16"),
+        ("Remarks", "-1 = off", "uint16"),
+    ],
+)
+def test_negative_minimum_implies_a_signed_type(imported, heading, cell, codec):
+    found = imported(f"Address,Name,{heading},Unit", f"6,Outdoor air,{cell},0.1°C")
+    assert found.mappings[0]["codec"] == codec
+    assert not found.unused
+
+
+def test_negative_minimum_overrides_an_unsigned_type_unless_there_is_an_offset(imported):
+    found = imported("Address,Name,Type,Min,Offset", "6,Air,U16,-20,", "7,Water,U16,-40,-40")
+    assert [each["codec"] for each in found.mappings] == ["int16", "uint16"]
+    assert [*found.review_notes] == ["air"]
+
+
+@pytest.mark.parametrize(("scale", "raw"), [("0.0001", 9800), ("0.001", 980), ("0.1", 980)])
+def test_power_factor_in_percent_can_reach_one(imported, scale, raw):
+    found = imported("Address,Name,Type,Unit,Scale", f"11,Power factor,U16,%,{scale}")
+    assert found.schema().mappings["power_factor"].decode([raw]) == 0.98
+    assert ("power_factor" in found.review_notes) == (scale != "0.1")
+
+
+def test_last_state_loses_the_bracket_of_its_list():
+    assert states_of("Mode (1: Heat (eco), 2: Cool)") == {1: "Heat (eco)", 2: "Cool"}
+
+
+def test_megavolts_are_not_millivolts():
+    assert [ucum(each) for each in ("MV", "mV", "mv")] == ["MV", "mV", "mV"]
