@@ -119,7 +119,7 @@ def test_a_filter_that_makes_another_value_leaves_it_out():
 def test_the_controller_says_unit_and_times():
     device = of(f"{REGISTER}skip_updates: 10")
     assert (device.name, device.unit, device.address) == ("pump", 10, None)
-    assert device.intervals == {"Pump": 300}
+    assert device.intervals == {"Pump": 330}
     assert device.options["connection"] == {"spacing": 0.2}
     (remark,) = device.remarks
     assert "rtu:///dev/ttyUSB0?baudrate=9600&parity=E" in remark
@@ -129,8 +129,8 @@ def test_included_files_are_named():
     text = f"{TOP}packages:\n  base: !include base.yaml\nsensor: !include sensors.yaml\n"
     (device,) = read(text, Path("pump.yaml")) or []
     assert sorted(device.left_out) == [
-        "line 7: the package base: it is in another file; import that separately",
-        "line 8: sensor is !include sensors.yaml: it is in another file; import that separately",
+        "line 7: packages has !include base.yaml: no such file",
+        "line 8: sensor has !include sensors.yaml: no such file",
     ]
 
 
@@ -150,3 +150,39 @@ def test_a_switch_without_a_mask_has_the_whole_register():
     device = of(REGISTER, "switch")
     assert decoded(device, {4: 2}) == {"Pump": 2}
     assert device.left_out[0].endswith("they are reported as a number, where 0 is off")
+
+
+BUSES = """\
+uart:
+  - {id: wires, baud_rate: 9600, parity: EVEN, stop_bits: 2}
+  - {id: radar, baud_rate: 256000, rx_timeout: 3}
+modbus: [{id: bus, uart_id: wires, %s}]
+modbus_controller: [{id: pump, address: 0, modbus_id: bus}]
+"""
+
+
+def test_serial_settings_come_from_the_controllers_uart():
+    (device,) = read(BUSES % "", Path("pump.yaml")) or []
+    assert device.remarks[0].endswith("?baudrate=9600&parity=E&stopbits=2")
+    assert (device.unit, device.left_out) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("keys", "connection", "reported"),
+    [
+        ("", {"spacing": 0.6}, []),
+        ("turnaround_time: 200ms, send_wait_time: 5s", {"spacing": 0.2, "timeout": 5}, []),
+        ("turnaround_time: 0ms, send_wait_time: 250ms", None, ["line 4: send_wait_time"]),
+        ("turnaround_time: $wait", None, ["line 4: turnaround_time is $wait"]),
+        ("disable_crc: true", {"spacing": 0.6}, ["line 4: disable_crc"]),
+    ],
+)
+def test_bus_settings_are_imported_or_reported(keys, connection, reported):
+    (device,) = read(BUSES % keys, Path("pump.yaml")) or []
+    assert device.options.get("connection") == connection
+    assert [each.rpartition(": ")[0] for each in device.left_out] == reported
+
+
+def test_unused_keys_of_a_value_are_reported():
+    device = of(f"{REGISTER}force_new_range: true\naccuracy_decimals: 1")
+    assert device.left_out == ["line 11: force_new_range: this key is not imported"]

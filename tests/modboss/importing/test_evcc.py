@@ -180,3 +180,16 @@ tariffs: {grid: {type: fixed, price: 0.3}}
     assert grid.left_out == ["line 5: hems limit: only meters and chargers are imported"]
     assert (car.name, car.mappings) == ("vehicles", [])
     assert car.left_out == ["line 7: vehicles 1 soc: only meters and chargers are imported"]
+
+
+def test_settings_of_every_source_are_imported_or_reported() -> None:
+    source = f"{DEVICE}, udp: true, register: {{address: 1, type: input, decode: int16}}"
+    text = f"""meters:
+  - name: roof
+    power: {{{source}, timeout: 2s}}
+    energy: {{{source}, timeout: 8s, connectDelay: 1s, block: {{register: 1, count: 9}}}}
+"""
+    (device,) = read(text, FILE) or []
+    assert device.address == "udp://127.0.0.1:1502?framing=rtu"
+    assert device.options["connection"] == {"timeout": 8, "connect_delay": 1}
+    assert device.left_out == ["line 4: block: this key is not imported"]

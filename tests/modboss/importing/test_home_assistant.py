@@ -106,7 +106,7 @@ def test_a_binary_sensor_is_the_lowest_bit_of_a_register():
             "line 12: Value: swap moves the parts of a structure",
         ),
         ("scale: .nan", "line 9: Value: scale is nan, which is not a number"),
-        ("lambda: x", "line 9: Value: lambda: Home Assistant's documentation has no such key"),
+        ("lambda: x", "line 9: lambda: this key is not imported"),
     ],
 )
 def test_unsupported_features_are_reported_with_their_line(entity, left):
@@ -182,7 +182,7 @@ def test_the_section_is_found_where_people_have_it(text):
 
 
 def test_an_included_section_is_named():
-    with pytest.raises(TableError, match=r"x\.yaml:2: modbus is !include m\.yaml; import that"):
+    with pytest.raises(TableError, match=r"x\.yaml, line 2: modbus is !include m\.yaml: no such"):
         read("sun:\nmodbus: !include m.yaml\n", Path("x.yaml"))
 
 
@@ -219,3 +219,53 @@ def test_a_number_for_no_value_that_the_type_cannot_have_is_named():
 @pytest.mark.parametrize(("said", "unit"), [("mWh", "mW.h"), ("MWh", "MW.h"), ("mS", "mS")])
 def test_milli_and_mega_stay_apart(said, unit):
     assert of(f"unit_of_measurement: {said}").mappings[0]["unit"] == unit
+
+
+def test_unused_keys_are_reported_once_with_their_first_line():
+    text = f"""{HUB}    retries: 3
+    keepalive: 5
+    sensors:
+      - {{name: A, address: 1, reverse_order: true, unique_id: a}}
+      - {{name: B, address: 2, reverse_order: true, precision: 1}}
+    switches:
+      - {{name: C, address: 3, verify: {{delay: 1, mask: 4}}}}
+"""
+    (device,) = devices(text)
+    assert device.left_out == [
+        "line 9 and 1 more: reverse_order: this key is not imported",
+        "line 12: mask: this key is not imported",
+        "line 7: keepalive: this key is not imported",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("hub", "connection", "reported"),
+    [
+        ("type: serial\nport: /dev/ttyNONE", {"spacing": 0.03}, []),
+        ("type: serial\nport: /dev/ttyNONE\nmessage_wait_milliseconds: 0", None, []),
+        ("type: tcp\nhost: 127.0.0.1\ntimeout: '7'", {"timeout": 7}, []),
+        ("type: tcp\nhost: 127.0.0.1\ndelay: !secret d", None, ["line 3: delay is !secret d"]),
+        ("type: tcp\nhost: 127.0.0.1\ntimeout: 9999", None, ["line 3: timeout is 9999"]),
+        ("type: rtuovertcp\nhost: !secret host", None, ["line 1: type is rtuovertcp"]),
+        ("type: serial\nport: !secret p\nparity: E", {"spacing": 0.03}, ["line 3: parity"]),
+    ],
+)
+def test_connection_settings_are_imported_or_reported(hub, connection, reported):
+    (device,) = devices(f"{hub}\nsensors:\n  - {{name: A, address: 1}}\n")
+    assert device.options.get("connection") == connection
+    assert [each.rpartition(": ")[0] for each in device.left_out] == reported
+
+
+def test_single_entity_needs_no_list():
+    (device,) = devices(f"{HUB}    binary_sensors: {{name: Door, address: 1}}\n")
+    assert [each["name"] for each in device.mappings] == ["Door"]
+
+
+def test_supplied_address_and_unit_remove_the_remarks_that_ask_for_them():
+    (device,) = devices(
+        "type: tcp\nhost: !secret host\nsensors: [{name: A, address: 1, slave: !secret unit}]"
+    )
+    assert len(device.remarks) == 2
+    (remark,) = device.completed(unit=3).remarks
+    assert "pass a URL" in remark
+    assert not device.completed(unit=3, address="tcp://127.0.0.1:1502").remarks

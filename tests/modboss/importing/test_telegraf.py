@@ -147,8 +147,8 @@ def test_skipped_items_have_line_numbers() -> None:
 """
     (device,) = read(text, FILE) or []
     assert [each.split(":")[:2] for each in device.left_out] == [
-        ["line 1", " one_request_per_field"],
-        ["line 1", " string_register_location"],
+        ["line 13", " one_request_per_field"],
+        ["line 14", " string_register_location"],
         ["line 5", " odd"],
         ["line 6", " unknown"],
     ]
@@ -221,3 +221,42 @@ def test_a_measurement_that_no_name_keeps_is_named() -> None:
     assert [*device.intervals] == ["pump", "cellar fan", "attic fan"]
     (line,) = device.left_out
     assert line.startswith("line 3: measurement: to keep barn, use it as the device name")
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_unused_keys_are_reported_with_their_line(newline: str) -> None:
+    text = """[[inputs.modbus]]
+  slave_id = 1
+  controller = "file:///dev/ttyNONE"
+  timeout = "${TIMEOUT}"
+  busy_retries = 3
+  # fieldexclude = ["a"]
+  fieldexclude = ["b"]
+  coils = [{ name = "a", address = [0], invert = true }]
+  [inputs.modbus.rs485]
+    rx_during_tx = true
+  [inputs.modbus.workarounds]
+    pause_before_close = "1s"
+"""
+    (device,) = read(text.replace("\n", newline), FILE) or []
+    assert [each.rpartition(": ")[0] for each in device.left_out] == [
+        "line 4: timeout is ${TIMEOUT}",
+        "line 7: fieldexclude",
+        "line 9: rs485",
+        "line 12: pause_before_close",
+        "line 8: invert",
+    ]
+
+
+def test_plugins_of_one_device_keep_the_longest_timeout_and_report_another_framing() -> None:
+    plugin = """[[inputs.modbus]]
+  controller = "tcp://127.0.0.1:1502"
+  timeout = "{}s"
+  transmission_mode = "{}"
+  coils = [{{ name = "a", address = [0] }}]
+"""
+    (device,) = read(plugin.format(1, "TCP") + plugin.format(9, "RTUoverTCP"), FILE) or []
+    assert device.options["connection"] == {"timeout": 9}
+    assert device.left_out == [
+        "line 7: the address rtu+tcp://127.0.0.1:1502: the device uses tcp://127.0.0.1:1502"
+    ]

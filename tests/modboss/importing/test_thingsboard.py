@@ -118,3 +118,12 @@ def test_names_pauses_and_what_decodes_otherwise() -> None:
         in device.remarks[0]
     )
     assert device.left_out[0].startswith("line 1: uplink_converter is Mine: ")
+
+
+def test_connection_settings_are_imported_and_unused_keys_reported() -> None:
+    keys = {"type": "udp", "method": "rtu", "timeout": 35, "pollPeriod": 2500.0, "retries": True}
+    device = slave(value("a", "16int", 0, offset=3), **keys, handleLocalEcho=True)
+    (found,) = read(json.dumps({"master": {"slaves": [device]}}), FILE) or []
+    assert found.address == "udp://127.0.0.1:1502?framing=rtu"
+    assert (found.options["connection"], found.intervals) == ({"timeout": 35}, {"a": 2.5})
+    assert [each.split(": ")[1] for each in found.left_out] == ["offset", "handleLocalEcho"]

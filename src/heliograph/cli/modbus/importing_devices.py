@@ -146,10 +146,10 @@ def _with_defaults(
     for each in devices:
         device = each
         if device.unit is None and unit is not None:
-            device = dataclasses.replace(device, unit=unit)
+            device = device.completed(unit=unit)
         if device.address is None and url is not None:
             transport, _ = resolve_device(ctx, url, Schema, device.unit, None)
-            device = dataclasses.replace(device, address=full_url(transport))
+            device = device.completed(address=full_url(transport))
         result.append(device)
     return result
 

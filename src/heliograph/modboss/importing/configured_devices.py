@@ -6,24 +6,32 @@ or None if the file doesn't belong to that tool. If the file belongs to the tool
 raises `TableError` with the line number and a suggested fix.
 
 An importer creates a `Collected` for each device, and then calls `take` for each supported value
-and `leave_out` for each unsupported one. Both need the value's line number, which
-`foreign_yaml.read_yaml` preserves for YAML.
+and `skip_item` for each unsupported one. Both need the value's line number, which
+`foreign_yaml.read_yaml` preserves for YAML. Finally, it passes each table that it has read to
+`report_unused`, along with the keys that are known to be irrelevant, so that no other key is
+dropped silently.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.errors import SchemaError
 from heliograph.modboss.importing.cells import ucum
 from heliograph.modboss.importing.proposed_device_file import device_file
 from heliograph.modboss.schemas.schema import Schema
+from heliograph.modboss.transports import full_url
 
+if TYPE_CHECKING:
+    from heliograph.modboss.importing.foreign_yaml import YamlMapping
+    from heliograph.modboss.transports import Transport
+
+_MAX_DELAY_S: Final = 3600
 _CASE_SENSITIVE_UNITS: Final = {"mS": "mS", "pA": "pA"}
 """Case-sensitive units that `ucum` would misread, because it ignores case."""
 
@@ -50,6 +58,15 @@ class ConfiguredDevice:
     """What a device file cannot express, each with its line number and the reason."""
     remarks: Sequence[str] = ()
     """Notes for the user to review."""
+    missing: Mapping[str, str] = field(default_factory=dict)
+    """The remarks that ask the user for the `address` or the `unit`, by that attribute's name."""
+
+    def completed(self, **supplied: Any) -> ConfiguredDevice:
+        """Return a copy with this `address` or `unit`, and without the remarks that ask for it."""
+        obsolete = {self.missing.get(key) for key in supplied}
+        return replace(
+            self, remarks=[each for each in self.remarks if each not in obsolete], **supplied
+        )
 
     def dumps(self) -> str:
         """Return the device file as YAML."""
@@ -74,6 +91,9 @@ class Collected:
     intervals: dict[str, float] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
+    _missing: dict[str, str] = field(default_factory=dict)
+    _unused_keys: dict[str, list[int]] = field(default_factory=dict)
+    """The lines on which each unused key occurs."""
     _names: set[str] = field(default_factory=set)
     _occupied_addresses: set[tuple[str, int]] = field(default_factory=set)
 
@@ -112,12 +132,48 @@ class Collected:
         if type(unit) is int and 0 <= unit <= 255:
             self.unit = unit
         elif unit is not None:
-            self.remarks.append(f"line {line}: invalid unit ID {unit!r}; expected 0 to 255")
+            self.ask_for("unit", line, f"invalid unit ID {unit!r}; expected 0 to 255")
 
-    def set_timing(self, **seconds: float | None) -> None:
-        """Set timeouts and delays, named by their keys in a device file's `connection`."""
-        if timing := {key: each for key, each in seconds.items() if each}:
-            self.options["connection"] = timing
+    def set_address(self, line: int, build_transport: Callable[[], Transport]) -> None:
+        """Set the device's address, or add a remark if it is invalid or contradicts the first."""
+        try:
+            address = full_url(build_transport())
+        except (TypeError, ValueError) as error:
+            self.ask_for("address", line, str(error))
+            return
+        self.address = self.address or address
+        if address != self.address:
+            self.skip_item(line, f"the address {address}", f"the device uses {self.address}")
+
+    def ask_for(self, attribute: str, line: int, text: str) -> None:
+        """Add a remark that applies until the user supplies the `address` or the `unit`."""
+        if attribute not in self._missing:
+            self._missing[attribute] = f"line {line}: {text}"
+            self.remarks.append(self._missing[attribute])
+
+    def set_timing(self, option: str, seconds: float) -> None:
+        """Set a timeout or delay in the device file's `connection`. The longest one applies."""
+        if seconds > self.options.get("connection", {}).get(option, 0):
+            self.options.setdefault("connection", {})[option] = seconds
+
+    def copy_timing(
+        self, option: str, table: YamlMapping, key: str, to_seconds: Callable[[Any], float | None]
+    ) -> None:
+        """Pass a key's duration to `set_timing`, or report the key if that is not possible."""
+        if (value := table.get(key)) is None:
+            return
+        seconds = to_seconds(value)
+        if seconds is not None and 0 <= seconds <= _MAX_DELAY_S:
+            self.set_timing(option, seconds)
+        else:
+            reason = f"expected a duration of up to an hour; set `{option}` in the gateway's file"
+            self.skip_item(table.line_of(key), f"{key} is {value}", reason)
+
+    def report_unused(self, table: YamlMapping, irrelevant: Collection[str] = ()) -> None:
+        """Report the keys of a table that were not looked up, except for the irrelevant ones."""
+        for key in table.unused_keys():
+            if key not in irrelevant:
+                self._unused_keys.setdefault(key, []).append(table.line_of(key))
 
     def skip_item(self, line: int, item: str, reason: str) -> None:
         """Record a value or key that a device file cannot express, and the reason."""
@@ -126,6 +182,11 @@ class Collected:
     def device(self) -> ConfiguredDevice:
         """Build the device, reducing its name to characters that a gateway file allows."""
         ascii_name = unicodedata.normalize("NFKD", self.name).encode("ascii", "ignore").decode()
+        unused = [
+            f"line {first}{f' and {len(others)} more' if others else ''}: {key}: "
+            "this key is not imported"
+            for key, (first, *others) in self._unused_keys.items()
+        ]
         return ConfiguredDevice(
             re.sub(r"[^A-Za-z0-9]+", "-", ascii_name).strip("-").lower() or "device",
             self.address,
@@ -133,9 +194,19 @@ class Collected:
             self.mappings,
             self.options,
             self.intervals,
-            self.left_out,
+            [*dict.fromkeys(self.left_out), *unused],
             self.remarks,
+            self._missing,
         )
+
+
+def seconds_from(number: Any, per_second: int = 1) -> float | None:
+    """Convert a bare number, which may be quoted, to seconds. Return None for anything else."""
+    try:
+        seconds = float(str(number)) / per_second
+    except ValueError:
+        return None
+    return int(seconds) if seconds.is_integer() else seconds
 
 
 def distinct_names(paths: Sequence[tuple[str, ...]]) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+from dataclasses import replace
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +20,7 @@ from heliograph.modboss.importing.foreign_yaml import (
     YamlMapping,
     read_yaml,
 )
+from heliograph.modboss.timing import DEFAULT_TIMEOUT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -57,13 +59,37 @@ _IGNORABLE_FILTERS: Final = frozenset(
         *("delayed_on", "delayed_off", "delayed_on_off", "settle", "throttle_with_priority"),
     }
 )
+_DEFAULT_TURNAROUND_S: Final = 0.6
+"""The delay between requests if the file specifies none."""
+# Keys that only affect the board's wiring, the display, writes or error handling.
+_IRRELEVANT_UART_KEYS: Final = {
+    "id",
+    "tx_pin",
+    "rx_pin",
+    "flow_control_pin",
+    "rx_buffer_size",
+    "debug",
+}
+_IRRELEVANT_BUS_KEYS: Final = {"id", "flow_control_pin", "role", "setup_priority"}
+_IRRELEVANT_CONTROLLER_KEYS: Final = {
+    "setup_priority", "max_cmd_retries", "offline_skip_updates", "allow_duplicate_commands",
+}  # fmt: skip
+_IRRELEVANT_ITEM_KEYS: Final = {
+    "id", "icon", "internal", "disabled_by_default", "accuracy_decimals", "force_update",
+    "expire_after", "web_server", "device_id", "retain", "discovery", "state_topic", "mode",
+    "device_class", "state_class", "entity_category",
+    "min_value", "max_value", "step", "use_write_multiple", "write_lambda", "optimistic",
+    "restore_mode", "assumed_state",
+}  # fmt: skip
 _FORMULA: Final = re.compile(r"\s*return\s*\(?\s*x\s*([*/+-])\s*(\d+\.?\d*|\.\d+)f?\s*\)?\s*;?\s*")
 """A lambda that only scales, such as `return x * 0.1;`."""
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     """Return a file's devices, or None if it is not an ESPHome Modbus configuration."""
-    if path.suffix.lower() not in {".yaml", ".yml"} or _PLATFORM not in text:
+    if path.suffix.lower() not in {".yaml", ".yml"} or not re.search(
+        f"{_PLATFORM}|!include ", text
+    ):
         return None
     top = read_yaml(text, path)
     if isinstance(top, YamlList):  # the target of `sensor: !include sensors.yaml`
@@ -71,8 +97,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         top["sensor"] = items
     if not isinstance(top, YamlMapping):
         return None
-    if isinstance(configured := top.get("substitutions"), YamlMapping):
-        _substitute(top, {key: str(value) for key, value in configured.items()}, set())
+    _merge_packages(top)
+    substitutions = [each for table in top.tables("substitutions") for each in table.items()]
+    _substitute(top, {key: str(value) for key, value in substitutions}, set())
     devices = _parse_controllers(top)
     for component, item in _iter_components(top, _PLATFORM):
         controller = str(item.get("modbus_controller_id", next(iter(devices), "modbus")))
@@ -84,17 +111,16 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
             continue
         try:
             mapping = {"name": name, **_READERS[component](item, device.made, name)}
-            skip = item.integer("skip_updates") or 1
+            skipped_updates = item.integer("skip_updates") or 0
         except UnknownValueError as error:
             device.made.skip_item(error.line, name, str(error))
             continue
-        interval = None if device.every is None else device.every * skip
+        interval = None if device.every is None else device.every * (skipped_updates + 1)
         device.made.take(item.line, mapping, interval)
+        device.made.report_unused(item, _IRRELEVANT_ITEM_KEYS)
     for device in [*devices.values()][:1]:
-        for line, description in _iter_includes(top):
-            device.made.skip_item(
-                line, description, "it is in another file; import that separately"
-            )
+        for line, description, reason in _iter_unresolved(top):
+            device.made.skip_item(line, description, reason)
         for component, item in _iter_components(top, "template", "copy"):
             if component.endswith("sensor"):
                 reason = "ESPHome computes it from other values"
@@ -114,6 +140,21 @@ class _Device:
         self.every = every
 
 
+def _merge_packages(top: YamlMapping) -> None:
+    """Prepend the components of local packages to those of `top`, in place."""
+    packages = top.get("packages")
+    listed = [*packages.values()] if isinstance(packages, YamlMapping) else top.entries("packages")
+    top["packages"] = YamlList()
+    for package in reversed(listed):
+        if not isinstance(package, YamlMapping) or "url" in package:
+            top["packages"].append(package)
+            continue
+        _merge_packages(package)
+        for key in package:
+            top[key] = YamlList([*package.entries(key), *top.entries(key)])
+            top.lines.setdefault(key, package.line_of(key))
+
+
 def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
     """Expand `${name}` and `$name` in place, using the values of `substitutions`."""
 
@@ -122,7 +163,7 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
             pattern = r"\$(?:\{(\w+)\}|(\w+))"
             return re.sub(pattern, lambda at: values.get(at[1] or at[2], at[0]), value)
         if isinstance(value, Tagged) and isinstance(value.value, str):
-            return Tagged(value.tag, put(value.value), value.line)
+            return replace(value, value=put(value.value))
         _substitute(value, values, seen)
         return value
 
@@ -135,65 +176,85 @@ def _substitute(node: Any, values: dict[str, str], seen: set[int]) -> None:
 
 def _parse_controllers(top: YamlMapping) -> dict[str, _Device]:
     found = {}
-    configured = top.get(_PLATFORM)
-    for each in configured if isinstance(configured, YamlList) else [configured]:
-        if not isinstance(each, YamlMapping):
-            continue
-        name = str(each.get("id", "modbus"))
-        collected = Collected(name)
+    for controller in top.tables(_PLATFORM):
+        name = str(controller.get("id", "modbus"))
+        device = Collected(name)
         try:
-            collected.unit = each.integer("address") or 1
+            unit = controller.integer("address")
+            device.set_unit_id(controller.line_of("address"), 1 if unit is None else unit)
         except UnknownValueError as error:
-            collected.remarks.append(
-                f"line {error.line}: {error}; add the unit to the gateway's file"
-            )
-        collected.set_timing(spacing=_parse_seconds(each.get("command_throttle")))
-        collected.remarks.append(_serial_line_remark(top, each))
-        interval = each.get("update_interval", "60s")
-        found[name] = _Device(
-            collected, math.inf if interval == "never" else _parse_seconds(interval)
-        )
+            device.ask_for("unit", error.line, f"{error}; add the unit, or pass --unit")
+        bus = _find_component(top, "modbus", controller.get("modbus_id"))
+        uart = _find_component(top, "uart", bus.get("uart_id"))
+        device.remarks.append(_serial_line_remark(controller, uart))
+        _copy_timing(controller, bus, device)
+        interval = controller.get("update_interval", "60s")
+        every = math.inf if interval == "never" else _parse_seconds(interval)
+        if every is None:
+            line, reason = controller.line_of("update_interval"), "it is not a duration"
+            device.skip_item(line, f"update_interval is {interval}", reason)
+        device.report_unused(controller, _IRRELEVANT_CONTROLLER_KEYS)
+        device.report_unused(bus, _IRRELEVANT_BUS_KEYS)
+        device.report_unused(uart, _IRRELEVANT_UART_KEYS)
+        found[name] = _Device(device, every)
     return found
 
 
-def _serial_line_remark(top: YamlMapping, controller: YamlMapping) -> str:
+def _find_component(top: YamlMapping, kind: str, wanted_id: Any) -> YamlMapping:
+    """Return the component with an ID, or the only one if the ID is None, or an empty mapping."""
+    found = [each for each in top.tables(kind) if wanted_id in (None, each.get("id"))]
+    return found[0] if len(found) == 1 else YamlMapping(top.line)
+
+
+def _copy_timing(controller: YamlMapping, bus: YamlMapping, device: Collected) -> None:
+    """Copy the delay between requests, which older releases set on the controller, and timeout."""
+    device.copy_timing("spacing", controller, "command_throttle", _parse_seconds)
+    device.copy_timing("spacing", bus, "turnaround_time", _parse_seconds)
+    if "command_throttle" not in controller and "turnaround_time" not in bus:
+        device.set_timing("spacing", _DEFAULT_TURNAROUND_S)
+    # ESPHome only waits this long for a response to start, so a short time is no valid timeout.
+    if 0 < (_parse_seconds(bus.get("send_wait_time")) or 0) < DEFAULT_TIMEOUT:
+        reason = f"heliograph waits up to {DEFAULT_TIMEOUT:g} s for the complete response"
+        device.skip_item(bus.line_of("send_wait_time"), "send_wait_time", reason)
+    else:
+        device.copy_timing("timeout", bus, "send_wait_time", _parse_seconds)
+
+
+def _serial_line_remark(controller: YamlMapping, uart: YamlMapping) -> str:
     """Return a remark on how to reach the serial line that the ESPHome board is wired to."""
-    uarts = top.get("uart")
-    options = []
-    for uart in uarts if isinstance(uarts, YamlList) else [uarts]:
-        if isinstance(uart, YamlMapping):
-            parity = str(uart.get("parity", "NONE"))[:1].upper()
-            options = [f"baudrate={uart.get('baud_rate')}"]
-            options += [f"parity={parity}"] if parity != "N" else []
-            options += ["stopbits=2"] if uart.get("stop_bits") == 2 else []
-    query = f"?{'&'.join(options)}" if options else ""
+    options = {
+        "baudrate": (uart.get("baud_rate", "RATE"), None),
+        "bytesize": (uart.get("data_bits", 8), "8"),
+        "parity": (str(uart.get("parity", "NONE"))[:1].upper(), "N"),
+        "stopbits": (uart.get("stop_bits", 1), "1"),
+    }
+    query = "&".join(
+        f"{key}={value}" for key, (value, default) in options.items() if str(value) != default
+    )
     return (
         f"line {controller.line}: the device is on a serial line of ESPHome's board; connect the "
-        f"line to this machine, and specify its URL, such as rtu:///dev/ttyUSB0{query}"
+        f"line to this machine, and specify its URL, such as rtu:///dev/ttyUSB0?{query}"
     )
 
 
 def _iter_components(top: YamlMapping, *platforms: str) -> Iterator[tuple[str, YamlMapping]]:
     """Yield all components that use one of these platforms."""
-    for component, configured in top.items():
-        for item in configured if isinstance(configured, YamlList) else [configured]:
-            if isinstance(item, YamlMapping) and item.get("platform") in platforms:
+    for component in top:
+        for item in top.tables(component):
+            if item.get("platform") in platforms:
                 yield component, item
 
 
-def _iter_includes(top: YamlMapping) -> Iterator[tuple[int, str]]:
-    """Yield the packages and included components, which are defined in other files."""
-    for key in [key for key in top if key in {"packages", "<<", _PLATFORM, *_READERS}]:
-        value = top[key]
-        if isinstance(value, Tagged):
-            yield top.line_of(key), f"{key} is {value}"
-        elif isinstance(value, YamlList):
-            for line, each in zip(value.lines, value, strict=True):
-                if isinstance(each, Tagged):
-                    yield line, f"{key} has {each}"
-        elif isinstance(value, YamlMapping) and key == "packages":
-            for name in value:
-                yield value.line_of(name), f"the package {name}"
+def _iter_unresolved(top: YamlMapping) -> Iterator[tuple[int, str, str]]:
+    """Yield the packages, includes and overrides that are not imported, with line and reason."""
+    for key in ("packages", "<<", "uart", "modbus", _PLATFORM, *_READERS):
+        for each in top.entries(key):
+            if isinstance(each, Tagged):
+                yield each.line, f"{key} has {each}", each.problem
+            elif key == "packages":
+                yield top.line_of(key), "a remote package", "download it, and import it separately"
+            elif isinstance(each, YamlMapping) and isinstance(each.get("id"), Tagged):
+                yield each.line, f"{key} has {each['id']}", "changes to a package are not applied"
 
 
 # -- Component types ------------------------------------------------------------------------------
@@ -390,5 +451,5 @@ def _parse_fraction(item: YamlMapping, key: str) -> Fraction:
 
 
 def _parse_seconds(text: Any) -> float | None:
-    found = re.fullmatch(rf"([0-9.]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
+    found = re.fullmatch(rf"([0-9]*\.?[0-9]+) *({'|'.join(_SECONDS_PER_UNIT)})[a-z]*", str(text))
     return None if found is None else float(found[1]) * _SECONDS_PER_UNIT[found[2]]

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
 from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
 from heliograph.modboss.importing.go_durations import seconds_in
-from heliograph.modboss.transports import Serial, full_url, transport_from_url
+from heliograph.modboss.transports import Serial, transport_from_url
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
+    from heliograph.modboss.transports import Transport
 
 _UNITS: Final = {
     "power": "W",
@@ -44,6 +46,8 @@ _SIGNATURE: Final = re.compile(r"\b(?:source|type): *modbus\b|^[ -]*modbus: *\w"
 _PROFILES_HINT: Final = "`heliograph modbus profiles` lists the devices that heliograph knows"
 _DEFAULT_INTERVAL_S: Final = 30
 """The polling interval if the file has no `interval`."""
+_TIMING_OPTIONS: Final = {"timeout": "timeout", "delay": "spacing", "connectdelay": "connect_delay"}
+"""Lowercase key of a source -> key in a device file's `connection`."""
 _SOURCES: Final = ("modbus", "sunspec")
 _SECTIONS: Final = ("meters", "chargers")
 _OTHER_SECTIONS: Final = ("circuits", "hems", "tariffs", "vehicles")
@@ -67,6 +71,8 @@ class _DeviceEntries:
     """Everything that the file declares for the device at one address and unit ID."""
 
     connection: YamlMapping
+    sources: list[YamlMapping] = field(default_factory=list)
+    """The sources of the imported values, each of which has its own connection settings."""
     meters: dict[str, None] = field(default_factory=dict)
     values: list[_Value] = field(default_factory=list)
     left_out: dict[tuple[str, str], int] = field(default_factory=dict)
@@ -212,6 +218,7 @@ class _MeterWalker:
             mapping["scale"] = scale
         value = _Value(register.line, (self._meter, name), {**mapping, **_unit_option(attribute)})
         found.values.append(value)
+        found.sources.append(source)
         return value
 
 
@@ -245,9 +252,9 @@ def _mapping_options(register: YamlMapping) -> dict[str, Any]:
     if kind not in _TYPES:
         raise ValueError(f"evcc has no registers of the type {kind}")
     mapping = {"type": _TYPES[kind], "address": register.get("address")}
+    encoding = str(register.get("encoding") or register.get("decode")).lower()
     if kind == "coil":
         return {**mapping, "codec": "boolean"}
-    encoding = str(register.get("encoding") or register.get("decode")).lower()
     mask = register.get("bitmask") or 0
     if encoding == "bool16":
         number = int(str(mask), 0)
@@ -270,13 +277,14 @@ def _build_device(found: _DeviceEntries, interval_s: float) -> ConfiguredDevice:
     device = Collected(" ".join(found.meters))
     connection = found.connection
     device.set_unit_id(connection.line_of("id"), connection.get("id"))
-    keys = {"timeout": "timeout", "delay": "spacing", "connectdelay": "connect_delay"}
-    settings = {key.lower(): each for key, each in connection.items()}
-    device.set_timing(**{option: seconds_in(settings.get(key)) for key, option in keys.items()})
-    try:
-        device.address = _transport_url(connection)
-    except (TypeError, ValueError) as error:
-        device.remarks.append(f"line {connection.line}: {error}")
+    for source in found.sources or [connection]:
+        device.set_address(source.line, partial(_build_transport, source))
+        for key in source:
+            if option := _TIMING_OPTIONS.get(key.lower()):
+                device.copy_timing(option, source, key, seconds_in)
+    for source in found.sources:
+        device.report_unused(source)
+        device.report_unused(source["register"])
     names: dict[_Value, str | None] = {}
     for value in found.values:
         name = " ".join(value.path) if len(found.meters) > 1 else value.path[-1]
@@ -299,8 +307,9 @@ def _infer_meaning(name: str) -> str | None:
     return found and f"{'grid_' if found[1] else ''}{found[2]}_l{found[3]}"
 
 
-def _transport_url(source: YamlMapping) -> str:
-    """Return the device's transport URL."""
+def _build_transport(source: YamlMapping) -> Transport:
+    """Return a source's transport. evcc always uses RTU framing on serial lines and over UDP."""
+    is_rtu = str(source.get("rtu")).lower() == "true"
     if port := source.get("device"):
         line = str(source.get("comset") or "8N1")  # data bits, parity, stop bits
         options: dict[str, Any] = {
@@ -308,7 +317,8 @@ def _transport_url(source: YamlMapping) -> str:
             "parity": line[1:2],
             "stopbits": int(line[2:]),
         }
-        return full_url(Serial(str(port), baudrate=int(source.get("baudrate") or 9600), **options))
+        return Serial(str(port), baudrate=int(source.get("baudrate") or 9600), **options)
     place = source.get("uri") or f"{source.get('host')}:{source.get('port') or 502}"
-    scheme = "udp" if source.get("udp") else "rtu+tcp" if source.get("rtu") is True else "tcp"
-    return full_url(transport_from_url(f"{scheme}://{place}"))
+    if source.get("udp"):
+        return transport_from_url(f"udp://{place}?framing=rtu")
+    return transport_from_url(f"{'rtu+tcp' if is_rtu else 'tcp'}://{place}")

@@ -4,21 +4,28 @@
 Device files and catalogs use `_util.files.yaml_tree`, which follows YAML 1.2 and rejects tags,
 merge keys and duplicate keys. This loader follows YAML 1.1, where `on` is a boolean, and accepts
 all three, because other tools' files use `!include`, `!secret`, `!lambda` and `<<: *common`.
+
+`!include` is replaced with the file's contents if the file is in the imported file's directory or
+below it. Otherwise it remains a `Tagged` value, which an importer reports if it needs that value.
 """
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final, Self
 
-from heliograph._util.files.yaml_tree import explain_syntax_error
+from heliograph._util.files.reading_and_writing import decoded, read_bytes
+from heliograph._util.files.yaml_tree import MAX_NODES, explain_syntax_error
 from heliograph._util.import_errors import Extra
 from heliograph.modboss.importing.sheets import TableError
 
-if TYPE_CHECKING:
-    from pathlib import Path
+MAX_INCLUDED_FILES: Final = 200
+"""Maximum number of files that one import includes."""
+_STANDARD_TAG: Final = "tag:yaml.org,2002:"
 
 
 class UnknownValueError(ValueError):
@@ -30,12 +37,37 @@ class UnknownValueError(ValueError):
 
 
 class YamlMapping(dict[str, Any]):
-    """A YAML mapping. `line` is its first line and `lines` has each key's line, both one-based."""
+    """A YAML mapping. `line` is its first line and `lines` has each key's line, both one-based.
+
+    It records which keys are looked up, so that an importer can report all the others.
+    """
 
     def __init__(self, line: int) -> None:
         super().__init__()
         self.line = line
         self.lines: dict[str, int] = {}
+        self._used_keys: set[str] = set()
+
+    def __getitem__(self, key: str) -> Any:
+        self._used_keys.add(key)
+        return super().__getitem__(key)
+
+    def get(self, key: str, default: Any = None, /) -> Any:
+        """Return a key's value or `default`, and record that the key is used."""
+        self._used_keys.add(key)
+        return super().get(key, default)
+
+    def unused_keys(self) -> list[str]:
+        """Return the keys whose values have never been looked up."""
+        return [key for key in self if key not in self._used_keys]
+
+    def entries(self, key: str) -> list[Any]:
+        """Return a key's value as a flat list, because a single item needs no list around it."""
+        return _flatten(self.get(key))
+
+    def tables(self, key: str) -> list[YamlMapping]:
+        """Return the mappings among a key's `entries`."""
+        return [each for each in self.entries(key) if isinstance(each, YamlMapping)]
 
     def line_of(self, key: str) -> int:
         """Return the line of a key, or that of the mapping if it has no such key."""
@@ -73,11 +105,7 @@ class YamlMapping(dict[str, Any]):
 
 
 class YamlList(list[Any]):
-    """A YAML sequence. `lines` has the one-based line number of each item."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.lines: list[int] = []
+    """A YAML sequence."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,23 +115,83 @@ class Tagged:
     tag: str
     value: Any
     line: int
+    problem: str = "it is in another file; import that separately"
+    """Why the value is not available."""
 
     def __str__(self) -> str:
         return f"{self.tag} {self.value}" if isinstance(self.value, str) else self.tag
+
+
+class _IncludedLine(int):
+    """A line number in an included file, which is formatted as `12 of sensors.yaml`."""
+
+    file: str
+
+    def __new__(cls, number: int, file: str) -> Self:
+        line = super().__new__(cls, number)
+        line.file = file
+        return line
+
+    def __str__(self) -> str:
+        return f"{int(self)} of {self.file}"
+
+
+@dataclass(slots=True)
+class _Includes:
+    """The files that one import has included."""
+
+    root: Path
+    """The imported file."""
+    loaded: dict[Path, tuple[Any, int] | str] = field(default_factory=dict)
+    """Each file's contents and number of values, or the reason why it cannot be included."""
+
+    def load(self, path: Path) -> tuple[Any, int] | str:
+        """Return a file's entry in `loaded`, reading the file on first use."""
+        path = Path(os.path.realpath(path))
+        if not path.is_relative_to(self.root.parent):
+            return "it is outside the imported file's directory; import it separately"
+        if path not in self.loaded:
+            if len(self.loaded) > MAX_INCLUDED_FILES:
+                return f"at most {MAX_INCLUDED_FILES} files are included; import it separately"
+            self.loaded[path] = "it includes itself"
+            try:
+                self.loaded[path] = (
+                    _parse(read_text(path), path, self) if path.is_file() else "no such file"
+                )
+            except (OSError, ValueError) as error:
+                self.loaded[path] = getattr(error, "strerror", None) or str(error)
+        return self.loaded[path]
+
+
+def read_text(path: Path) -> str:
+    """Read a configuration file. Raise `OSError`, or `ValueError` if it exceeds the size limit."""
+    raw = read_bytes(path)
+    try:
+        return decoded(raw)
+    except UnicodeDecodeError:
+        return raw.decode("cp1252", "replace")
 
 
 def read_yaml(text: str, path: Path) -> Any:
     """Parse YAML 1.1 into `YamlMapping`, `YamlList`, `Tagged` and scalar values.
 
     Raises:
-        TableError: The text is not valid YAML.
+        TableError: The text is not valid YAML, or has too many values.
     """
+    root = Path(os.path.realpath(path.parent), path.name)
+    return _parse(text, path, _Includes(root, {root: "it includes itself"}), is_root=True)[0]
+
+
+def _parse(text: str, path: Path, includes: _Includes, *, is_root: bool = False) -> tuple[Any, int]:
+    """Return a file's contents, and the number of values after expanding aliases and includes."""
     with Extra("modbus", "reading YAML"):
         import yaml
 
     try:
         loader = yaml.SafeLoader(text.removeprefix("\ufeff"))
-        return _Constructor(loader, path).value(loader.get_single_node())
+        name = "" if is_root else path.relative_to(includes.root.parent).as_posix()
+        constructor = _Constructor(loader, path, includes, name)
+        return constructor.value(loader.get_single_node()), constructor.value_count
     except TableError:
         raise
     except yaml.MarkedYAMLError as error:
@@ -113,11 +201,15 @@ def read_yaml(text: str, path: Path) -> Any:
         yaml.YAMLError,
         ValueError,
     ) as error:  # a control character, or a date such as 2024-13-01
-        if isinstance(error, TableError):
-            raise
         raise TableError(f"{path}: invalid YAML: {' '.join(str(error).split())}") from None
     except RecursionError:
         raise TableError(f"{path}: its values are nested too deeply; flatten them") from None
+
+
+def _flatten(value: Any) -> list[Any]:
+    if isinstance(value, list):
+        return [item for each in value for item in _flatten(each)]
+    return [] if value is None else [value]
 
 
 def _format_value(value: Any) -> str:
@@ -127,40 +219,68 @@ def _format_value(value: Any) -> str:
 class _Constructor:
     """Constructs values from parser nodes. An alias yields the same object as its anchor."""
 
-    def __init__(self, loader: Any, path: Path) -> None:
+    def __init__(self, loader: Any, path: Path, includes: _Includes, included_as: str) -> None:
+        self.value_count = 0
         self._loader = loader
         self._path = path
-        self._constructed: dict[int, Any] = {}
+        self._includes = includes
+        self._included_as = included_as
+        self._constructed: dict[int, tuple[Any, int] | None] = {}
+        """Each node's value and the number of values in it, or None during its construction."""
 
     def value(self, node: Any) -> Any:
         if node is None:
             return None
-        if id(node) in self._constructed:
-            constructed = self._constructed[id(node)]
-            if constructed is _UNFINISHED:
-                line = node.start_mark.line + 1
-                raise TableError(f"{self._path}:{line}: a value contains itself; remove the alias")
+        if id(node) not in self._constructed:
+            self._constructed[id(node)], before = None, self.value_count
+            constructed = self._construct(node)
+            self._count(node, 1)
+            self._constructed[id(node)] = constructed, self.value_count - before
             return constructed
-        self._constructed[id(node)] = _UNFINISHED
+        if (known := self._constructed[id(node)]) is None:
+            line = node.start_mark.line + 1
+            raise TableError(f"{self._path}:{line}: a value contains itself; remove the alias")
+        self._count(node, known[1])
+        return known[0]
+
+    def _count(self, node: Any, values: int) -> None:
+        self.value_count += values
+        if self.value_count > MAX_NODES:
+            raise TableError(
+                f"{self._path}:{node.start_mark.line + 1}: more than {MAX_NODES:,} values, after "
+                "expanding aliases and includes; split the file, or remove aliases"
+            )
+
+    def _line(self, node: Any) -> int:
+        number: int = node.start_mark.line + 1
+        return _IncludedLine(number, self._included_as) if self._included_as else number
+
+    def _construct(self, node: Any) -> Any:
+        constructed: Any
         if node.id == "mapping":
             constructed = self._construct_mapping(node)
         elif node.id == "sequence":
-            constructed = YamlList()
-            for each in node.value:
-                constructed.append(self.value(each))
-                constructed.lines.append(each.start_mark.line + 1)
-        elif node.tag.startswith("tag:yaml.org,2002:"):
+            constructed = YamlList(map(self.value, node.value))
+        elif node.tag.startswith(_STANDARD_TAG):
             constructed = self._loader.construct_object(node)
+        elif node.tag == "!include":
+            return self._include(node)
         else:
             constructed = node.value
-        if not node.tag.startswith("tag:yaml.org,2002:"):
-            constructed = Tagged(node.tag, constructed, node.start_mark.line + 1)
-        self._constructed[id(node)] = constructed
-        return constructed
+        if node.tag.startswith(_STANDARD_TAG):
+            return constructed
+        return Tagged(node.tag, constructed, self._line(node))
+
+    def _include(self, node: Any) -> Any:
+        loaded = self._includes.load(self._path.parent / node.value)
+        if isinstance(loaded, str):
+            return Tagged(node.tag, node.value, self._line(node), loaded)
+        self._count(node, loaded[1])
+        return loaded[0]
 
     def _construct_mapping(self, node: Any) -> YamlMapping:
         """Construct a mapping. Merged keys are applied first so that its own keys override them."""
-        constructed = YamlMapping(node.start_mark.line + 1)
+        constructed = YamlMapping(self._line(node))
         for key, each in node.value:
             if key.tag == "tag:yaml.org,2002:merge":
                 merged = self.value(each)
@@ -168,15 +288,12 @@ class _Constructor:
                     if isinstance(table, YamlMapping):
                         constructed |= table
                         constructed.lines |= table.lines
-                    else:  # such as `<<: !include common.yaml`, which the importer must report
+                    else:  # such as `<<: !include missing.yaml`, which the importer must report
                         constructed["<<"] = table
-                        constructed.lines["<<"] = key.start_mark.line + 1
+                        constructed.lines["<<"] = self._line(key)
         for key, each in node.value:
             if key.tag != "tag:yaml.org,2002:merge":
                 name = str(key.value)
                 constructed[name] = self.value(each)
-                constructed.lines[name] = key.start_mark.line + 1
+                constructed.lines[name] = self._line(key)
         return constructed
-
-
-_UNFINISHED: Final = object()

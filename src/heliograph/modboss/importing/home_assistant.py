@@ -9,9 +9,10 @@ from __future__ import annotations
 import math
 import re
 import struct
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.importing.configured_devices import Collected
+from heliograph.modboss.importing.configured_devices import Collected, seconds_from
 from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
     UnknownValueError,
@@ -20,7 +21,7 @@ from heliograph.modboss.importing.foreign_yaml import (
     read_yaml,
 )
 from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Udp, full_url
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Udp
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -33,8 +34,11 @@ _DEFAULT_INTERVAL_S: Final = 15
 """The polling interval of an entity without a `scan_interval`."""
 _SIGNATURE: Final = re.compile(
     r"\b(?:(?:modbus|input_type|data_type|write_type) *:|type: +(?:tcp|udp|rtuovertcp|serial)\b)"
+    "|!include "
 )
-_INCLUDED_HINT: Final = "it is in another file; import that separately"
+_DEFAULT_SERIAL_SPACING_S: Final = 0.03
+"""The delay between requests on a serial line without `message_wait_milliseconds`."""
+_NETWORK_TRANSPORTS: Final = {"tcp": Tcp, "udp": Udp, "rtuovertcp": RtuOverTcp}
 _MAX_DEPTH: Final = 4
 """Maximum depth of the section: `homeassistant`, `packages`, the package name, `modbus`."""
 _MAX_READ_BITS: Final = 2000
@@ -65,12 +69,12 @@ _UNSUPPORTED_KEYS: Final = {
     "zero_suppress": "values near 0 stay as they are",
 }
 """Unsupported keys that modify values, and the effect of dropping them."""
-# Other documented keys, which are either supported or don't affect the value.
-_KNOWN_KEYS: Final = {
-    "name", "unique_id", "icon", "device_class", "state_class", "unit_of_measurement",
-    "slave", "device_address", "address", "input_type", "count", "scan_interval",
-    "data_type", "structure", "swap", "scale", "offset", "precision", "nan_value",
-    "virtual_count", "slave_count",
+# Keys that only affect the display, writes, or error handling, which the gateway does itself.
+_IRRELEVANT_HUB_KEYS: Final = {"retries", "retry_on_empty", "close_comm_on_error"}
+_IRRELEVANT_ENTITY_KEYS: Final = {
+    "unique_id", "icon", "precision", "lazy_error_count", "device_class", "state_class",
+    "write_type", "write_registers", "target_temp_write_registers", "command_on", "command_off",
+    "min_temp", "max_temp", "temp_step",
 }  # fmt: skip
 
 
@@ -88,14 +92,21 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
 
 def _skipped_sections(tree: Any) -> Iterator[tuple[int, str, str]]:
     """Yield included hubs and templates, which often scale or sum values but aren't imported."""
-    hubs = tree.get("modbus") if isinstance(tree, YamlMapping) else tree
-    for each in hubs if isinstance(hubs, YamlList) else ():
+    hubs = tree.entries("modbus") if isinstance(tree, YamlMapping) else tree
+    for each in hubs if isinstance(hubs, list) else ():
         if isinstance(each, Tagged):
-            yield each.line, str(each), _INCLUDED_HINT
+            yield each.line, str(each), each.problem
     reason = "Home Assistant computes these from other values"
     for key, configured in tree.items() if isinstance(tree, YamlMapping) else ():
         if key == "template":
             yield tree.line_of(key), "templates", reason
+        elif key == "packages" and isinstance(configured, Tagged):
+            yield configured.line, f"packages is {configured}", configured.problem
+        elif key == "packages" and isinstance(configured, YamlMapping):
+            for package in configured.values():
+                yield from _skipped_sections([package] if isinstance(package, Tagged) else package)
+        elif key == "homeassistant":
+            yield from _skipped_sections(configured)
         for each in (
             configured if key.endswith("sensor") and isinstance(configured, YamlList) else ()
         ):
@@ -116,32 +127,23 @@ def _iter_hubs(node: Any, path: Path, depth: int = 0) -> Iterator[YamlMapping]:
     elif isinstance(node, YamlMapping) and depth < _MAX_DEPTH:
         for key, each in node.items():
             if key == "modbus" and isinstance(each, Tagged):
-                text = f"{path}:{node.line_of(key)}: modbus is {each}; import that file itself"
+                text = f"{path}, line {node.line_of(key)}: modbus is {each}: {each.problem}"
                 raise TableError(text)
-            if isinstance(each, YamlMapping) or key == "modbus":
+            if isinstance(each, YamlMapping) or key.partition(" ")[0] == "modbus":
                 yield from _iter_hubs(each, path, depth + 1)
 
 
 def _is_hub(table: YamlMapping) -> bool:
-    return any(
-        isinstance(each, Tagged)
-        or (
-            isinstance(each, YamlList)
-            and all(isinstance(one, YamlMapping | Tagged) for one in each)
-        )
-        for each in map(table.get, _READERS)
-    ) and ("type" in table or any(map(_is_entity, _list_entities(table))))
+    entries = [each for key in _READERS for each in table.entries(key)]
+    if "type" in table:
+        return any(isinstance(each, YamlMapping | Tagged) for each in entries)
+    return any(isinstance(each, YamlMapping) and _is_entity(each) for each in entries)
 
 
 def _is_entity(table: YamlMapping) -> bool:
     return {"name", "address"} <= table.keys() and bool(
         table.keys() & {"input_type", "data_type", "write_type", "slave", "device_address"}
     )
-
-
-def _list_entities(hub: YamlMapping) -> list[YamlMapping]:
-    lists = [hub[key] for key in _READERS if isinstance(hub.get(key), YamlList)]
-    return [each for entities in lists for each in entities if isinstance(each, YamlMapping)]
 
 
 def _as_hub(entities: list[YamlMapping]) -> YamlMapping:
@@ -162,27 +164,23 @@ class _Hub:
 
     def devices(self) -> list[Collected]:
         name = str(self._hub.get("name", "modbus"))
-        address, remark = self._transport_url()
-        external_items = []
+        skipped = []
         for key, reader in _READERS.items():
-            entities = self._hub.get(key)
-            if isinstance(entities, Tagged):
-                external_items.append((self._hub.line_of(key), f"{key} is {entities}"))
-            for entity in entities if isinstance(entities, YamlList) else ():
+            for entity in self._hub.entries(key):
                 if isinstance(entity, YamlMapping):
                     self._read(entity, reader)
                 elif isinstance(entity, Tagged):
-                    external_items.append((entity.line, f"{key} has {entity}"))
-        for line, item in external_items:
-            self._device_for_unit(next(iter(self._units), 1)).skip_item(line, item, _INCLUDED_HINT)
+                    skipped.append((entity.line, f"{key} has {entity}", entity.problem))
+                else:
+                    skipped.append((self._hub.line_of(key), f"{key} has {entity}", "not an entity"))
+        for line, item, reason in skipped:
+            self._device_for_unit(next(iter(self._units), 1)).skip_item(line, item, reason)
         for unit, device in self._units.items():
             device.name = name if len(self._units) == 1 else f"{name} {unit}"
-            device.address = address
-            if remark:
-                device.remarks.insert(0, remark)
             if isinstance(unit, int):
                 device.unit = unit
-            device.set_timing(**self._timing_options())
+            self._set_connection(device)
+            device.report_unused(self._hub, _IRRELEVANT_HUB_KEYS)
         return [*self._units.values()]
 
     def _device_for_unit(self, unit: int | str) -> Collected:
@@ -195,10 +193,8 @@ class _Hub:
             device = self._device_for_unit(1 if number is None else number)
         except UnknownValueError as error:
             unit = re.sub(r"^!\w+ ", "", str(entity[key]))
-            if unit not in self._units:
-                text = f"line {error.line}: {error}; add the unit, or pass --unit"
-                self._device_for_unit(unit).remarks.append(text)
             device = self._device_for_unit(unit)
+            device.ask_for("unit", error.line, f"{error}; add the unit, or pass --unit")
         try:
             if entity.get("name") is None:
                 raise UnknownValueError(entity.line, "it has no name")
@@ -206,53 +202,43 @@ class _Hub:
                 text = f"part of it is in another file: {entity['<<']}"
                 raise UnknownValueError(entity.line_of("<<"), text)
             reader(entity, device)
+            device.report_unused(entity, _IRRELEVANT_ENTITY_KEYS)
         except UnknownValueError as error:
             device.skip_item(error.line, str(entity.get("name")), str(error))
 
-    def _transport_url(self) -> tuple[str | None, str | None]:
-        """Return the hub's transport URL, or None and a remark that explains why it is unknown."""
-        hub = self._hub
-        line = f"line {hub.line_of('port' if hub.get('type') == 'serial' else 'host')}"
-        host, port = hub.get("host"), hub.get("port")
-        transport: Transport
-        try:
-            if hub.get("type") == "serial":
-                if not isinstance(port, str):
-                    return None, f"{line}: the port is {port}; add the address, or pass a URL"
-                options: dict[str, Any] = {
-                    key: hub[key]
-                    for key in ("baudrate", "bytesize", "parity", "stopbits")
-                    if key in hub
-                }
-                transport = Serial(
-                    port, "ascii" if hub.get("method") == "ascii" else "rtu", **options
-                )
-            elif host is None or isinstance(host, Tagged) or isinstance(port, Tagged):
-                known = f"{host}:{port}" if isinstance(port, Tagged) else f"{host}"
-                if "host" not in hub:
-                    return None, None
-                return None, f"{line}: the host is {known}; add the address, or pass a URL"
-            else:
-                kinds = {"udp": Udp, "rtuovertcp": RtuOverTcp}
-                transport = kinds.get(str(hub.get("type")), Tcp)(
-                    str(host), hub.integer("port") or 502
-                )
-        except (TypeError, ValueError) as error:
-            return None, f"{line}: {error}; add the address to the gateway's file"
-        return full_url(transport), None
+    def _set_connection(self, device: Collected) -> None:
+        """Copy the hub's address, timeout and delays to one of its devices."""
+        hub, kind = self._hub, self._hub.get("type", "tcp")
+        if kind == "serial" or "host" in hub:
+            line = hub.line_of("port" if kind == "serial" else "host")
+            device.set_address(line, self._transport)
+        if device.address is None and kind in ("udp", "rtuovertcp"):
+            reason = f"the address must start with {'udp' if kind == 'udp' else 'rtu+tcp'}://"
+            device.skip_item(hub.line_of("type"), f"type is {kind}", reason)
+        device.copy_timing("timeout", hub, "timeout", seconds_from)
+        device.copy_timing("connect_delay", hub, "delay", seconds_from)
+        from_ms = partial(seconds_from, per_second=1000)
+        device.copy_timing("spacing", hub, "message_wait_milliseconds", from_ms)
+        if kind == "serial" and "message_wait_milliseconds" not in hub:
+            device.set_timing("spacing", _DEFAULT_SERIAL_SPACING_S)
 
-    def _timing_options(self) -> dict[str, Any]:
-        keys = (
-            ("timeout", "timeout", 1),
-            ("connect_delay", "delay", 1),
-            ("spacing", "message_wait_milliseconds", 0.001),
-        )
-        found: dict[str, Any] = {}
-        for option, key, factor in keys:
-            value = self._hub.get(key)
-            if isinstance(value, int | float) and value > 0:
-                found[option] = value * factor
-        return found
+    def _transport(self) -> Transport:
+        """Return the hub's transport. Raise ValueError if it is invalid or not in the file."""
+        hub, fix = self._hub, "add the address, or pass a URL"
+        kind, port = str(hub.get("type", "tcp")), hub.get("port")
+        if kind == "serial":
+            if not isinstance(port, str):
+                raise ValueError(f"the port is {port}; {fix}")
+            keys = ("baudrate", "bytesize", "stopbits")
+            options: dict[str, Any] = {key: hub.integer(key) for key in keys if key in hub}
+            return Serial(port, hub.get("method", "rtu"), parity=hub.get("parity", "N"), **options)
+        if kind not in _NETWORK_TRANSPORTS:
+            raise ValueError(f"the type is {kind}; {fix}")
+        host = hub.get("host")
+        if host is None or isinstance(host, Tagged) or isinstance(port, Tagged):
+            raise ValueError(f"the host is {host}:{port or 502}; {fix}")
+        transport: Transport = _NETWORK_TRANSPORTS[kind](str(host), hub.integer("port") or 502)
+        return transport
 
 
 def _import_sensor(entity: YamlMapping, device: Collected) -> None:
@@ -261,11 +247,8 @@ def _import_sensor(entity: YamlMapping, device: Collected) -> None:
     options: dict[str, Any] = {**_scaling_options(entity, "scale", "offset")}
     if unit := entity.get("unit_of_measurement"):
         options["unit"] = str(unit)
-    for key in entity:
-        if reason := _UNSUPPORTED_KEYS.get(key):
-            device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
-        elif key not in _KNOWN_KEYS:
-            reason = "Home Assistant's documentation has no such key"
+    for key, reason in _UNSUPPORTED_KEYS.items():
+        if entity.get(key) is not None:
             device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
     for position, codec, registers in _iter_value_parts(entity):
         number, start = position
@@ -402,11 +385,10 @@ def _import_switch(entity: YamlMapping, device: Collected) -> None:
     """Import the state of a switch, light or fan, provided that Home Assistant reads it back."""
     name = str(entity["name"])
     for key in ("brightness_address", "color_temp_address"):
-        if key in entity:
+        if entity.get(key) is not None:
             device.skip_item(entity.line_of(key), f"{name}: {key}", "it is write-only")
     if "verify" not in entity:
-        device.skip_item(entity.line, name, "it is write-only, and imports are read-only")
-        return
+        raise UnknownValueError(entity.line, "it is write-only, and imports are read-only")
     verify = (
         entity["verify"] if isinstance(entity["verify"], YamlMapping) else YamlMapping(entity.line)
     )
@@ -419,19 +401,19 @@ def _import_switch(entity: YamlMapping, device: Collected) -> None:
     for state, key, default in (("off", "command_off", 0), ("on", "command_on", 1)):
         configured = verify.get(f"state_{state}", entity.get(key, default))
         states |= dict.fromkeys(_parse_state_codes(configured, entity.line), state)
-    address = verify.integer("address")
+    address, write_address = verify.integer("address"), _entity_address(entity)
     mapping = {
         "name": name,
         "type": kind,
-        "address": _entity_address(entity) if address is None else address,
+        "address": write_address if address is None else address,
     }
+    device.report_unused(verify, {"delay"})  # the delay between a write and its verification
     if kind.endswith("register"):
         mapping |= {"codec": "uint16", "enum": states, "unlisted": "number"}
     elif states == {0: "off", 1: "on"}:
         mapping["codec"] = "boolean"
     else:
-        device.skip_item(entity.line, name, "it is on while its bit is 0")
-        return
+        raise UnknownValueError(entity.line, "it is on while its bit is 0")
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
@@ -460,10 +442,9 @@ def _import_climate(entity: YamlMapping, device: Collected) -> None:
             entity.line, {**mapping_options, **options, "unit": unit}, _scan_interval(entity)
         )
     for key in entity:
-        states = entity[key]
         if re.fullmatch("(hvac_mode|hvac_action|fan_mode|swing_mode)_register", key):
-            _import_states(states, f"{name} {key.removesuffix('_register')}", entity, device)
-        elif key in {"hvac_onoff_register", "hvac_onoff_coil"}:
+            _import_states(entity[key], f"{name} {key.removesuffix('_register')}", entity, device)
+        elif key in {"hvac_onoff_register", "hvac_onoff_coil"} and entity[key] is not None:
             reason = "it overrides the mode, which device files don't support"
             device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
 
@@ -472,6 +453,7 @@ def _import_states(states: Any, name: str, entity: YamlMapping, device: Collecte
     if not isinstance(states, YamlMapping) or not isinstance(
         values := states.get("values"), YamlMapping
     ):
+        device.skip_item(entity.line, name, "it has no `values`")
         return
     address = states.get("address")
     enum: dict[Any, str] = {}
@@ -487,6 +469,7 @@ def _import_states(states: Any, name: str, entity: YamlMapping, device: Collecte
         "unlisted": "number",
     }
     device.take(states.line, mapping, _scan_interval(entity))
+    device.report_unused(states, _IRRELEVANT_ENTITY_KEYS)
 
 
 def _import_cover(entity: YamlMapping, device: Collected) -> None:

@@ -10,14 +10,16 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from heliograph._util.files.reading_and_writing import parse_toml
 from heliograph.modboss.importing.configured_devices import Collected, distinct_names
+from heliograph.modboss.importing.foreign_yaml import YamlMapping
 from heliograph.modboss.importing.go_durations import seconds_in
 from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, full_url
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -64,6 +66,13 @@ _QUIRKS: Final = {
     "close_connection_after_gather": "the connection stays open; `close_after` would close it",
 }
 """Workarounds that have no equivalent heliograph option, and what happens instead."""
+# Keys that only affect logging, timestamps, output types, batching or retries, which the gateway
+# does itself. `tags` are reported separately.
+_IRRELEVANT_KEYS: Final = {
+    "name", "alias", "tags", "log_level", "debug_connection", "precision", "collection_jitter",
+    "collection_offset", "output", "exclude_register_type_tag", "optimization",
+    "optimization_max_register_fill", "busy_retries", "busy_retries_wait",
+}  # fmt: skip
 _TRUNCATION_NOTE: Final = (
     "Telegraf truncates its decimals, since its type is an integer; heliograph keeps them"
 )
@@ -77,12 +86,14 @@ _LEGACY_FLOAT_NOTE: Final = (
 class _Field:
     """A field, normalized across the configuration styles."""
 
-    plugin: dict[str, Any]
+    plugin: YamlMapping
+    tables: tuple[YamlMapping, ...]
+    """The field's own table, and that of its request or metric."""
     line: int
     unit: Any
     path: tuple[str, ...]
     """Qualifiers that distinguish fields with the same name, followed by the name."""
-    tags: dict[str, Any]
+    tags: YamlMapping
     """The table that holds the field's tags, if any."""
     object_type: str
     address: Any
@@ -123,13 +134,14 @@ class _Field:
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     """Return one device per address and unit ID, or None if the file has no Modbus input."""
+    text = re.sub(r"\r\n?", "\n", text)
     if not re.search(_HEADER, text, re.MULTILINE):
         return None
     try:
         # Telegraf expands environment variables before parsing. Quote them to get valid TOML.
         text = _TOKENS.sub(lambda at: json.dumps(at[0]) if at["variable"] else at[0], text)
         parse_toml(text.encode())
-        tables = parse_toml(_with_lines(text).encode())
+        tables = _locate(parse_toml(_with_lines(text).encode()), text.split("\n"), 1)
     except ValueError as error:
         raise TableError(f"{path}: invalid TOML: {error}; correct that line") from None
     # A file in `telegraf.d` has no `[agent]`, so its interval may be set in `telegraf.conf`.
@@ -143,7 +155,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         plugin.setdefault("interval", interval_s)
         if (style := str(plugin.setdefault("configuration_type", "register"))) not in _STYLES:
             text = f"configuration_type is {style!r}; it must be {', '.join(_STYLES)}"
-            raise TableError(f"{path}:{plugin[_LINE_KEY]}: {text}")
+            raise TableError(f"{path}:{plugin.line}: {text}")
         for each in _iter_fields(plugin):
             place = (str(plugin.get("controller")), str(each.unit))
             devices.setdefault(place, []).append(each)
@@ -161,7 +173,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     return [each.device() for each in built]
 
 
-def _plugin_name(plugin: dict[str, Any]) -> str:
+def _plugin_name(plugin: YamlMapping) -> str:
     return str(plugin.get("name") or plugin.get("alias") or "modbus")
 
 
@@ -180,24 +192,40 @@ def _with_lines(text: str) -> str:
     return _TOKENS.sub(mark_line, text)
 
 
-def _iter_fields(plugin: dict[str, Any]) -> Iterator[_Field]:
+def _locate(value: Any, lines: list[str], line: int) -> Any:
+    """Convert the tables in a value that starts on `line` to mappings with line numbers."""
+    if isinstance(value, list):
+        return [_locate(each, lines, line) for each in value]
+    if not isinstance(value, dict):
+        return value
+    table = YamlMapping(value.pop(_LINE_KEY, line))
+    for key, each in value.items():
+        definition = re.compile(rf"""[^#]*(?<![\w-]){re.escape(key)}["']?[ \t]*[=.\]]""")
+        numbers = range(table.line, len(lines) + 1)
+        table.lines[key] = next((at for at in numbers if definition.match(lines[at - 1])), line)
+        table[key] = _locate(each, lines, table.lines[key])
+    return table
+
+
+def _iter_fields(plugin: YamlMapping) -> Iterator[_Field]:
     """Yield a plugin's fields, according to its configuration style."""
     style = plugin["configuration_type"]
     if style == "register":
         for section, object_type in _SECTIONS.items():
-            for each in _get_tables(plugin, section):
+            for each in plugin.tables(section):
                 yield _parse_register_style_field(plugin, each, object_type)
         return
-    for part in _get_tables(plugin, style):
-        tags = [str(tag) for key, tag in _get_table(part, "tags").items() if key != _LINE_KEY]
-        for each in _get_tables(part, "fields"):
+    for part in plugin.tables(style):
+        tags = [str(tag) for tag in _get_table(part, "tags").values()]
+        for each in part.tables("fields"):
             if each.get("omit"):
                 continue
             register = (part if style == "request" else each).get("register") or "holding"
             measurement = each.get("measurement") or part.get("measurement") or "modbus"
             yield _Field(
                 plugin=plugin,
-                line=each[_LINE_KEY],
+                tables=(each, part),
+                line=each.line,
                 unit=part.get("slave_id", 0),
                 path=(
                     _plugin_name(plugin),
@@ -221,7 +249,7 @@ def _iter_fields(plugin: dict[str, Any]) -> Iterator[_Field]:
 
 
 def _parse_register_style_field(
-    plugin: dict[str, Any], field: dict[str, Any], object_type: str
+    plugin: YamlMapping, field: YamlMapping, object_type: str
 ) -> _Field:
     """Parse a field in the original `register` style, which has different type names."""
     addresses = field.get("address")
@@ -238,7 +266,8 @@ def _parse_register_style_field(
     )
     return _Field(
         plugin=plugin,
-        line=field[_LINE_KEY],
+        tables=(field,),
+        line=field.line,
         unit=plugin.get("slave_id", 0),
         path=(_plugin_name(plugin), object_type, measurement, str(field.get("name"))),
         tags=plugin,
@@ -253,54 +282,32 @@ def _parse_register_style_field(
     )
 
 
-def _has_fractional_scale(field: dict[str, Any]) -> bool:
+def _has_fractional_scale(field: YamlMapping) -> bool:
     """Return whether the field's scale produces fractional values."""
     scale = field.get("scale")
     return isinstance(scale, float) and not scale.is_integer()
 
 
-def _get_table(table: dict[str, Any], key: str) -> dict[str, Any]:
-    found = table.get(key)
-    return found if isinstance(found, dict) else {}
-
-
-def _get_tables(table: dict[str, Any], key: str) -> list[dict[str, Any]]:
-    found = table.get(key)
-    return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
+def _get_table(table: YamlMapping, key: str) -> YamlMapping:
+    return next(iter(table.tables(key)), YamlMapping(table.line))
 
 
 def _build_device(name: str, fields: list[_Field]) -> Collected:
     """Build the device for one unit ID. Several plugin instances may poll the same device."""
-    plugin = fields[0].plugin
     device = Collected(name)
     device.set_unit_id(fields[0].line, fields[0].unit)
-    try:
-        device.address = full_url(_build_transport(plugin))
-    except (TypeError, ValueError) as error:
-        device.remarks.append(f"line {plugin[_LINE_KEY]}: controller: {error}")
-    quirks = {
-        key: quirk
-        for each in fields
-        for key, quirk in _get_table(each.plugin, "workarounds").items()
-    }
-    device.options = _batch_limit_options(quirks)
-    device.set_timing(
-        timeout=_parse_seconds(plugin.get("timeout")),
-        spacing=_parse_seconds(quirks.get("pause_between_requests")),
-        connect_delay=_parse_seconds(quirks.get("pause_after_connect")),
-    )
+    for plugin in {id(each.plugin): each.plugin for each in fields}.values():
+        _copy_connection(plugin, device)
     if tagged := [each.tags for each in fields if "tags" in each.tags]:
         reason = "write those that you need as `tags` of the device in the gateway's file"
-        device.skip_item(tagged[0][_LINE_KEY], "tags", reason)
+        device.skip_item(tagged[0].line, "tags", reason)
     if unscheduled := [
         each.plugin for each in fields if not _parse_seconds(each.plugin["interval"])
     ]:
         device.remarks.append(
-            f"line {unscheduled[0][_LINE_KEY]}: this file has no interval, so it is Telegraf's "
+            f"line {unscheduled[0].line}: this file has no interval, so it is Telegraf's "
             f"default {_DEFAULT_INTERVAL_S} s; compare it with `[agent]` in telegraf.conf"
         )
-    for key in [key for key in _QUIRKS if quirks.get(key)]:
-        device.skip_item(plugin[_LINE_KEY], key, _QUIRKS[key])
     names = distinct_names([each.path for each in fields])
     # The measurement name is often the only indication of a meter's location.
     dropped = [
@@ -320,6 +327,8 @@ def _build_device(name: str, fields: list[_Field]) -> Collected:
         else:
             interval_s = _parse_seconds(each.plugin["interval"]) or _DEFAULT_INTERVAL_S
             device.take(each.line, {"name": field_name, **mapping}, interval_s)
+    for table in {id(table): table for each in fields for table in each.tables}.values():
+        device.report_unused(table, _IRRELEVANT_KEYS)
     for note in dict.fromkeys(each.note for each in fields if each.note):
         same_note = [each for each in fields if each.note == note]
         suffix = f" and {len(same_note) - 1} more" if same_note[1:] else ""
@@ -327,12 +336,27 @@ def _build_device(name: str, fields: list[_Field]) -> Collected:
     return device
 
 
+def _copy_connection(plugin: YamlMapping, device: Collected) -> None:
+    """Copy a plugin's address, timing and request limits, and report its other settings."""
+    quirks = _get_table(plugin, "workarounds")
+    device.set_address(plugin.line_of("controller"), partial(_build_transport, plugin))
+    device.options |= _batch_limit_options(quirks)
+    device.copy_timing("timeout", plugin, "timeout", _parse_seconds)
+    device.copy_timing("spacing", quirks, "pause_between_requests", _parse_seconds)
+    device.copy_timing("connect_delay", quirks, "pause_after_connect", _parse_seconds)
+    for key in [key for key in _QUIRKS if quirks.get(key)]:
+        device.skip_item(quirks.line_of(key), key, _QUIRKS[key])
+    device.report_unused(plugin, {*_IRRELEVANT_KEYS, "interval"})
+    device.report_unused(quirks)
+
+
 def _parse_seconds(duration: Any) -> float | None:
     """Return a duration in seconds. Telegraf also accepts a bare number."""
-    return seconds_in(duration) or seconds_in(f"{duration}s")
+    seconds = seconds_in(duration)
+    return seconds_in(f"{duration}s") if seconds is None else seconds
 
 
-def _batch_limit_options(quirks: dict[str, Any]) -> dict[str, Any]:
+def _batch_limit_options(quirks: YamlMapping) -> dict[str, Any]:
     """Convert request size workarounds to the schema option `max_batch_reads`."""
     registers = quirks.get("max_word_registers_per_request")
     bits = quirks.get("max_bit_registers_per_request")
@@ -343,17 +367,21 @@ def _batch_limit_options(quirks: dict[str, Any]) -> dict[str, Any]:
     return {"max_batch_reads": limits} if limits else {}
 
 
-def _build_transport(plugin: dict[str, Any]) -> Transport:
+def _build_transport(plugin: YamlMapping) -> Transport:
     """Return the device's transport. Raise ValueError if it cannot be determined."""
     controller = str(plugin.get("controller", ""))
     if not controller or "$" in controller:
-        raise ValueError(f"{controller!r} is not in this file; specify the device's URL")
+        raise ValueError(
+            f"the controller {controller!r} is not in this file; specify the device's URL"
+        )
     framing = _FRAMINGS.get(str(plugin.get("transmission_mode")))
     parts = urlsplit(controller)
     if parts.scheme == "tcp":
         if framing:
             return RtuOverTcp(parts.hostname or "", parts.port or 502, framing=framing)
         return Tcp(parts.hostname or "", parts.port or 502)
+    if parts.scheme not in {"file", ""}:
+        raise ValueError(f"the controller {controller!r} is neither tcp:// nor file://")
     options = {
         "baudrate": plugin.get("baud_rate"),
         "bytesize": plugin.get("data_bits"),

@@ -6,18 +6,22 @@ The semantics follow the connector's documentation and the behavior of gateway r
 
 from __future__ import annotations
 
+import math
 import re
+from collections import ChainMap
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.modboss.importing.configured_devices import Collected, distinct_names
+from heliograph.modboss.importing.configured_devices import Collected, distinct_names, seconds_from
 from heliograph.modboss.importing.foreign_yaml import YamlList, YamlMapping, read_yaml
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp, full_url
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
+    from heliograph.modboss.transports import Transport
 
 _SIGNATURE: Final = re.compile(r'"(?:slaves|devices)"\s*:')
 _TYPES: Final = {1: "coil", 2: "discrete_input", 3: "holding_register", 4: "input_register"}
@@ -35,7 +39,13 @@ _CONVERTERS: Final = ("converter", "uplink_converter")
 _DEFAULT_PERIOD_MS: Final = 5000
 """The polling period if the file doesn't specify one."""
 _MAX_ADDRESS: Final = 65_535
-_SERIAL_FRAMINGS: Final = {"rtu", "ascii"}
+_SERIAL_FRAMINGS: Final[dict[str, Any]] = {"rtu": "rtu", "ascii": "ascii"}
+# Keys that only affect reporting to ThingsBoard, or error handling, which the gateway does itself.
+_IRRELEVANT_KEYS: Final = {
+    "name", "deviceType", "sendDataOnlyOnChange", "reportStrategy", "sendDataToThingsBoard",
+    "retries", "retryOnEmpty", "retryOnInvalid", "connectAttemptTimeMs", "connectAttemptCount",
+    "waitAfterFailedAttemptsMs", "strict",
+}  # fmt: skip
 
 
 def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
@@ -48,49 +58,38 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         return None
     tree = tree.get("configurationJson", tree)  # the wrapper used by ThingsBoard's web UI
     master, server = tree.get("master"), tree.get("server")
-    shared: dict[str, Any] = {}
-    if isinstance(
-        server, YamlMapping
-    ):  # the legacy format, in which each value has its own byte order
-        shared = {"byteOrder": None, "wordOrder": None, **server}
-        slaves = server.get("devices")
-    else:
-        slaves = master.get("slaves") if isinstance(master, YamlMapping) else None
-    if not isinstance(slaves, YamlList):
+    is_legacy = isinstance(server, YamlMapping)
+    parent, key = (server, "devices") if is_legacy else (master, "slaves")
+    if not isinstance(parent, YamlMapping) or not isinstance(parent.get(key), YamlList):
         return None
-    return [_build_device(each, shared) for each in slaves if isinstance(each, YamlMapping)]
+    return [_build_device(each, parent, is_legacy=is_legacy) for each in parent.tables(key)]
 
 
-def _get_items(table: YamlMapping, key: str) -> list[YamlMapping]:
-    found = table.get(key)
-    return (
-        [each for each in found if isinstance(each, YamlMapping)]
-        if isinstance(found, YamlList)
-        else []
-    )
-
-
-def _build_device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevice:
-    """Build the device for one slave. In the legacy format, `shared` holds the server's keys."""
-    settings = {**shared, **{key: each for key, each in slave.items() if each or key not in shared}}
+def _build_device(slave: YamlMapping, parent: YamlMapping, *, is_legacy: bool) -> ConfiguredDevice:
+    """Build the device for one slave. In the legacy format, it inherits the keys of `parent`."""
+    settings: ChainMap[str, Any] = ChainMap(slave)
+    if is_legacy:  # each value has its own byte order, unless the device or the server has one
+        for key in [key for key, each in slave.items() if not each and key in parent]:
+            del slave[key]
+        settings.maps += [parent, {"byteOrder": None, "wordOrder": None}]
     device = Collected(str(slave.get("deviceName", "modbus")))
     device.set_unit_id(slave.line_of("unitId"), slave.get("unitId"))
-    try:
-        device.address = _transport_url(settings)
-    except (TypeError, ValueError) as error:
-        device.remarks.append(f"line {slave.line}: {error}")
+    device.set_address(slave.line, partial(_build_transport, settings))
     if settings.get("tls"):
         device.remarks.append(f"line {slave.line}: name the certificates of TLS in the address")
-    if isinstance(delay_ms := settings.get("delayBetweenRequestsMs"), int):
-        device.set_timing(spacing=delay_ms / 1000)
-    period = (
-        settings.get("pollPeriod") or settings.get("timeseriesPollPeriod") or _DEFAULT_PERIOD_MS
-    )
-    interval_s = period / 1000 if isinstance(period, int) else None
+    from_ms = partial(seconds_from, per_second=1000)
+    for table in (slave, parent) if is_legacy else (slave,):
+        device.copy_timing("timeout", table, "timeout", seconds_from)
+        device.copy_timing("spacing", table, "delayBetweenRequestsMs", from_ms)
+    key = "pollPeriod" if settings.get("pollPeriod") else "timeseriesPollPeriod"
+    interval_s = from_ms(settings.get(key) or _DEFAULT_PERIOD_MS)
+    if interval_s is None or not 0 < interval_s < math.inf:
+        device.skip_item(slave.line_of(key), f"{key} is {settings[key]}", "it is not a duration")
+        interval_s = None
     values = [
         (section, value)
         for section in ("attributes", "timeseries")
-        for value in _get_items(slave, section)
+        for value in slave.tables(section)
     ]
     names = distinct_names([(section, str(value.get("tag"))) for section, value in values])
     for name, (_, value) in zip(names, values, strict=True):
@@ -100,6 +99,7 @@ def _build_device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevic
                 device.take(line, mapping, interval_s)
         except ValueError as error:
             device.skip_item(line, name, str(error))
+            continue
         for key in ("byteOrder", "wordOrder"):
             override = value.get(key)
             if override and str(override).upper() != (used := _parse_order(key, value, settings)):
@@ -107,21 +107,24 @@ def _build_device(slave: YamlMapping, shared: dict[str, Any]) -> ConfiguredDevic
                     f"line {value.line_of(key)}: {name} has the {key} {override}, "
                     f"but release 3.8 of the gateway uses the device's {used}"
                 )
+        device.report_unused(value, _IRRELEVANT_KEYS)
     for key in [key for key in _CONVERTERS if slave.get(key)]:
         reason = "values are decoded as by the default converter, not by this class"
         device.skip_item(slave.lines[key], f"{key} is {slave[key]}", reason)
     for section in ("attributeUpdates", "rpc"):
         if slave.get(section):
             device.skip_item(slave.lines[section], section, "it writes, and imports are read-only")
+    for table in (slave, parent):
+        device.report_unused(table, {*_IRRELEVANT_KEYS, "byteOrder", "wordOrder"})
     return device.device()
 
 
-def _parse_order(key: str, value: YamlMapping, settings: dict[str, Any]) -> str:
+def _parse_order(key: str, value: YamlMapping, settings: Mapping[str, Any]) -> str:
     return str(settings.get(key, "LITTLE") or value.get(key) or "LITTLE").upper()
 
 
 def _iter_mappings(
-    name: str, value: YamlMapping, settings: dict[str, Any]
+    name: str, value: YamlMapping, settings: Mapping[str, Any]
 ) -> Iterator[dict[str, Any]]:
     """Yield one mapping, or one per address in a range. Raise ValueError if it is unsupported."""
     function = value.get("functionCode")
@@ -160,7 +163,9 @@ def _bit_options(value: YamlMapping, count: int) -> dict[str, Any]:
     return {"codec": "boolean"} if count == 1 else {"codec": "bits", "count": count}
 
 
-def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) -> dict[str, Any]:
+def _register_options(
+    value: YamlMapping, count: int, settings: Mapping[str, Any]
+) -> dict[str, Any]:
     """Return the options of registers."""
     type_name = str(value.get("type")).lower()
     if type_name in _UNORDERED_TYPES:  # unaffected by word and byte order
@@ -198,21 +203,21 @@ def _register_options(value: YamlMapping, count: int, settings: dict[str, Any]) 
     return options
 
 
-def _transport_url(settings: dict[str, Any]) -> str:
-    """Return the device's transport URL."""
-    kind, framing = settings.get("type") or "tcp", str(settings.get("method")).lower()
+def _build_transport(settings: Mapping[str, Any]) -> Transport:
+    """Return the device's transport. Raise ValueError if it is invalid."""
+    kind = str(settings.get("type") or "tcp").lower()
+    framing = _SERIAL_FRAMINGS.get(str(settings.get("method")).lower())
     host, port = str(settings.get("host")), settings.get("port")
     if kind == "serial":
         names = ("baudrate", "bytesize", "parity", "stopbits")
         explicit_options: dict[str, Any] = {
             key: settings[key] for key in names if settings.get(key)
         }
-        framed: Any = {"framing": "ascii"} if framing == "ascii" else {}
-        return full_url(Serial(str(port), **explicit_options, **framed))
+        return Serial(str(port), framing or "rtu", **explicit_options)
     if kind == "udp":
-        return full_url(Udp(host, port or 502))
-    if kind == "tls":
-        return full_url(Tls(host, port or 802))
-    if framing in _SERIAL_FRAMINGS:
-        return full_url(RtuOverTcp(host, port or 502, framing=framing))  # type: ignore[arg-type]
-    return full_url(Tcp(host, port or 502))
+        return Udp(host, port or 502, framing=framing or "mbap")
+    if kind == "tls" and not framing:
+        return Tls(host, port or 802)
+    if kind != "tcp":
+        raise ValueError(f"the type {kind} is not supported with this method; pass a URL")
+    return RtuOverTcp(host, port or 502, framing=framing) if framing else Tcp(host, port or 502)

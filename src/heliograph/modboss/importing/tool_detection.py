@@ -6,8 +6,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from heliograph._util.files.reading_and_writing import decoded, read_bytes
 from heliograph.modboss.importing import esphome, evcc, home_assistant, telegraf, thingsboard
+from heliograph.modboss.importing.foreign_yaml import read_text
 from heliograph.modboss.importing.sheets import TableError
 
 if TYPE_CHECKING:
@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
+CONFIG_SUFFIXES: Final = frozenset({".yaml", ".yml", ".json", ".conf", ".toml"})
+"""Extensions of configuration files, as opposed to register tables."""
 _PROGRAMS: Final[dict[str, Callable[[str, Path], list[ConfiguredDevice] | None]]] = {
     "ESPHome": esphome.read,
     "Home Assistant": home_assistant.read,
@@ -32,15 +34,19 @@ def read_configuration(path: str | Path) -> tuple[str, list[ConfiguredDevice]] |
     """
     path = Path(path)
     try:
-        raw = read_bytes(path)
-    except (OSError, ValueError):
-        return None  # the table reader will report the error
-    try:
-        text = decoded(raw)
-    except UnicodeDecodeError:
-        text = raw.decode("cp1252", "replace")
+        text = read_text(path)
+    except (OSError, ValueError) as error:
+        if path.suffix.lower() not in CONFIG_SUFFIXES:
+            return None  # the table reader will report the error
+        if isinstance(error, OSError):
+            raise TableError(f"{path} cannot be read: {error.strerror or error}") from None
+        raise TableError(f"{path}: {error}; move its Modbus section to a separate file") from None
     for program, read in _PROGRAMS.items():
-        if devices := read(text, path):
+        try:
+            devices = read(text, path)
+        except RecursionError:  # aliases can nest values more deeply than the text does
+            raise TableError(f"{path}: its values are nested too deeply; flatten them") from None
+        if devices:
             return program, devices
         if devices is not None:
             raise TableError(f"{path}: {program} reads no Modbus values in this file")
