@@ -153,7 +153,7 @@ def test_skipped_items_have_line_numbers() -> None:
         ["line 6", " unknown"],
     ]
     assert [each.split(":")[0] for each in device.remarks] == [
-        "line 1",
+        "line 2",
         "line 1",
         "line 7",
         "line 8",
