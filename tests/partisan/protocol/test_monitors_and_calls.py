@@ -1,18 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
 
+from heliograph.erlang.text import parse_term
 from heliograph.partisan.errors import NotConnectedError
 from heliograph.partisan.protocol import ProtocolConfig, inputs
 from heliograph.partisan.protocol.effects import CallRequested, Deliver, Monitored
+from heliograph.partisan.protocol.monitors_and_calls import Remote
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
+    BlockCall,
     Demonitor,
     Down,
+    ErpcCall,
+    ErpcCast,
     Forward,
     Message,
     Monitor,
@@ -245,3 +251,35 @@ def test_no_reference_is_made_twice() -> None:
     made = [RemoteRef.parse(node.core.reference()).id for _ in range(100)]
 
     assert len(set(made)) == 100
+
+
+@pytest.mark.parametrize(
+    ("kind", "result", "expected"),
+    [
+        (ErpcCall, "3", "{'$partisan_erpc_res',id,{id,return,3}}"),
+        (ErpcCall, "{badrpc,undef}", "{'$partisan_erpc_res',id,{id,error,undef,[]}}"),
+        (ErpcCall, "{badrpc,{'EXIT',why}}", "{'$partisan_erpc_res',id,{id,error,why,[]}}"),
+        (
+            ErpcCall,
+            "{badrpc,system_limit}",
+            "{'$partisan_erpc_res',id,{id,error,{partisan_erpc,overloaded}}}",
+        ),
+        (BlockCall, "{badrpc,undef}", "{'$partisan_rpc_block_reply',id,{badrpc,undef}}"),
+    ],
+)
+def test_partisan_6_call_gets_a_response_in_its_format(kind, result, expected):
+    remote, random = Remote(Atom("n1@h"), "improper_list", 1), Random(0)
+    alias = RemoteRef(Atom("n2@h"), "ref", "0.1.2.3")
+    call = kind(Atom("id"), alias.term(), Atom("m"), Atom("f"), [1])
+    (request,), _ = remote.received(call, Atom("rpc"), random)
+    assert (request.peer, request.function, request.arguments) == ("n2@h", "f", [1])
+    respond = inputs.AnswerCall(request.peer, request.caller, parse_term(result), request.channel)
+    response = Forward(parse_term('{encoded_ref,"#Ref<0.1.2.3>"}'), parse_term(expected))
+    assert remote.request(respond, random) == ("n2@h", response, "rpc")
+
+
+def test_partisan_6_cast_has_no_caller():
+    remote = Remote(Atom("n1@h"), "improper_list", 1)
+    cast = ErpcCast(Atom("m"), Atom("f"), [1])
+    (request,), _ = remote.received(cast, Atom("rpc"), Random(0), Atom("n2@h"))
+    assert (request.peer, request.caller, request.arguments) == ("n2@h", None, [1])

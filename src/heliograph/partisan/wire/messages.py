@@ -485,6 +485,36 @@ class RpcCall(Message):
     """`{origin, Process}`: the receiver of the `RpcResponse`."""
 
 
+@shared
+class _CorrelatedCall(Message):
+    """A Partisan 6 call, whose response echoes `reference` and is sent to `caller`."""
+
+    reference: Term
+    caller: Term
+    module: Atom
+    function: Atom
+    arguments: list[Term]
+
+
+@message(Where.RPC, "$partisan_erpc_req")
+class ErpcCall(_CorrelatedCall):
+    """A call from Partisan 6's `partisan_erpc` or `partisan_rpc:call`."""
+
+
+@message(Where.RPC, "$partisan_rpc_block_call")
+class BlockCall(_CorrelatedCall):
+    """A call from Partisan 6's `partisan_rpc:block_call`."""
+
+
+@message(Where.RPC, "$partisan_erpc_cast")
+class ErpcCast(Message):
+    """A Partisan 6 call that gets no response."""
+
+    module: Atom
+    function: Atom
+    arguments: list[Term]
+
+
 @message(Where.MONITOR_CALL, "monitor")
 class Monitor(Message):
     """Monitor a process. The reply is `{ok, Reference}` or `{error, Reason}`."""
@@ -750,6 +780,9 @@ class SwitchReply(_Swap):
 # -- Parsing ---------------------------------------------------------------------------------------
 
 
+_RPC_TAGS: Final = frozenset(tag for where, tag, _ in _SHAPES if where is Where.RPC)
+
+
 def parse(term: Term) -> Message:
     """Parse a frame's term as a message. Invalid terms produce `Unknown` instead of an error."""
     match term:
@@ -777,7 +810,7 @@ def parse_forward(to: Term, message: Term) -> Message:
             return parsed(Where.MANAGER, message, full_term)
         case (_, "partisan_plumtree_broadcast", ("$gen_cast", inner)):
             return parsed(Where.BROADCAST, inner, full_term)
-        case (_, "partisan_rpc_backend", ("call", *_)):
+        case (_, "partisan_rpc_backend", (Atom(tag), *_)) if tag in _RPC_TAGS:
             return parsed(Where.RPC, message, full_term)
         case (_, "partisan_monitor", ("$gen_cast", inner)):
             return parsed(Where.MONITOR_CAST, inner, full_term)
