@@ -29,14 +29,15 @@ _ACCEPT_LOOP_ITERATIONS: Final = 3
 
 
 class PlaintextWarning(UserWarning):
-    """The node listens beyond loopback without TLS, so any client can connect and send messages."""
+    """The node listens beyond loopback without TLS or a secret, so any client can join."""
 
 
 class Listeners:
     """The listeners of one node."""
 
-    def __init__(self, node: str, reporter: EventReporter) -> None:
+    def __init__(self, node: str, reporter: EventReporter, *, has_secret: bool = False) -> None:
         self._node = node
+        self._has_secret = has_secret
         self._reporter = reporter
         self.opened: dict[str, tuple[Listener, int]] = {}
 
@@ -60,10 +61,15 @@ class Listeners:
         for at, number in listener.addresses:
             address = ListenAddr(at.partition("%")[0], number)
             bound.append(address)
-            if context is None and not ip_address(address.host).is_loopback:
+            if (
+                context is None
+                and not self._has_secret
+                and not ip_address(address.host).is_loopback
+            ):
                 warnings.warn(
                     f"{self._node} listens on {address} without TLS: any client that connects can "
-                    "send to every registered name; pass tls=, or listen on a loopback address",
+                    "send to every registered name; pass secret= or tls=, or listen on a loopback "
+                    "address",
                     PlaintextWarning,
                     stacklevel=2,
                 )

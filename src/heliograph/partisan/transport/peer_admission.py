@@ -33,7 +33,7 @@ class AdmissionControl:
 
     def accepts(self, link: Link) -> bool:
         """Count an incoming connection, and return whether the limits and networks allow it."""
-        host = _peer_host(link)
+        host = peer_host(link)
         self._accepted[host] += 1
         return (
             self._accepted.total() <= self._limits.connections
@@ -43,7 +43,7 @@ class AdmissionControl:
 
     def closed(self, link: Link) -> None:
         """Stop counting an incoming connection."""
-        host = _peer_host(link)
+        host = peer_host(link)
         self._accepted[host] -= 1
         if not self._accepted[host]:
             del self._accepted[host]
@@ -75,13 +75,14 @@ class AdmissionControl:
             raise PermissionError(f"{peer} is not listed in Admission.peers")
 
     def allows_name(self, link: Link, peer: str) -> bool:
-        """Return whether the allowlist and the link's certificate permit this node name."""
-        if not self._admission.admits_peer(peer):
+        """Return whether the allowlist and the link's credentials permit this node name."""
+        if not self._admission.admits_peer(peer) or link.authenticated_name not in {None, peer}:
             return False
         if not self._bind_names:
             return True
         return peer in certified_names(link.transport.get_extra_info("peercert"))
 
 
-def _peer_host(link: Link) -> str:
+def peer_host(link: Link) -> str:
+    """Return the IP address of a link's peer."""
     return link.peer_addr.rpartition(":")[0].strip("[]")

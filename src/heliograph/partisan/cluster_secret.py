@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Validation of a cluster's shared secret, from an argument or from the environment."""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from heliograph.partisan.limits import as_tuple
+from heliograph.partisan.wire.authentication import MIN_KEY_BYTES, Keyring
+
+_ENVIRONMENT_VARIABLE: Final = "HELIOGRAPH_CLUSTER_SECRET"
+_HINT: Final = "generate one with `openssl rand -hex 32`"
+
+
+def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
+    """Return the keys of a secret, or None if neither it nor the environment variable is set.
+
+    Args:
+        secret: One key, a collection of keys, or None to read the environment variable.
+        source: Where the secret came from. Errors name this instead of quoting the secret.
+
+    Raises:
+        ValueError: There is no key, or a key is too short.
+        TypeError: A key is neither a string nor bytes.
+    """
+    if secret is None:
+        value = os.environ.get(_ENVIRONMENT_VARIABLE)
+        if value is None:
+            return None
+        # An empty value usually means that a deployment failed to inject the secret, so it must
+        # not disable authentication.
+        secret = [each.strip() for each in value.split(",")]
+        source = f"{_ENVIRONMENT_VARIABLE} (a comma-separated list of keys)"
+    keys = [_encode_key(each, source) for each in as_tuple(secret)]
+    if not any(keys):
+        raise ValueError(f"{source} is empty: {_HINT}")
+    if min(map(len, keys)) < MIN_KEY_BYTES:
+        raise ValueError(f"{source} has a key shorter than {MIN_KEY_BYTES} bytes: {_HINT}")
+    return Keyring(keys)
+
+
+def _encode_key(key: object, source: str) -> bytes:
+    if isinstance(key, str):
+        return key.encode(errors="surrogateescape")  # restores the bytes of a non-UTF-8 variable
+    if isinstance(key, bytes):
+        return key
+    raise TypeError(f"invalid {source}: expected str or bytes keys, got {type(key).__name__}")

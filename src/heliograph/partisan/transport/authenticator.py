@@ -1,0 +1,167 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the shared-key exchange on new connections, and limits the pending ones.
+
+While a link is authenticating, everything that it reads is passed here instead of to the receiver,
+so none of it is decoded as a term. The protocol core only learns of an incoming connection after
+the exchange has succeeded.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+
+from heliograph.partisan.transport.framing import build_frame
+from heliograph.partisan.transport.peer_admission import peer_host
+from heliograph.partisan.wire.authentication import (
+    MAX_FRAME_BYTES,
+    REJECTED,
+    AcceptorExchange,
+    AuthenticationError,
+    DialerExchange,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from heliograph.partisan.limits import Limits
+    from heliograph.partisan.transport.link import Link
+    from heliograph.partisan.transport.loops import Loop, Timer
+    from heliograph.partisan.wire import Atom
+    from heliograph.partisan.wire.authentication import Keyring
+
+_MAX_PENDING: Final = 1_024
+"""Maximum number of incoming connections that have not authenticated yet."""
+_LENGTH_PREFIX_BYTES: Final = 4
+_WARNING_INTERVAL_S: Final = 60.0
+_MAX_WARNINGS_PER_INTERVAL: Final = 100
+_log: Final = logging.getLogger("heliograph.partisan")
+
+
+class AuthenticatorOwner(Protocol):
+    """The part of the driver that the authenticator depends on."""
+
+    name: Atom
+    limits: Limits
+    loop: Loop
+    now: Callable[[], int]
+
+    def authenticated(self, link: Link) -> None:
+        """Continue with the handshake."""
+
+    def authentication_failed(self, link: Link, error: AuthenticationError) -> None:
+        """Report the failure and close the link."""
+
+
+@dataclass(slots=True)
+class _Pending:
+    exchange: AcceptorExchange | DialerExchange
+    buffer: bytes = b""
+
+
+class Authenticator:
+    """Authenticates the peers of a node that has a secret."""
+
+    def __init__(self, owner: AuthenticatorOwner, keyring: Keyring) -> None:
+        self._owner = owner
+        self._keyring = keyring
+        # The timeouts of pending incoming links, oldest first. Outgoing links are covered by the
+        # protocol's handshake timeout.
+        self._timeouts: dict[Link, Timer] = {}
+
+    def begin(self, link: Link) -> None:
+        """Start the exchange on a link that has just opened."""
+        owner = self._owner
+        if link.side == "client":
+            self._intercept(link, DialerExchange(self._keyring, owner.name, link.peer or ""))
+            return
+        if len(self._timeouts) >= _MAX_PENDING:
+            # Evict the oldest, so that idle connections can't lock out a peer that responds.
+            reason = f"more than {_MAX_PENDING} connections are waiting to authenticate"
+            self._fail(next(iter(self._timeouts)), AuthenticationError(reason))
+        seconds = owner.limits.handshake
+        timed_out = AuthenticationError(f"it did not authenticate within {seconds:g} s")
+        self._timeouts[link] = owner.loop.call_at(
+            owner.now() + int(seconds * 1e9), partial(self._fail, link, timed_out)
+        )
+        exchange = AcceptorExchange(self._keyring, owner.name)
+        self._intercept(link, exchange)
+        link.write(build_frame(exchange.challenge))
+
+    def end(self, link: Link) -> None:
+        """Stop tracking a link that has authenticated or is closing."""
+        link.intercept = None
+        timeout = self._timeouts.pop(link, None)
+        if timeout is not None:
+            timeout.cancel()
+
+    def _intercept(self, link: Link, exchange: AcceptorExchange | DialerExchange) -> None:
+        link.intercept = partial(self._receive, link, _Pending(exchange))
+
+    def _receive(self, link: Link, pending: _Pending, data: bytes | memoryview) -> None:
+        try:
+            frame = _take_frame(pending, data)
+            reply = None if frame is None else pending.exchange.receive(frame)
+        except AuthenticationError as error:
+            self._fail(link, error)
+            return
+        if reply is not None:
+            link.write(build_frame(reply))
+        if pending.exchange.peer is not None:
+            link.authenticated_name = pending.exchange.peer
+            self.end(link)
+            self._owner.authenticated(link)
+
+    def _fail(self, link: Link, error: AuthenticationError) -> None:
+        if link.side == "server":
+            link.write(build_frame(REJECTED))
+        self._owner.authentication_failed(link, error)
+
+
+class FailureLog:
+    """Logs authentication failures, once a minute per peer and reason, because peers retry."""
+
+    def __init__(self, node: str) -> None:
+        self._node = node
+        self._logged: set[tuple[str, str]] = set()
+        self._reset_at = 0.0
+
+    def warn(self, link: Link, error: AuthenticationError) -> None:
+        """Log a failure, unless it is a repetition or too many were logged recently."""
+        now = time.monotonic()
+        if now >= self._reset_at:
+            self._logged.clear()
+            self._reset_at = now + _WARNING_INTERVAL_S
+        if link.side == "client":
+            subject = f"cannot connect to {link.peer} at {link.peer_addr}"
+        else:
+            subject = f"rejected a connection from {peer_host(link)}"
+        key = subject, str(error)
+        if key not in self._logged and len(self._logged) < _MAX_WARNINGS_PER_INTERVAL:
+            self._logged.add(key)
+            _log.warning("%s %s: authentication failed: %s", self._node, subject, str(error))
+
+
+def _take_frame(pending: _Pending, data: bytes | memoryview) -> bytes | None:
+    """Add data to the buffer, and return its frame once that is complete.
+
+    Raises:
+        AuthenticationError: The frame is too large, or is followed by more data. Each side must
+            wait for the other's reply.
+    """
+    buffer = pending.buffer + data[: _LENGTH_PREFIX_BYTES + MAX_FRAME_BYTES + 1]
+    size = int.from_bytes(buffer[:_LENGTH_PREFIX_BYTES])
+    end = _LENGTH_PREFIX_BYTES + size
+    if size > MAX_FRAME_BYTES or len(buffer) > end:
+        raise AuthenticationError(
+            "it sent other data instead of authenticating; check that it is a node with the same"
+            " secret and TLS settings"
+        )
+    if len(buffer) < end:
+        pending.buffer = buffer
+        return None
+    pending.buffer = b""
+    return buffer[_LENGTH_PREFIX_BYTES:]

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Shared-key peer authentication, as in Partisan 6.4, without I/O.
+
+The exchange precedes the handshake, and replaces the acceptor's hello. Its frames are not terms.
+Each is `PAUTH1`, a type byte, and fields that have a 16-bit length prefix:
+
+| type      | sender   | content                                                  |
+| --------- | -------- | -------------------------------------------------------- |
+| challenge | acceptor | a count byte, that many methods, name, nonce, flag byte  |
+| response  | dialer   | the chosen method, name, nonce, proof, flag byte         |
+| accepted  | acceptor | proof                                                    |
+| rejected  | acceptor | nothing                                                  |
+
+A proof is the HMAC-SHA256 of the prover's role and the rest of the exchange, so it can't be
+replayed or reflected. The flag declares support for TLS channel binding. Python's `ssl` can't
+export keying material, so this node never sets the flag and always uses the binding `none`.
+"""
+
+from __future__ import annotations
+
+import hmac
+import secrets
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from heliograph.partisan.errors import RemoteError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+MAGIC: Final = b"PAUTH1"
+MAX_FRAME_BYTES: Final = 4_096
+MIN_KEY_BYTES: Final = 16
+
+_CHALLENGE: Final = MAGIC + b"\x01"
+_RESPONSE: Final = MAGIC + b"\x02"
+_ACCEPTED: Final = MAGIC + b"\x03"
+REJECTED: Final = MAGIC + b"\x04"
+
+# Both methods compute the same kind of proof. They only differ in how Erlang nodes store the keys.
+_METHODS: Final = (b"gossip_keyring", b"hmac_secret")
+_NONCE_BYTES: Final = 32
+_NO_BINDING_FLAG: Final = b"\x00"
+_FLAGS: Final = (_NO_BINDING_FLAG, b"\x01")
+_PROOF_LABEL: Final = b"partisan-peer-auth-v1"
+
+_MALFORMED: Final = "it sent a malformed authentication frame"
+_NOT_AUTHENTICATING: Final = (
+    "it does not authenticate, but this node has a secret; give all nodes the same secret"
+)
+KEY_REQUIRED: Final = "it requires a secret; pass secret= or set HELIOGRAPH_CLUSTER_SECRET"
+_WRONG_KEY: Final = "it has a different secret; give all nodes the same secret"
+
+
+class AuthenticationError(RemoteError, ConnectionError):
+    """A peer failed to authenticate. The message never contains a key or a proof."""
+
+
+class Keyring:
+    """The keys of a cluster. The first one signs proofs, and all of them verify proofs."""
+
+    __slots__ = ("_keys",)
+
+    def __init__(self, keys: Iterable[bytes]) -> None:
+        self._keys = tuple(keys)
+
+    def __repr__(self) -> str:
+        return "<Keyring ***>"
+
+    def sign(self, data: bytes) -> bytes:
+        """Return the proof for `data`."""
+        return hmac.digest(self._keys[0], data, "sha256")
+
+    def verify(self, data: bytes, proof: bytes) -> bool:
+        """Return whether a proof is valid. The time taken doesn't reveal which key matched."""
+        matches = [
+            hmac.compare_digest(hmac.digest(key, data, "sha256"), proof) for key in self._keys
+        ]
+        return any(matches)
+
+
+class _Party(NamedTuple):
+    name: bytes
+    nonce: bytes
+    flag: bytes
+
+
+class _Transcript(NamedTuple):
+    """The parts of an exchange that both proofs cover."""
+
+    method: bytes
+    offered: tuple[bytes, ...]
+    acceptor: _Party
+    dialer: _Party
+
+    def signed_by(self, role: bytes) -> bytes:
+        acceptor, dialer = self.acceptor, self.dialer
+        identities = (acceptor.name, acceptor.nonce, dialer.name, dialer.nonce)
+        return b"".join((
+            _PROOF_LABEL,
+            _pack((role, self.method), width=4),
+            len(self.offered).to_bytes(4),
+            _pack((*self.offered, *identities, b"none", b""), width=4),
+            acceptor.flag,
+            dialer.flag,
+        ))  # fmt: skip
+
+
+class AcceptorExchange:
+    """The exchange on an incoming connection, which starts by sending `challenge`.
+
+    Attributes:
+        challenge: The first frame.
+        peer: The peer's name once it has authenticated, or else None.
+    """
+
+    def __init__(self, keyring: Keyring, node: str) -> None:
+        self._keyring = keyring
+        self._own = own = _new_party(node)
+        fields = _pack((*_METHODS, own.name, own.nonce))
+        self.challenge: bytes = _CHALLENGE + bytes([len(_METHODS)]) + fields + own.flag
+        self.peer: str | None = None
+
+    def receive(self, frame: bytes) -> bytes:
+        """Verify the response, and return the frame with this node's proof.
+
+        Raises:
+            AuthenticationError: The response is invalid. The caller sends `REJECTED`.
+        """
+        (method, name, nonce, proof), flag = _unpack(_body(frame, _RESPONSE), 4)
+        dialer = _parse_party(name, nonce, flag)
+        if method not in _METHODS:
+            raise AuthenticationError(_NOT_AUTHENTICATING)
+        transcript = _Transcript(method, _METHODS, self._own, dialer)
+        if not self._keyring.verify(transcript.signed_by(b"client"), proof):
+            raise AuthenticationError(_WRONG_KEY)
+        self.peer = name.decode(errors="replace")
+        return _ACCEPTED + _pack([self._keyring.sign(transcript.signed_by(b"server"))])
+
+
+class DialerExchange:
+    """The exchange on an outgoing connection to the node `expected`.
+
+    Attributes:
+        peer: The peer's name once it has authenticated, or else None.
+    """
+
+    def __init__(self, keyring: Keyring, node: str, expected: str) -> None:
+        self._keyring = keyring
+        self._own = _new_party(node)
+        self._expected = expected
+        self._transcript: _Transcript | None = None
+        self.peer: str | None = None
+
+    def receive(self, frame: bytes) -> bytes | None:
+        """Return the response to the challenge, or None after verifying the peer's proof.
+
+        Raises:
+            AuthenticationError: The frame is invalid, or the peer has rejected the response.
+        """
+        if self._transcript is None:
+            return self._respond(frame)
+        if frame == REJECTED:
+            raise AuthenticationError(_WRONG_KEY)
+        (proof,), rest = _unpack(_body(frame, _ACCEPTED), 1)
+        if rest:
+            raise AuthenticationError(_MALFORMED)
+        if not self._keyring.verify(self._transcript.signed_by(b"server"), proof):
+            raise AuthenticationError(_WRONG_KEY)
+        self.peer = self._expected
+        return None
+
+    def _respond(self, challenge: bytes) -> bytes:
+        offered, acceptor = _parse_challenge(challenge)
+        if acceptor.name != self._expected.encode():
+            raise AuthenticationError(f"the node at that address is not {self._expected}")
+        method = next((each for each in offered if each in _METHODS), None)
+        if method is None:
+            raise AuthenticationError(
+                "it does not accept a shared secret; add hmac_secret to its peer_auth_methods"
+            )
+        own = self._own
+        self._transcript = _Transcript(method, offered, acceptor, own)
+        proof = self._keyring.sign(self._transcript.signed_by(b"client"))
+        return _RESPONSE + _pack((method, own.name, own.nonce, proof)) + own.flag
+
+
+def challenger_name(frame: bytes) -> str:
+    """Return the node name that a challenge claims, which is not authenticated yet.
+
+    Raises:
+        AuthenticationError: The frame is not a valid challenge.
+    """
+    return _parse_challenge(frame)[1].name.decode(errors="replace")
+
+
+def _new_party(node: str) -> _Party:
+    return _Party(node.encode(), secrets.token_bytes(_NONCE_BYTES), _NO_BINDING_FLAG)
+
+
+def _parse_party(name: bytes, nonce: bytes, flag: bytes) -> _Party:
+    if len(nonce) != _NONCE_BYTES or flag not in _FLAGS:
+        raise AuthenticationError(_MALFORMED)
+    return _Party(name, nonce, flag)
+
+
+def _parse_challenge(frame: bytes) -> tuple[tuple[bytes, ...], _Party]:
+    """Return the offered methods and the acceptor."""
+    body = _body(frame, _CHALLENGE)
+    (*offered, name, nonce), flag = _unpack(body[1:], int.from_bytes(body[:1]) + 2)
+    return tuple(offered), _parse_party(name, nonce, flag)
+
+
+def _body(frame: bytes, header: bytes) -> bytes:
+    """Return what follows the header, which must be the expected one."""
+    if not frame.startswith(header):
+        raise AuthenticationError(_MALFORMED if frame.startswith(MAGIC) else _NOT_AUTHENTICATING)
+    return frame[len(header) :]
+
+
+def _pack(fields: Iterable[bytes], width: int = 2) -> bytes:
+    return b"".join(len(each).to_bytes(width) + each for each in fields)
+
+
+def _unpack(data: bytes, count: int) -> tuple[list[bytes], bytes]:
+    """Return the first `count` fields and the remaining bytes."""
+    fields = []
+    for _ in range(count):
+        end = 2 + int.from_bytes(data[:2])
+        if end > len(data):
+            raise AuthenticationError(_MALFORMED)
+        fields.append(data[2:end])
+        data = data[end:]
+    return fields, data
