@@ -75,7 +75,10 @@ ERRORS: list[tuple[Exception, type[Exception], str]] = [
     (
         WrongCountError("coil", 5, 3, 2, ["a", "b"]),
         ValueError,
-        "received 2 values for 'a', 'b' but requested 3, coil from address 5",
+        (
+            "received 2 values for 'a', 'b' but requested 3, coil from address 5; "
+            "if the device limits request sizes, lower `max_batch_reads`"
+        ),
     ),
     (
         BatchTooLargeError("big", "write", "coil", 2000, 1968),

@@ -40,7 +40,7 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
     """Check versions, extras and a gateway's connectivity.
 
     Given a gateway configuration FILE, it contacts the collector, the devices and the peers. Each
-    device is read over a separate connection, unless a running gateway reports on it. Exits with 1
+    device is read with the gateway's settings, unless a running gateway reports on it. Exits with 1
     if a check fails and with 4 if FILE does not exist. A missing extra is not a failure.
     """
     from heliograph.apps.doctor import examine
@@ -58,7 +58,10 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
         output.document({"failed": failed, "findings": [each.document() for each in found]})
     else:
         output.table(("", "topic", "subject", "found"), rows)
-        output.note(plural(failed, "error") if failed else "OK")
+        summary = plural(failed, "error") if failed else "OK"
+        if unchecked := sum(each.topic == "device" and each.status == "absent" for each in found):
+            summary = f"{plural(failed, 'error')}; {plural(unchecked, 'device')} not fully checked"
+        output.note(summary)
     if file is not None and not Path(file).is_file():
         ctx.exit(ExitCode.UNREACHABLE)
     if failed:

@@ -383,6 +383,9 @@ class BadValueError(MappingValueError, TypeError):
     """A value has the wrong type or is outside the encoding's domain, such as 5 for a boolean."""
 
 
+SHORT_RESPONSE_HINT: Final = "; if the device limits request sizes, lower `max_batch_reads`"
+
+
 class WrongCountError(ModbossError, ValueError):
     """A device or read function returned a different number of values than requested.
 
@@ -414,7 +417,7 @@ class WrongCountError(ModbossError, ValueError):
         return (
             f"received {self.received} values{mapping_note} but requested {self.expected}, "
             f"{self.object_type} from address {self.address}"
-        )
+        ) + (SHORT_RESPONSE_HINT if self.received < self.expected and self.names[1:] else "")
 
 
 class BatchTooLargeError(ModbossError, ValueError):

@@ -22,11 +22,11 @@ import pytest
 import trustme
 
 from heliograph.apps.collect import Batch, Receiver
-from heliograph.apps.doctor import Finding, examine, gateway_checks
+from heliograph.apps.doctor import Finding, device_checks, examine, gateway_checks
 from heliograph.cli import ExitCode
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import profile
-from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
+from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.partisan import Node
 from heliograph.partisan.addresses import parse_address
 from heliograph.store import Keep, Store
@@ -107,7 +107,8 @@ class TestDevices:
         found = look(devices=device(url))["device"]
 
         assert found.status == "ok"
-        assert found.text.startswith("returned pump in ")
+        assert found.text.startswith("returned 1 value in ")
+        assert found.text.endswith("; no plausibility check applies")
         assert len(virtual.requests) == 1
 
     @pytest.mark.medium
@@ -120,6 +121,43 @@ class TestDevices:
 
         assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
         assert "device file" in found.mend
+
+    @pytest.mark.medium
+    def test_slow_device_is_checked_with_its_own_timeout(self, look: Look) -> None:
+        meter = VirtualDevice(profile("eastron/sdm120").schema, {"voltage": 230, "frequency": 500})
+        with VirtualServer(meter) as server, meter.inject(Delay(0.02)):
+            entry = {"address": server.url, "schema": "eastron/sdm120", "timeout": WAIT_TIMEOUT_S}
+            found = look(devices={"meter": entry}, timeout=0.001)["device"]
+
+        assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
+
+    @pytest.mark.medium
+    def test_connect_delay_of_any_device_at_the_address_applies(self, look: Look, boiler) -> None:
+        devices = {
+            "first": {**device(boiler[1])["boiler"], "connect_delay": 0.2},
+            **device(boiler[1]),
+        }
+
+        found = look(devices=devices)["device"]
+
+        assert found.subject.startswith("boiler")
+        assert int(found.text.split()[4]) >= 190  # the duration in milliseconds
+
+    @pytest.mark.medium
+    @pytest.mark.parametrize(("on_refusal", "status"), [("split", "absent"), ("raise", "failed")])
+    def test_device_that_rejects_a_later_value_is_not_ok(
+        self, call: Call, tmp_path: Path, on_refusal, status
+    ) -> None:
+        (tmp_path / "boiler.yaml").write_text("coils: {pump: 0, fan: 9}")
+        with VirtualServer(VirtualDevice(raw={"coil": {0: 1}})) as server:
+            entry = {**device(server.url)["boiler"], "on_refusal": on_refusal}
+            (tmp_path / "gateway.yaml").write_text(json.dumps({"devices": {"boiler": entry}}))
+            result = call("doctor", str(tmp_path / "gateway.yaml"))
+
+        (row,) = [each for each in result.stdout.splitlines() if "boiler at" in each]
+        assert row.startswith("-" if status == "absent" else "FAILED")
+        assert "illegal data address" in row.replace("_", " ")
+        assert ("0 errors; 1 device not fully checked" in result.stderr) == (status == "absent")
 
     @pytest.mark.medium
     def test_unresponsive_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
@@ -159,7 +197,7 @@ class TestDevices:
 
         found = look(devices=device("tcp://127.0.0.1:1"))["device"]
 
-        assert (found.status, found.text) == ("ok", "has no value that can be read")
+        assert (found.status, found.text) == ("absent", "not checked, because no value is readable")
 
     @pytest.mark.thorough
     def test_devices_of_a_running_gateway_are_not_read(self, tmp_path: Path) -> None:
@@ -193,9 +231,16 @@ class TestDevices:
         serve = [SimpleNamespace(listen="127.0.0.1:5020")]
         boiler = cast(Any, SimpleNamespace(address="tcp://127.0.0.1:1502", serve=serve))
         states = {"own": {"gateway": "g1", "state": "ok"}, "other": {"gateway": "g2"}}
-        own, other = gateway_checks.device_findings(dict.fromkeys(states, boiler), states)
+        own, other = device_checks.device_findings(dict.fromkeys(states, boiler), states)
         assert own.text == "g1 is running and reads it; other clients reach it at 127.0.0.1:5020"
-        assert other.text == "g2 is running and reads it"
+        assert (other.status, other.text) == ("absent", "not checked, because g2 reads it")
+
+    @pytest.mark.parametrize("state", ["starting", "silent"])
+    def test_device_without_a_response_yet_is_not_ok(self, state) -> None:
+        boiler = cast(Any, SimpleNamespace(address="tcp://127.0.0.1:1502"))
+        states = {"boiler": {"gateway": "g1", "state": state}}
+        (found,) = device_checks.device_findings({"boiler": boiler}, states)
+        assert found.status == "absent"
 
 
 class TestCollector:

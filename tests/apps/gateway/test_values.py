@@ -452,6 +452,15 @@ def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
     assert not list(events)
 
 
+def test_slow_line_is_attributed_to_timeouts_only_in_the_minute_that_had_them() -> None:
+    line = polls.DeviceLine("key", Link(Tcp("127.0.0.1")))
+    line.link.unanswered_s = 30
+    for hint in ("timeouts took 30 s; look for an unresponsive device", "increase `every`"):
+        line.count(due=120, skipped=60)
+        line.check_load(60)
+        assert hint in str(line.problem)
+
+
 def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
     line = polls.DeviceLine("key", Link(Tcp("127.0.0.1")))
     line.count(due=120, skipped=60)

@@ -393,9 +393,10 @@ def test_a_converter_that_passes_bytes_on_is_named(call: Call) -> None:
     assert json.loads(identify.stdout)["url"] == f"rtu+tcp://{address}"
 
 
-def test_a_unit_that_a_line_lacks_is_looked_for(call: Call) -> None:
+@pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
+def test_timeout_suggests_scanning_for_the_unit_id(call: Call, over) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
-    with VirtualServer(device, over="rtu+tcp") as server, device.inject(Silence()):
+    with VirtualServer(device, over=over) as server, device.inject(Silence()):
         quick = ("--timeout", "0.2", "--attempts", "1")
         read = call("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
 

@@ -27,7 +27,8 @@ def examine(
     Args:
         file: A gateway configuration file. If given, its collector, devices and peers are
             contacted. Devices are read, but never written to.
-        timeout: Seconds to wait for each of them.
+        timeout: Seconds to wait for each of them. A device has the same response timeout as in
+            the gateway, unless that is the default and this one is shorter.
     """
     yield from versions()
     yield from extras()

@@ -16,7 +16,7 @@ from importlib.metadata import PackageNotFoundError, metadata, requires, version
 from typing import Any, Final, Literal, TypeAlias
 
 Status: TypeAlias = Literal["ok", "absent", "failed"]
-"""`absent` marks something optional that is missing, such as an extra."""
+"""`absent` marks something optional that is missing, such as an extra, or an unchecked device."""
 
 
 @dataclass(frozen=True, slots=True)

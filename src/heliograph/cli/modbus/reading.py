@@ -78,10 +78,9 @@ def read(
         other = with_other_framing(target.transport)
         if isinstance(error, TimeoutError) and other is not None:
             scheme = str(other).partition(":")[0]
-            text = f"{error}. The server may use {scheme}: {other}"
-            if target.transport.framing != "mbap":  # on a serial line, a wrong unit ID times out
-                fix = f"`heliograph modbus scan {quote(url)}` finds the unit IDs on a line"
-                text = f"{error}. {fix}. Or the server may use {scheme}: {other}"
+            # Most converters also don't respond if no device on their line has the unit ID.
+            fix = f"`heliograph modbus scan {quote(url)}` finds the unit IDs on a line"
+            text = f"{error}. Check --unit: {fix}. Or the server may use {scheme}: {other}"
             output.fail(ctx, ExitCode.TIMEOUT, text)
         known = bool(target.schema.schema_settings.about)
         if not (known and (error.refusal or error.reason == "illegal_function")):

@@ -12,6 +12,7 @@ import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph.modboss.errors import SHORT_RESPONSE_HINT
 from heliograph.modboss.faults import (
     CorruptReplyError,
     DesyncError,
@@ -365,8 +366,13 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             self._fail(
                 CorruptReplyError(
                     f"{label}: the response is not a Modbus frame: {_format_hex(garbage)}"
+                    f"{self._framing_hint(garbage)}"
                 )
             )
+            return
+        if self._is_short_response(frame):
+            text = f"{label}: the response has too few values: {_format_hex(garbage)}"
+            self._fail(DesyncError(f"{text}{SHORT_RESPONSE_HINT}"))
             return
         other = f"unit ID {frame.unit}" + (
             f", transaction ID {frame.transaction_id}" if self._has_transaction_ids else ""
@@ -376,6 +382,27 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 f"{label}: the response belongs to another request ({other}): "
                 f"{_format_hex(garbage)}"
             )
+        )
+
+    def _framing_hint(self, data: bytes) -> str:
+        """Return the likely reason why `data` is not a Modbus/TCP frame, or an empty string."""
+        if not self._has_transaction_ids:
+            return ""
+        if data.find(self._transaction_id.to_bytes(2, "big") + bytes(3)) > 0:
+            return "; other bytes precede it, so disable the converter's heartbeat"
+        if frames("rtu", response_size).decode(data, None)[1] is not None:
+            udp = isinstance(self._endpoint, Udp)
+            return f"; it is an RTU frame, so use {'?framing=rtu' if udp else 'rtu+tcp://'}"
+        return ""
+
+    def _is_short_response(self, frame: Frame) -> bool:
+        """Return whether a serial frame matches the in-flight read, but has too few values."""
+        unit, function, _, count = self._last_request
+        return (
+            not self._has_transaction_ids
+            and function in fc.READS
+            and (frame.unit, frame.pdu[:1]) == (unit, bytes([function]))
+            and len(frame.pdu) - 2 < response_byte_count(function, count)
         )
 
     def _fail(self, exc: Exception) -> None:

@@ -73,6 +73,8 @@ async def open_connection(
 
 def _describe_error(error: Exception, where: Transport) -> str:
     """Describe a connect error without the errno and address that asyncio and pyserial add."""
+    if isinstance(error, ConnectionRefusedError):
+        return "Connection refused"  # on every platform, so that users can search for it
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         refused = isinstance(error, ConnectionError) or isinstance(where, Serial)
         if error.errno == errno.EAGAIN and isinstance(where, Serial):  # the port is locked
