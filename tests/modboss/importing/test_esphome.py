@@ -186,3 +186,17 @@ def test_bus_settings_are_imported_or_reported(keys, connection, reported):
 def test_unused_keys_of_a_value_are_reported():
     device = of(f"{REGISTER}force_new_range: true\naccuracy_decimals: 1")
     assert device.left_out == ["line 11: force_new_range: this key is not imported"]
+
+
+@pytest.mark.parametrize(
+    ("component", "keys", "classes"),
+    [
+        ("sensor", "device_class: battery\nstate_class: MEASUREMENT", ("battery", "measurement")),
+        ("sensor", "state_class: measurement\nentity_category: diagnostic", (None, "diagnostic")),
+        ("sensor", "state_class: total\nentity_category: diagnostic", (None, "total")),
+        ("number", "device_class: voltage", ("voltage", "setting")),
+    ],
+)
+def test_classes_become_quantity_and_kind(component, keys, classes):
+    (mapping,) = of(REGISTER + keys, component).mappings
+    assert (mapping.get("quantity"), mapping["kind"]) == classes

@@ -193,3 +193,10 @@ def test_settings_of_every_source_are_imported_or_reported() -> None:
     assert device.address == "udp://127.0.0.1:1502?framing=rtu"
     assert device.options["connection"] == {"timeout": 8, "connect_delay": 1}
     assert device.left_out == ["line 4: block: this key is not imported"]
+
+
+def test_attributes_determine_quantity_and_kind() -> None:
+    mappings = [each for device in read(METERS, FILE) or [] for each in device.mappings]
+    classes = {each["name"]: (each.get("quantity"), each.get("kind")) for each in mappings}
+    assert classes["grid energy"] == ("energy", None)
+    assert classes["battery soc"] == ("battery", "measurement")

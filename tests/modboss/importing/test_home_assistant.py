@@ -269,3 +269,32 @@ def test_supplied_address_and_unit_remove_the_remarks_that_ask_for_them():
     (remark,) = device.completed(unit=3).remarks
     assert "pass a URL" in remark
     assert not device.completed(unit=3, address="tcp://127.0.0.1:1502").remarks
+
+
+@pytest.mark.parametrize(
+    ("section", "entity", "classes"),
+    [
+        ("sensors", "device_class: gas\nstate_class: total", [("gas", "total")]),
+        ("sensors", "state_class: total_increasing", [(None, "total_increasing")]),
+        ("sensors", "device_class: enum", [(None, None)]),
+        ("binary_sensors", "device_class: door\nvirtual_count: 1", [("door", None)] * 2),
+        ("covers", "input_type: coil\ndevice_class: window", [("window", None)]),
+        (
+            "climates",
+            "target_temp_register: 4",
+            [("temperature", "measurement"), ("temperature", "setting")],
+        ),
+    ],
+)
+def test_classes_become_quantity_and_kind(section, entity, classes):
+    device = of(entity, section)
+    assert [(each.get("quantity"), each.get("kind")) for each in device.mappings] == classes
+    assert not device.left_out
+
+
+def test_class_without_an_equivalent_is_reported_and_the_value_kept():
+    device = of("device_class: timestamp")
+    assert len(device.mappings) == 1
+    assert device.left_out == [
+        "line 9: Value: device_class is timestamp: device files have no such `quantity`"
+    ]

@@ -52,6 +52,7 @@ def test_includes_are_followed_relative_to_the_including_file(tmp_path, top):
     [
         ("../outside.yaml", "it is outside the imported file's directory"),
         ("hub.yaml", "it includes itself"),
+        ("token.txt", "only .yaml and .yml files"),
         ("missing.yaml", "no such file"),
         ("invalid.yaml", "invalid.yaml:1: invalid YAML"),
     ],

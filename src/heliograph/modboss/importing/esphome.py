@@ -13,6 +13,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected
+from heliograph.modboss.importing.entity_classes import class_options
 from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
     UnknownValueError,
@@ -77,7 +78,6 @@ _IRRELEVANT_CONTROLLER_KEYS: Final = {
 _IRRELEVANT_ITEM_KEYS: Final = {
     "id", "icon", "internal", "disabled_by_default", "accuracy_decimals", "force_update",
     "expire_after", "web_server", "device_id", "retain", "discovery", "state_topic", "mode",
-    "device_class", "state_class", "entity_category",
     "min_value", "max_value", "step", "use_write_multiple", "write_lambda", "optimistic",
     "restore_mode", "assumed_state",
 }  # fmt: skip
@@ -115,6 +115,9 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         except UnknownValueError as error:
             device.made.skip_item(error.line, name, str(error))
             continue
+        if component in {"number", "select", "switch"}:
+            mapping["kind"] = "setting"
+        mapping |= class_options(item, name, device.made)
         interval = None if device.every is None else device.every * (skipped_updates + 1)
         device.made.take(item.line, mapping, interval)
         device.made.report_unused(item, _IRRELEVANT_ITEM_KEYS)

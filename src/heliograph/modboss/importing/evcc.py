@@ -22,16 +22,16 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.configured_devices import ConfiguredDevice
     from heliograph.modboss.transports import Transport
 
-_UNITS: Final = {
-    "power": "W",
-    "powers": "W",
-    "energy": "kW.h",
-    "returnenergy": "kW.h",
-    "currents": "A",
-    "voltages": "V",
-    "soc": "%",
+_ATTRIBUTES: Final = {
+    "power": ("W", "power", "measurement"),
+    "powers": ("W", "power", "measurement"),
+    "energy": ("kW.h", "energy"),
+    "returnenergy": ("kW.h", "energy"),
+    "currents": ("A", "current", "measurement"),
+    "voltages": ("V", "voltage", "measurement"),
+    "soc": ("%", "battery", "measurement"),
 }
-"""The units that evcc expects for its values."""
+"""The unit, quantity and kind that evcc expects of each attribute. Counters vary in their kind."""
 _TYPES: Final = {"holding": "holding_register", "input": "input_register", "coil": "coil"}
 _MISSING: Final = {
     "int16nan": [0x8000, 0x7FFF],
@@ -191,7 +191,7 @@ class _MeterWalker:
             and len(types) == 1
             and {*terms} <= {*devices_read[0].values}
         ):
-            total = {"type": types.pop(), **_unit_option(attribute)}
+            total = {"type": types.pop(), **_attribute_options(attribute)}
             devices_read[0].values.append(_Value(source.line, (self._meter, name), total, terms))
             return devices_read[0].values[-1]
         reason = f"evcc computes it with {kind}; only the registers that it needs are kept"
@@ -216,7 +216,9 @@ class _MeterWalker:
             return None
         if (scale := source.get("scale")) and scale != 1:
             mapping["scale"] = scale
-        value = _Value(register.line, (self._meter, name), {**mapping, **_unit_option(attribute)})
+        value = _Value(
+            register.line, (self._meter, name), {**mapping, **_attribute_options(attribute)}
+        )
         found.values.append(value)
         found.sources.append(source)
         return value
@@ -242,8 +244,9 @@ def _find_write(source: Any) -> YamlMapping | None:
     return next((each for each in found if each is not None), None)
 
 
-def _unit_option(attribute: str) -> dict[str, str]:
-    return {"unit": unit} if (unit := _UNITS.get(attribute.lower())) else {}
+def _attribute_options(attribute: str) -> dict[str, str]:
+    expected = _ATTRIBUTES.get(attribute.lower(), ())
+    return dict(zip(("unit", "quantity", "kind"), expected, strict=False))
 
 
 def _mapping_options(register: YamlMapping) -> dict[str, Any]:

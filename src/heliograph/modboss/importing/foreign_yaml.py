@@ -150,6 +150,8 @@ class _Includes:
         path = Path(os.path.realpath(path))
         if not path.is_relative_to(self.root.parent):
             return "it is outside the imported file's directory; import it separately"
+        if path.suffix.lower() not in {".yaml", ".yml"}:
+            return "only .yaml and .yml files are included"
         if path not in self.loaded:
             if len(self.loaded) > MAX_INCLUDED_FILES:
                 return f"at most {MAX_INCLUDED_FILES} files are included; import it separately"

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.importing.configured_devices import Collected, seconds_from
+from heliograph.modboss.importing.entity_classes import class_options
 from heliograph.modboss.importing.foreign_yaml import (
     Tagged,
     UnknownValueError,
@@ -72,7 +73,7 @@ _UNSUPPORTED_KEYS: Final = {
 # Keys that only affect the display, writes, or error handling, which the gateway does itself.
 _IRRELEVANT_HUB_KEYS: Final = {"retries", "retry_on_empty", "close_comm_on_error"}
 _IRRELEVANT_ENTITY_KEYS: Final = {
-    "unique_id", "icon", "precision", "lazy_error_count", "device_class", "state_class",
+    "unique_id", "icon", "precision", "lazy_error_count",
     "write_type", "write_registers", "target_temp_write_registers", "command_on", "command_off",
     "min_temp", "max_temp", "temp_step",
 }  # fmt: skip
@@ -250,6 +251,7 @@ def _import_sensor(entity: YamlMapping, device: Collected) -> None:
     for key, reason in _UNSUPPORTED_KEYS.items():
         if entity.get(key) is not None:
             device.skip_item(entity.line_of(key), f"{name}: {key}", reason)
+    classes = class_options(entity, name, device)
     for position, codec, registers in _iter_value_parts(entity):
         number, start = position
         mapping = {
@@ -258,6 +260,7 @@ def _import_sensor(entity: YamlMapping, device: Collected) -> None:
             "address": _entity_address(entity) + start,
             **codec,
             **({} if codec["codec"] == "text" else options),
+            **classes,
         }
         if registers and (missing := _missing_sentinels(entity, codec["codec"], name, device)):
             mapping["missing"] = missing
@@ -374,10 +377,11 @@ def _import_binary_sensor(entity: YamlMapping, device: Collected) -> None:
     """Import a binary sensor and its virtual sensors. For a register, the lowest bit is used."""
     kind = _entity_object_type(entity, "input_type", "coil")
     codec = {"bit": 0} if kind.endswith("register") else {"codec": "boolean"}
+    classes = class_options(entity, str(entity["name"]), device)
     for number in range(_virtual_count(entity) + 1):
         name = f"{entity['name']} {number}" if number else str(entity["name"])
         address = _entity_address(entity) + number
-        mapping = {"name": name, "type": kind, "address": address, **codec}
+        mapping = {"name": name, "type": kind, "address": address, **codec, **classes}
         device.take(entity.line, mapping, _scan_interval(entity))
 
 
@@ -414,6 +418,7 @@ def _import_switch(entity: YamlMapping, device: Collected) -> None:
         mapping["codec"] = "boolean"
     else:
         raise UnknownValueError(entity.line, "it is on while its bit is 0")
+    mapping |= class_options(entity, name, device)
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
@@ -438,9 +443,9 @@ def _import_climate(entity: YamlMapping, device: Collected) -> None:
             continue
         unit = "[degF]" if entity.get("temperature_unit") == "F" else "Cel"
         mapping_options = {"name": f"{name} {suffix}", "type": kind, "address": address, **codec}
-        device.take(
-            entity.line, {**mapping_options, **options, "unit": unit}, _scan_interval(entity)
-        )
+        mapping_options |= {**options, "unit": unit, "quantity": "temperature"}
+        mapping_options["kind"] = "setting" if suffix == "target" else "measurement"
+        device.take(entity.line, mapping_options, _scan_interval(entity))
     for key in entity:
         if re.fullmatch("(hvac_mode|hvac_action|fan_mode|swing_mode)_register", key):
             _import_states(entity[key], f"{name} {key.removesuffix('_register')}", entity, device)
@@ -487,7 +492,7 @@ def _import_cover(entity: YamlMapping, device: Collected) -> None:
         }
         mapping |= {"codec": "uint16", "enum": enum, "unlisted": "number"}
     else:
-        mapping["codec"] = "boolean"
+        mapping |= {"codec": "boolean", **class_options(entity, str(entity["name"]), device)}
     device.take(entity.line, mapping, _scan_interval(entity))
 
 
