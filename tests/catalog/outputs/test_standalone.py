@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from heliograph.catalog.errors import CatalogError
+from heliograph.catalog.loading.loader import load_document as load_one
 from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.loading.module_data import load_module_data
 from heliograph.catalog.new import starter
 from heliograph.catalog.outputs import standalone
-from heliograph.catalog.project_settings import load_one
 
 ROOT = Path(__file__).parents[3]
 EVERYTHING = (ROOT / "tests/data/everything.yaml").read_text("utf-8")

@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from heliograph.apps.gateway.tags import with_tags
-from heliograph.catalog import load
+from heliograph.catalog import Catalog
+from heliograph.catalog.find import load_installed
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.prometheus_text import exposition, target_info
 
@@ -44,7 +45,7 @@ class PrometheusMetrics:
         named = {} if service is None else {"service.name": service}
         resource = Resource.create({**named, "service.instance.id": instance})
         self._target = target_info(resource.attributes, "The gateway")
-        definitions = from_catalog(with_tags(load(), tags))
+        definitions = from_catalog(with_tags(Catalog(load_installed()), tags))
         self._aggregate = Aggregate(definitions, telemetry=telemetry)
         self._aggregate.attach()
 

@@ -65,7 +65,7 @@ async def listening_driver(
     certificates = None if tls is None else Certificates(tls, setup.name)
     server = None if certificates is None else certificates.server
     state = state_file.load()
-    listeners = Listeners(setup.name, reporter)
+    listeners = Listeners(setup.name, reporter, has_secret=setup.keyring is not None)
 
     def new_link() -> Link:
         return driver.new_link()  # connections are only accepted after `driver` is assigned
