@@ -82,6 +82,38 @@ def test_statements_come_once_and_a_handler_that_raises_has_failed(run):
     assert spans[6].attributes["rpc.grpc.status_code"] == 2
 
 
+CONNECTS = """
+from contextlib import suppress
+
+from opentelemetry import trace
+from heliograph import otel
+
+bridge = otel.configure(service_name="till", everything=True)
+
+import sqlalchemy
+
+tracer = trace.get_tracer("till")
+engine = sqlalchemy.create_engine("sqlite://")
+sqlalchemy.event.listen(engine, "connect", lambda *_: tracer.start_span("log in").end())
+with tracer.start_as_current_span("request"):
+    engine.connect().close()
+    with suppress(sqlalchemy.exc.OperationalError):
+        sqlalchemy.create_engine("sqlite:///no/such/directory/till.db").connect()
+bridge.shutdown(60)
+"""
+
+
+@pytest.mark.thorough
+def test_connect_span_is_only_exported_if_it_fails_and_its_children_get_its_parent(run):
+    failed, child, request = sorted(run(CONNECTS)[0], key=lambda span: span.name)
+
+    assert (child.name, child.parent_id) == ("log in", request.span_id)
+    assert (failed.name, failed.kind, failed.parent_id) == ("connect", "client", request.span_id)
+    assert failed.status_message.startswith("OperationalError: ")
+    assert failed.attributes["db.system"] == "sqlite"
+    assert [each.name for each in failed.events] == ["exception"]
+
+
 CANCELLED = """
 import asyncio
 from contextlib import suppress
