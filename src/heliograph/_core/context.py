@@ -218,19 +218,27 @@ class Scope:
     a binding visible in all of them.
 
     Attributes:
+        has_ended: Whether `end` has been called, in any context.
         version: The number of `share` calls so far.
         shared: `(version, value, baggage)` of each shared field, by name.
     """
 
-    __slots__ = ("_previous", "shared", "version")
+    __slots__ = ("_previous", "has_ended", "shared", "version")
 
     def __init__(self) -> None:
+        leave_ended_scopes()
         self._previous = state = _current_state()
+        self.has_ended: bool = False
         self.version: int = 0
         self.shared: dict[str, tuple[int, Any, bool]] = {}
         _state.set(_State(state.fields, state.baggage, state.block, self, 0))
 
     def end(self) -> None:
+        """Leave the scope, and keep new scopes in other contexts from inheriting its bindings."""
+        self.has_ended = True
+        self.leave()
+
+    def leave(self) -> None:
         """Undo the bindings made in the current context since the scope started."""
         scope = _state.get().scope
         while scope is not None and scope is not self:
@@ -256,6 +264,32 @@ class Scope:
         for name, (shared_at, _, _) in self.shared.copy().items():
             if shared_at == version:
                 self.shared.pop(name, None)
+
+
+def leave_ended_scopes() -> bool:
+    """Undo the bindings of scopes that ended in another context. Return whether there were any."""
+    state = found = _state.get()
+    while state.scope is not None and state.scope.has_ended:
+        state = state.scope._previous
+    if state is found:
+        return False
+    _state.set(state)
+    return True
+
+
+class SavedBindings:
+    """The bindings of the current context, saved for work that continues in steps elsewhere."""
+
+    __slots__ = ("_saved",)
+
+    def __init__(self) -> None:
+        self._saved = _state.get()
+
+    def swap(self) -> None:
+        """Exchange the saved bindings with the current ones. Call it before and after a step."""
+        current = _state.get()
+        _state.set(self._saved)
+        self._saved = current
 
 
 def _current_state() -> _State:

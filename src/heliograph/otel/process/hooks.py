@@ -28,6 +28,7 @@ HookName: TypeAlias = Literal[
     "instrumentations",
     "import_hook",
     "existing_objects",
+    "request_boundaries",
     "prometheus_client",
 ]
 HOOK_NAMES: Final[tuple[HookName, ...]] = get_args(HookName)

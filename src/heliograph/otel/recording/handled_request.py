@@ -22,12 +22,11 @@ _CONFLICTING: Final = object()
 class HandledRequest(Scope):
     """The binding scope of an incoming request or message."""
 
-    __slots__ = ("_bound", "_ended")
+    __slots__ = ("_bound",)
 
     def __init__(self) -> None:
         super().__init__()
         self._bound: dict[str, Any] = {}
-        self._ended = False
 
     def bound(self) -> Mapping[str, Any]:
         """Return the fields that were bound in any of the request's contexts.
@@ -38,14 +37,9 @@ class HandledRequest(Scope):
         bound = self._bound.copy()  # other threads may still be binding
         return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
 
-    def end(self) -> None:
-        """Stop collecting fields, and undo the request's bindings in the current context."""
-        self._ended = True
-        super().end()
-
     def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any], *, baggage: bool) -> None:
         """Collect the new fields, and share them if a task is awaiting the current thread."""
-        if self._ended:
+        if self.has_ended:
             return
         bound = self._bound
         for name, value in new.items():
