@@ -84,7 +84,7 @@ class Row:
     """One line of a table. Without a rival the bar is on our own time, in nanoseconds.
 
     With a `unit`, which may be empty, the amounts are no times but numbers of these. Half of the
-    rounds gave a ratio within `middle`.
+    rounds gave a ratio within `middle`. A rival without `theirs` is not installed.
     """
 
     case: str
@@ -98,8 +98,14 @@ class Row:
 
     @property
     def met(self) -> bool:
-        """Whether the bar is met."""
-        return (self.ours if self.ratio is None else self.ratio) <= self.bar
+        """Whether the bar is met. A row that was not measured doesn't count as a miss."""
+        value = self.ours if self.ratio is None else self.ratio
+        return not self.is_measured or value <= self.bar
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether the rival, if there is one, was measured."""
+        return self.rival is None or self.theirs is not None
 
     def to_json(self) -> dict[str, object]:
         """Give everything, and the verdict."""
@@ -211,6 +217,9 @@ def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
 def amounts(row: Row) -> tuple[str, ...]:
     """Lay one row out: case, ours, rival, theirs, ratio, bar and verdict."""
     verdict = "met" if row.met else "MISSED"
+    if not row.is_measured:
+        ours = _amount(row.ours, row.unit)
+        return (row.case, ours, str(row.rival), "-", "-", f"{row.bar:.2f}", "not measured")
     if row.rival is None or row.theirs is None or row.ratio is None:
         ours, bar = _amount(row.ours, row.unit), _amount(row.bar, row.unit)
         return (row.case, ours, "-", "-", "-", bar, verdict)

@@ -84,6 +84,7 @@ def _others(parts: Results) -> str:
 
 def _verdict(parts: Results) -> Iterator[str]:
     rows = [(part["title"], row) for part in parts.values() for row in part["rows"]]
+    rows = [(title, row) for title, row in rows if _row(row).is_measured]
     missed = [(title, *_cells(row)[:-1]) for title, row in rows if not row["met"]]
     summary = f"Thresholds met: {len(rows) - len(missed)} of {len(rows)}."
     failed = [part["title"] for part in parts.values() if "failure" in part]
@@ -103,11 +104,15 @@ def _part(part: Results) -> str:
     return title + about + _table(HEAD, ALIGN, map(_cells, part["rows"]))
 
 
+def _row(row: Results) -> Row:
+    return Row(**{name: value for name, value in row.items() if name != "met"})
+
+
 def _cells(row: Results) -> tuple[str, ...]:
-    made = Row(**{name: value for name, value in row.items() if name != "met"})
-    *before, bar, _ = amounts(made)
+    made = _row(row)
+    *before, bar, result = amounts(made)
     middle = "-" if made.middle is None else " to ".join(f"{each:.3f}" for each in made.middle)
-    return (*before, middle, bar, "met" if row["met"] else "**missed**")
+    return (*before, middle, bar, result if row["met"] else "**missed**")
 
 
 def main(arguments: list[str] | None = None) -> int:

@@ -5,6 +5,8 @@ Each side is the same FastAPI service as a process of its own, observed by somet
 request makes one SQL statement and one log line. Requests
 go to them in turns. The processor time of a process includes its exporting threads, and is taken
 until its next turn, so that what is exported later counts as well.
+
+Every side runs with its default settings, and sends only to a receiver on the loopback interface.
 """
 
 from __future__ import annotations
@@ -24,6 +26,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from benchmarks.harness import Row, compared
+from benchmarks.service.sentry_receiver import sentry_receiver
 from heliograph.apps.collect import Receiver
 
 if TYPE_CHECKING:
@@ -38,11 +41,12 @@ if TYPE_CHECKING:
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
 TITLE = "A request of a service"
-DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire")
+DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentry-sdk")
 
 PLAIN, OURS = "no telemetry", "heliograph"
 # Of what each adds, heliograph may add so much.
-RIVALS = {"SDK by hand": 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5}
+RIVALS = {"SDK by hand": 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
+OPTIONAL_MODULES = {"logfire": "logfire", "sentry-sdk": "sentry_sdk"}
 # Nanoseconds that heliograph may add to the start.
 START = 0.3e9
 REQUESTS = 200
@@ -63,7 +67,9 @@ class Service:
         variables = {
             key: text
             for key, text in os.environ.items()
-            if not key.startswith("OTEL_") and key != "PYTHONDONTWRITEBYTECODE"
+            if not key.startswith(("OTEL_", "LOGFIRE_", "SENTRY_"))
+            and key != "PYTHONDONTWRITEBYTECODE"
+            and not key.lower().endswith("_proxy")
         }
         variables |= {
             "PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")])),
@@ -74,6 +80,8 @@ class Service:
             "OTEL_PYTHON_DISTRO": "distro",
             "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "heliograph",
         }
+        if kind == "sentry-sdk":
+            variables["SENTRY_DSN"] = collector
         if kind != "logfire":
             variables["PYDANTIC_DISABLE_PLUGINS"] = "__all__"  # or they would load it everywhere
         self._log = (folder / f"{kind}.log").open("wb")
@@ -155,8 +163,12 @@ def requests(
     times = effort.times(REQUESTS)
     taken: Taken = {kind: [] for kind in kinds}
     with ExitStack() as stack:
+        endpoints = dict.fromkeys(kinds, collector)
+        if "sentry-sdk" in kinds:
+            endpoints["sentry-sdk"] = stack.enter_context(sentry_receiver(arrived.requests))
         services = {
-            kind: stack.enter_context(closing(Service(kind, folder, collector))) for kind in kinds
+            kind: stack.enter_context(closing(Service(kind, folder, endpoint)))
+            for kind, endpoint in endpoints.items()
         }
         for service in services.values():
             service.wait()
@@ -183,7 +195,8 @@ def added(taken: Taken, kind: str) -> list[float]:
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure all kinds that are installed."""
-    kinds = [each for each in (PLAIN, OURS, *RIVALS) if each != "logfire" or find_spec(each)]
+    absent = {kind for kind, module in OPTIONAL_MODULES.items() if find_spec(module) is None}
+    kinds = [each for each in (PLAIN, OURS, *RIVALS) if each not in absent]
     collector = Collector()
     with (
         TemporaryDirectory(prefix="heliograph-") as name,
@@ -191,12 +204,15 @@ def rows(effort: Effort) -> Iterator[Row]:
     ):
         place = Path(name), f"http://{receiver.http}"
         request = requests(kinds, effort, *place, collector)
-        start = starts(kinds, max(1, effort.rounds // 3), *place)
+        start = starts([PLAIN, OURS, "SDK by hand"], max(1, effort.rounds // 3), *place)
     missing = [kind for kind in kinds[1:] if not collector.requests[kind]]
     assert not missing, f"nothing arrived of {missing}"
-    for kind in kinds[2:]:
-        ours, theirs = added(request, OURS), added(request, kind)
-        yield compared("added to a request", ours, kind, theirs, RIVALS[kind])
+    ours = added(request, OURS)
+    for kind, threshold in RIVALS.items():
+        if kind in absent:
+            yield Row("added to a request", median(ours), kind, None, None, threshold)
+        else:
+            yield compared("added to a request", ours, kind, added(request, kind), threshold)
     ours, theirs = added(start, OURS), added(start, "SDK by hand")
     yield Row("added to the start", median(ours), None, None, None, START)
     yield compared("added to the start", ours, "SDK by hand", theirs, 1.0)

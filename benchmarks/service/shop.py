@@ -8,6 +8,7 @@ OpenTelemetry's variables say.
 from __future__ import annotations
 
 import logging
+import os
 import sys
 from typing import Any
 
@@ -54,8 +55,21 @@ def logfire() -> None:
     logging.getLogger().addHandler(logfire.LogfireLoggingHandler())
 
 
+def sentry() -> None:
+    """Sentry with every trace sampled, sending to the benchmark's receiver in SENTRY_DSN."""
+    import sentry_sdk
+
+    sentry_sdk.init(dsn=os.environ["SENTRY_DSN"], traces_sample_rate=1.0)
+
+
 PAGE = "heliograph with its page"
-KINDS = {"heliograph": heliograph, PAGE: heliograph, "SDK by hand": sdk_by_hand, "logfire": logfire}
+KINDS = {
+    "heliograph": heliograph,
+    PAGE: heliograph,
+    "SDK by hand": sdk_by_hand,
+    "logfire": logfire,
+    "sentry-sdk": sentry,
+}
 """What the program itself turns on; with any other kind, nothing."""
 
 

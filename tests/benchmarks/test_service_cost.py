@@ -6,9 +6,12 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+
+from benchmarks.harness import Row, amounts
 
 pytestmark = pytest.mark.slow
 
@@ -30,5 +33,9 @@ def test_a_request_and_the_start_are_measured() -> None:
     found = [(row["case"], row["rival"]) for row in rows]
     assert ("added to a request", "SDK by hand") in found
     assert ("added to a request", "opentelemetry-instrument") in found
+    for peer, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
+        (row,) = [each for each in rows if each["rival"] == peer]
+        result = amounts(Row(**{key: row[key] for key in row.keys() - {"met"}}))[-1]
+        assert (result == "not measured") == (find_spec(module) is None)
     assert ("added to the start", None) in found
     assert ("added to the start", "SDK by hand") in found
