@@ -32,6 +32,11 @@ def shorten(text: str, limit: int = 60) -> str:
     return text if len(text) <= limit else f"{text[: limit - 1]}…"
 
 
+def single_line(text: str) -> str:
+    """Escape line breaks and control characters, so that a name can't pose as another message."""
+    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+
+
 def listing(names: Iterable[str], limit: int = 8) -> str:
     """Join up to `limit` names with commas, and add an ellipsis if there are more."""
     shown = [shorten(name) for name in islice(names, limit + 1)]
@@ -91,7 +96,7 @@ class FileProblem:
 
     def __str__(self) -> str:
         place = f"{self.where}: " if self.file else ""
-        path = f" in {self.path}" if self.path else ""
+        path = f" in {single_line(self.path)}" if self.path else ""
         fix = f"; {self.fix}" if self.fix else ""
         return f"{place}{self.message}{path}{fix}"
 

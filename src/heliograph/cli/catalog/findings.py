@@ -28,6 +28,9 @@ def strict_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any
 
 def print_finding(output: Output, place: str, word: str, message: str) -> None:
     """Print one finding. In a terminal, its level is colored."""
+    from heliograph._util.files.problems import single_line
+
+    place, message = single_line(place), single_line(message)
     if not output.rich:
         output.line(f"{place}{word}: {message}")
         return
