@@ -246,11 +246,7 @@ def test_two_documents_may_not_claim_the_same(tmp_path: Path) -> None:
         f"{second}:6:3: span 'shop.sale' is already declared at {first}:6:3 in "
         "spans.shop.sale; remove it from one of the two catalogs"
     )
-    assert told[-1] == (
-        f"{second}:13:3: metric 'shop.orders' is already declared at {first}:13:3 in "
-        "metrics.shop.orders; remove it from one of the two catalogs"
-    )
-    assert len(told) == 2 + 3 + 1
+    assert len(told) == 2 + 3  # two catalogs may declare one metric
 
 
 def test_an_event_may_not_be_part_of_a_span_elsewhere(tmp_path: Path) -> None:
@@ -280,7 +276,10 @@ def test_load_finds_names_and_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     ]
 
 
-def test_load_without_names_loads_all_that_are_installed() -> None:
+def test_load_without_names_loads_all_that_are_installed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # outside of any project
     names = [document.name for document in load().documents]
 
     assert names[:5] == ["gateway", "heliograph", "hw", "modboss", "partisan"]

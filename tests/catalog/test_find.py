@@ -24,6 +24,7 @@ SHOP = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A folder on the path, for packages that say so if they are imported."""
     monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.chdir(tmp_path)  # outside of any project
     importlib.invalidate_caches()
     return tmp_path
 

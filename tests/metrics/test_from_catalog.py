@@ -13,6 +13,7 @@ import pytest
 from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import Catalog, CatalogError, load
 from heliograph.catalog.exported import metric_attributes, otel_instrument, value_type
+from heliograph.catalog.find import load_installed
 from heliograph.catalog.metric_defaults import BYTES, default_buckets
 from heliograph.metrics import (
     Aggregate,
@@ -172,7 +173,7 @@ def test_an_event_that_cannot_fail_has_no_error_type(shop: Catalog) -> None:
 
 @pytest.mark.medium
 def test_installed_catalogs_become_what_is_said_to_be_exported() -> None:
-    catalog = load()
+    catalog = Catalog(load_installed())
     definitions = by_name(from_catalog(catalog))
     assert list(definitions) == list(catalog.metrics)
     for document in catalog.documents:

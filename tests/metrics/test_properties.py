@@ -12,7 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from heliograph import Error, Ok, Telemetry, metrics
-from heliograph.catalog import Catalog, load
+from heliograph.catalog import Catalog
+from heliograph.catalog.find import load_installed
 from heliograph.metrics import Aggregate, Definition, from_catalog
 from heliograph.testing.reporters import reported
 
@@ -129,7 +130,7 @@ def test_the_generated_function_agrees_with_the_careful_way(events: Any) -> None
 
 @cache
 def installed() -> Catalog:
-    return load()
+    return Catalog(load_installed())
 
 
 @cache

@@ -3,7 +3,7 @@
 
 A handler config file lists functions and the events to attach them to:
 
-    catalogs: [modboss, shop.yaml]        # names or relative paths; default: all installed
+    catalogs: [modboss, shop.yaml]        # names or relative paths; default: all known
     handlers:
       - id: slow-reads
         events: modboss.read.stop         # a pattern, or a list of them
@@ -40,7 +40,7 @@ from heliograph._util.files.scalar_shapes import Anything, Cell, Choice, Text
 from heliograph._util.files.shapes import Either, Key, ListOf, Record, check_file
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
-from heliograph.catalog.find import is_path, load
+from heliograph.catalog.find import is_path, load, with_namespaces
 
 if TYPE_CHECKING:
     import os
@@ -94,7 +94,7 @@ HANDLERS: Final = Record(
             "catalogs",
             ListOf(Text("the name or path of a catalog"), least=1),
             "Catalogs to match the patterns against, by name or by path relative to this file",
-            default="all installed",
+            default="all known",
         ),
         Key("handlers", ListOf(HANDLER), "Handlers to attach", required=True),
     ),
@@ -260,7 +260,10 @@ def _load_catalogs(top: Entry, directory: Path, problems: FileProblems) -> Catal
         for cell in top.items("catalogs")
     ]
     try:
-        return load(*given)
+        if given:
+            return load(*given)
+        entries = [cell.value for cell in top.items("handlers")]
+        return with_namespaces(load(), [cell.value for each in entries for cell in _patterns(each)])
     except CatalogError as failure:
         for problem in failure.faults:
             # An unknown catalog has no location, so report it at the `catalogs` key.
@@ -313,11 +316,14 @@ def _check_config(
         problems.add(str(failure) or type(failure).__name__, where)
 
 
-def _parse_events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str, ...]:
+def _patterns(entry: Entry) -> tuple[Cell, ...]:
     given = entry.get("events", ())
-    cells = given if isinstance(given, tuple) else (Cell(given, entry.where_of("events")),)
+    return given if isinstance(given, tuple) else (Cell(given, entry.where_of("events")),)
+
+
+def _parse_events(entry: Entry, catalog: Catalog, problems: FileProblems) -> tuple[str, ...]:
     names: list[str] = []
-    for cell in cells:
+    for cell in _patterns(entry):
         # If the catalogs failed to load, that was already reported and no pattern can match.
         if catalog.documents:
             try:

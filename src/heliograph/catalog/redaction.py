@@ -375,7 +375,7 @@ def sensitive_log_fields() -> frozenset[str]:
 
 @lru_cache(1)
 def _sensitive_names(*catalogs: Catalog) -> frozenset[str]:
-    built_in = resolve_zip_path(builtin_folder())  # `own_names` would scan all entry points
+    built_in = resolve_zip_path(builtin_folder())  # `installed` would scan all entry points
     return frozenset(
         name
         for catalog in catalogs

@@ -70,7 +70,7 @@ def complete_event(
 
 
 def _load_catalogs(names: Iterable[str]) -> Catalog | None:
-    from heliograph.catalog.project_settings import catalogs
+    from heliograph.catalog.find import catalogs
 
     try:
         return catalogs(tuple(names))

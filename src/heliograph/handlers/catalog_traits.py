@@ -10,12 +10,13 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
+from heliograph._core import declared_catalogs
 from heliograph._core.context import with_bound
 from heliograph.spans import EMPTY
 from heliograph.telemetry import FAILURE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping, Sequence
 
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.model import Document, EventSpec, Severity
@@ -56,37 +57,64 @@ _HANDLER_FAILURE_TRAITS: Final = Traits(
 _TIMESTAMP_KEYS: Final = frozenset({"monotonic_time", "system_time"})
 
 
-class Declared:
-    """Looks up event traits in a catalog, and falls back to what the event's name implies."""
+@dataclass(frozen=True, slots=True)
+class _Declarations:
+    """What a handler's catalogs declare. It is replaced as a whole, so threads need no lock."""
 
-    __slots__ = ("_class_only", "_reports", "_sensitive", "_specs", "_traits", "_url_keys")
-    _class_only: Callable[[Mapping[str, EventSpec], str, object], bool]
+    module_count: int = 0
+    """The number of standalone modules whose catalogs are included."""
+    specs: Mapping[str, EventSpec] = field(default_factory=dict)
+    traits: dict[str, Traits] = field(default_factory=dict)
+    sensitive: frozenset[str] = frozenset()
+    url_keys: dict[str, str] = field(default_factory=dict)
+    """The attribute name of each field key that holds a URL or a route."""
+    reports: Mapping[str, str] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, documents: Sequence[Document], module_count: int = 0) -> _Declarations:
+        from heliograph.catalog.exported import REPORTS, sensitive_keys
+        from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
+
+        # If two catalogs declare an event, the first one wins.
+        specs = {name: spec for each in reversed(documents) for name, spec in each.events.items()}
+        url_keys = {
+            each.key: each.attribute
+            for document in documents
+            for each in document.fields.values()
+            if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
+        }
+        traits = {} if FAILURE in specs else {FAILURE: _HANDLER_FAILURE_TRAITS}
+        return cls(module_count, specs, traits, sensitive_keys(documents), url_keys, REPORTS)
+
+
+class Declared:
+    """Looks up event traits in a catalog, and falls back to what the event's name implies.
+
+    The catalogs of standalone modules always apply, even if a module is imported later.
+    """
+
+    __slots__ = ("_documents", "_latest")
 
     def __init__(self, catalog: CatalogLike | None = None) -> None:
-        self._specs: Mapping[str, EventSpec] = {}
-        self._reports: Mapping[str, str] = {}
-        self._traits: dict[str, Traits] = {}
-        self._sensitive: frozenset[str] = frozenset()
-        self._url_keys: dict[str, str] = {}  # field key -> attribute name
+        self._documents: Sequence[Document] = ()
+        self._latest = _Declarations()
         if catalog is not None:
-            from heliograph.catalog.exported import REPORTS, class_only, sensitive_keys
             from heliograph.catalog.model import Document
-            from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
 
             loaded = _load_catalog(catalog)
-            self._specs = loaded.events
-            documents = [loaded] if isinstance(loaded, Document) else loaded.documents
-            self._sensitive = sensitive_keys(documents)
-            self._url_keys = {
-                each.key: each.attribute
-                for document in documents
-                for each in document.fields.values()
-                if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
-            }
-            self._reports, self._class_only = REPORTS, class_only
-            self._traits[FAILURE] = _HANDLER_FAILURE_TRAITS
-            if FAILURE in self._specs:
-                self._traits[FAILURE] = _build_traits(self._specs[FAILURE])
+            self._documents = [loaded] if isinstance(loaded, Document) else loaded.documents
+            self._latest = _Declarations.of(self._documents)
+
+    def _current(self) -> _Declarations:
+        # A standalone module declares its catalog before it emits its first event.
+        if (latest := self._latest).module_count != len(declared_catalogs.declared):
+            from heliograph.catalog.find import with_standalone
+            from heliograph.catalog.shared_attributes import propagate_sensitivity
+
+            embedded = [*declared_catalogs.declared.values()]
+            documents = propagate_sensitivity([*self._documents, *with_standalone((), embedded)])
+            latest = self._latest = _Declarations.of(documents, len(embedded))
+        return latest
 
     def prepare_metadata(
         self, metadata: Mapping[str, Any], others: Iterable[Declared] = ()
@@ -95,9 +123,10 @@ class Declared:
 
         The declarations of `others` apply in addition to this object's own.
         """
-        sensitive, url_keys = self._sensitive, self._url_keys
-        for other in others:
-            sensitive, url_keys = sensitive | other._sensitive, other._url_keys | url_keys
+        own = self._current()
+        sensitive, url_keys = own.sensitive, own.url_keys
+        for other in map(Declared._current, others):
+            sensitive, url_keys = sensitive | other.sensitive, other.url_keys | url_keys
         found = with_bound(metadata, lambda name: name not in sensitive)
         with suppress(Exception):  # the handlers also print metadata that is not a readable mapping
             if keys := [key for key in url_keys if found.get(key) is not None]:
@@ -114,21 +143,24 @@ class Declared:
         A failure report names the event whose handler failed in its metadata. That event's catalog
         decides how much of the exception may be shown.
         """
-        traits = self._lookup(event)
-        if event in self._reports and self._class_only(self._specs, event, metadata):
-            hidden = traits.hidden_metadata | {"stacktrace"}
-            return replace(traits, hidden_metadata=hidden, messages=False)
+        known = self._current()
+        traits = known.traits.get(event) or _lookup(known, event)
+        if event in known.reports:
+            from heliograph.catalog.exported import class_only
+
+            if class_only(known.specs, event, metadata):
+                hidden = traits.hidden_metadata | {"stacktrace"}
+                return replace(traits, hidden_metadata=hidden, messages=False)
         return traits
 
-    def _lookup(self, event: str) -> Traits:
-        traits = self._traits.get(event)
-        if traits is None:
-            spec = self._specs.get(event)
-            if spec is None:
-                # Not cached, because the number of undeclared names is unbounded.
-                return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
-            traits = self._traits[event] = _build_traits(spec)
-        return traits
+
+def _lookup(known: _Declarations, event: str) -> Traits:
+    spec = known.specs.get(event)
+    if spec is None:
+        # Not cached, because the number of undeclared names is unbounded.
+        return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
+    traits = known.traits[event] = _build_traits(spec)
+    return traits
 
 
 def _build_traits(spec: EventSpec) -> Traits:

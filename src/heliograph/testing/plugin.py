@@ -11,7 +11,8 @@ pytest loads it whenever heliograph is installed, but it does nothing until you 
     does. `--telemetry-coverage-json FILE` writes that report to a file, and
     `--telemetry-fail-under PERCENT` fails the run below a threshold.
 *   `telemetry_catalogs` in pytest's configuration selects the catalogs: installed ones by name, and
-    files by their path relative to the root directory. The default is all installed catalogs.
+    files by their path relative to the root directory. The default is all known catalogs.
+    Events of other libraries are validated against their own catalogs in either case.
 *   `@pytest.mark.telemetry_lenient(*patterns, reason=...)` exempts a test's events, or those that
     match the patterns, from validation.
 
@@ -37,7 +38,7 @@ from heliograph.testing.event_matching import matcher
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
-    from heliograph.catalog import Catalog
+    from heliograph.catalog import Catalog, Document
     from heliograph.testing.capture import Captured
     from heliograph.testing.clock import FrozenClock
     from heliograph.testing.coverage import Coverage
@@ -103,7 +104,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     parser.addini(
         "telemetry_catalogs",
-        "catalog names, or paths relative to the root directory (default: all installed catalogs)",
+        "catalog names, or paths relative to the root directory (default: all known catalogs)",
         type="args",
         default=[],
     )
@@ -132,7 +133,7 @@ class _SessionPlugin:
 
         self._config = config
         self._catalogs: Sequence[str] = config.getini("telemetry_catalogs")
-        self._catalog = _load(config, self._catalogs)
+        self._catalog, self._named = _load(config, self._catalogs)
         strict = bool(config.getoption("telemetry_strict"))
         self._observer = RunObserver(self._catalog, strict=strict, root=config.rootpath)
         self._new_findings: Callable[[], Findings] = Findings
@@ -236,13 +237,12 @@ class _SessionPlugin:
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
     def _measure_coverage(self) -> Coverage:
-        from heliograph.catalog.find import own_names
         from heliograph.testing.coverage import Coverage
 
-        # heliograph's own events are always valid, but count toward coverage only if named.
-        named = {Path(each).stem for each in self._catalogs}
-        excluded = own_names() - named if named else {"heliograph"}
-        documents = [each for each in self._catalog.documents if each.name not in excluded]
+        # If catalogs are named, the events of other libraries don't count toward coverage.
+        documents = self._named or [
+            each for each in self._catalog.documents if each.name != "heliograph"
+        ]
         return Coverage(documents, self._observer.emitted, count_untouched=bool(self._catalogs))
 
     def _write(self, path: Path, text: str) -> None:
@@ -266,9 +266,10 @@ class _SessionPlugin:
             terminalreporter.write_line(error, red=True)
 
 
-def _load(config: pytest.Config, catalogs: Sequence[str]) -> Catalog:
+def _load(config: pytest.Config, catalogs: Sequence[str]) -> tuple[Catalog, Sequence[Document]]:
+    """Return all catalogs that events are validated against, and those that are named."""
     from heliograph.catalog import Catalog, CatalogError, load
-    from heliograph.catalog.find import own_names
+    from heliograph.catalog.find import load_installed, load_known
 
     def resolve(each: str) -> str | Path:
         is_path = each.endswith((".yaml", ".yml")) or "/" in each or os.sep in each
@@ -276,12 +277,10 @@ def _load(config: pytest.Config, catalogs: Sequence[str]) -> Catalog:
 
     try:
         if not catalogs:
-            return load()
-        # The code under test may use any part of heliograph, so load all built-in catalogs too.
+            return Catalog(load_known(config.rootpath).documents), ()
+        # The code under test may use any library, so load all installed catalogs too.
         given = load(*map(resolve, catalogs)).documents
-        used_names = {document.name for document in given}
-        others = [name for name in own_names() if name not in used_names]
-        return Catalog([*given, *(load(*others).documents if others else ())])
+        return Catalog([*given, *load_installed(given)]), given
     except (CatalogError, ImportError) as failure:
         raise pytest.UsageError(f"telemetry_catalogs: {failure}") from failure
 

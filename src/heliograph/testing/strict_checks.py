@@ -8,11 +8,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._core import declared_catalogs
+from heliograph.catalog import Catalog
+from heliograph.catalog.find import with_standalone
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
     from types import FrameType
-
-    from heliograph.catalog import Catalog
 
 # Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000
@@ -90,6 +92,7 @@ class RunObserver:
         self.outside: Findings = Findings()  # violations outside any test
         self.current: Findings | None = None  # violations in the running test, from any thread
         self._catalog = catalog
+        self._with_modules = (0, catalog)  # how many standalone modules it includes
         self._strict = strict
         self._root = root
 
@@ -100,21 +103,30 @@ class RunObserver:
             self.emitted.add(event)
         if not self._strict:
             return
+        catalog = self._current_catalog()
         try:
-            violations = self._catalog.check(event, measurements, metadata)
+            violations = catalog.check(event, measurements, metadata)
         except Exception as failure:  # noqa: BLE001 - a mapping or value of any class may raise anything
             problems = [f"can't be checked: {type(failure).__name__}: {failure}"]
         else:
             if not violations:
                 return
             problems = [str(violation) for violation in violations]
-        declared = self._catalog.events.get(event)
-        if declared is not None and declared.where is not None:
+        declared = catalog.events.get(event)
+        if declared is not None and declared.where is not None and declared.where.line:
             problems.append(
                 f"declared at {self.shorten(declared.where.file)}:{declared.where.line}"
             )
         findings = self.outside if self.current is None else self.current
         findings.add(event, problems, self._format_location())
+
+    def _current_catalog(self) -> Catalog:
+        """Return the run's catalogs, plus those of the standalone modules used so far."""
+        count, catalog = self._with_modules
+        if count != len(embedded := [*declared_catalogs.declared.values()]):
+            catalog = Catalog(with_standalone(self._catalog.documents, embedded))
+            self._with_modules = (len(embedded), catalog)
+        return catalog
 
     def _format_location(self) -> str:
         frame = emitter()

@@ -169,6 +169,11 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
     return found
 
 
+def scoped(metric: str, scope: str) -> str:
+    """Return the key in `Expectations.metrics` of a metric that an earlier catalog also has."""
+    return f"{metric} ({scope})"
+
+
 def _add_document(document: Document, found: Expectations) -> None:
     found.namespaces.update(name.partition(".")[0] for name in (document.name, *document.spans))
     renamed, withdrawn = _deprecation_fixes(document)
@@ -190,7 +195,9 @@ def _add_document(document: Document, found: Expectations) -> None:
         if spec.high_cardinality and spec.attribute is not None
     )
     for metric in document.metrics.values():
-        found.metrics[metric.name] = _metric(metric, document, high_cardinality, fixes)
+        # Several catalogs may declare one metric, each in its own scope.
+        key = scoped(metric.name, document.name) if metric.name in found.metrics else metric.name
+        found.metrics[key] = _metric(metric, document, high_cardinality, fixes)
     for spec in document.fields.values():
         if spec.sensitive:
             for name in {spec.attribute, spec.key} - {None}:

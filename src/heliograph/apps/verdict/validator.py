@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect.model import NumberPoint
-from heliograph.apps.verdict.expected import TYPES, nearest
+from heliograph.apps.verdict.expected import TYPES, nearest, scoped
 from heliograph.apps.verdict.findings import MAX_FINDINGS, Findings
 from heliograph.catalog import semconv
 from heliograph.catalog.exported import ORPHAN, TRUNCATED
@@ -28,7 +28,7 @@ from heliograph.catalog.patterns import compile_pattern
 from heliograph.catalog.redaction import REDACTED, is_secret
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Container, Iterable, Mapping
 
     from heliograph.apps.collect.model import Batch, Log, Metric, Point, Source, Span, Value
     from heliograph.apps.verdict.expected import Expectations, Expected, KnownAttribute, SignalKind
@@ -73,7 +73,7 @@ class Validator:
         expected: Expectations,
         *,
         only: Collection[str] = (),
-        libraries: Collection[str] = (),
+        libraries: Container[str] = (),
     ) -> None:
         """Create a validator for the names that match `only`, or for all names if it is empty.
 
@@ -240,9 +240,12 @@ class Validator:
     def _check_metric(self, metric: Metric) -> None:
         if metric.source is not self._source:
             self._set_source(metric.source)
-        expected = self.expected.metrics.get(metric.name)
+        key = scoped(metric.name, metric.source.scope.name)
+        if key not in self.expected.metrics:
+            key = metric.name
+        expected = self.expected.metrics.get(key)
         limit = expected.limit if expected is not None else CARDINALITY_LIMIT
-        seen = self._series.setdefault((metric.name, self._process), set())
+        seen = self._series.setdefault((key, self._process), set())
         for point in metric.points:
             if expected is not None and expected.is_integer:
                 self._check_integer(expected, point)

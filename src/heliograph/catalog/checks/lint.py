@@ -107,7 +107,7 @@ RULES: Final = _collect_rules(
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
     Rule("metric-counter", "warning", "A counter has a measurement, which it ignores"),
     Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
-    Rule("metric-collision", "error", "Two metric names differ only in their delimiters"),
+    Rule("metric-collision", "error", "Two different metrics have one name in Prometheus"),
     Rule(
         "metric-tag", "warning", "A metric has a floating-point tag, whose cardinality is unbounded"
     ),
@@ -504,13 +504,19 @@ def _is_more_stable(stability: str, field: FieldSpec) -> bool:
 
 
 def _metric_collisions(metrics: Iterable[MetricSpec]) -> Iterator[_RawFinding]:
-    flat: dict[str, str] = {}
+    flat: dict[str, MetricSpec] = {}
     for metric in metrics:
-        other = flat.setdefault(metric.name.replace(".", "_"), metric.name)
-        if other != metric.name:
+        other = flat.setdefault(metric.name.replace(".", "_"), metric)
+        if other.name != metric.name:
             message = (
-                f"metrics {other!r} and {metric.name!r} differ only in their delimiters; "
+                f"metrics {other.name!r} and {metric.name!r} differ only in their delimiters; "
                 f"they have the same name in Prometheus"
+            )
+            yield "metric-collision", metric.name, message, metric.where
+        elif (other.instrument, other.unit) != (metric.instrument, metric.unit):
+            message = (
+                f"metric {metric.name!r} is a {metric.instrument} in {metric.unit!r}, but a "
+                f"{other.instrument} in {other.unit!r} in the catalog {other.catalog}; rename one"
             )
             yield "metric-collision", metric.name, message, metric.where
 
@@ -627,7 +633,7 @@ def _lint_metric_parts(document: Document, metric: MetricSpec) -> Iterator[_RawF
             yield "metric-tag", name, message, where
     if metric.deprecated is None:
         for event_name in metric.events:
-            if document.events[event_name].deprecated is not None:
+            if document.find_event(event_name).deprecated is not None:
                 message = f"metric {name!r} uses the event {event_name!r}, which is deprecated"
                 yield "metric-deprecated", name, message, where
     parts = (*metric.tags, *((metric.measurement,) if metric.measurement is not None else ()))

@@ -10,26 +10,27 @@ from typing import TYPE_CHECKING, Final
 from heliograph._util.files.problems import FileProblem
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.installed_catalogs import (
+    Installed,
     installed,
     is_path,
-    not_installed_error,
     resolve_zip_path,
 )
 from heliograph.catalog.loading.entry_rules import AMBIGUOUS_FIELD_HINT
+from heliograph.catalog.registry import locate
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from zipfile import Path as ZipPath
 
     from heliograph._util.files.scalar_shapes import Cell
     from heliograph.catalog.loading.entry_rules import LoaderState
     from heliograph.catalog.model import Document, FieldSpec
+    from heliograph.catalog.registry import Source
 
 _FROM: Final = "from"
 
 
 def import_fields(
-    state: LoaderState, beside: str, load: Callable[[Path | ZipPath], Document]
+    state: LoaderState, beside: str, load: Callable[[Source], Document]
 ) -> dict[str, FieldSpec]:
     """Return the imported fields. Paths are relative to the directory of the file `beside`."""
     own = state.top.entry("fields").cells
@@ -49,6 +50,7 @@ def import_fields(
                 elif problem not in state.problems:
                     state.problems.append(problem)
             continue
+        state.imports.append(document)
         for name, field in document.fields.items():
             other = imported.setdefault(name, field)
             if other.where != field.where and name not in own:
@@ -65,7 +67,7 @@ def _parse_source_names(reference: Cell) -> tuple[Cell, ...]:
     return (reference,) if isinstance(reference.value, str) else ()
 
 
-def _find_source(reference: str, base_directory: str) -> Path | ZipPath:
+def _find_source(reference: str, base_directory: str) -> Source:
     if is_path(reference):
         # Normalize `..` so that an error in a file that several catalogs import is deduplicated.
         file = resolve_zip_path(Path(os.path.normpath(Path(base_directory).parent / reference)))
@@ -73,10 +75,9 @@ def _find_source(reference: str, base_directory: str) -> Path | ZipPath:
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])
         return file
-    known = installed()
-    found = known.get(reference)
-    if found is None:
-        raise CatalogError([not_installed_error(reference, known)])
+    found = locate(reference, installed(), Path(base_directory).parent)
+    if not isinstance(found, Installed):
+        return found
     if found.path is None or found.fault is not None:
         raise CatalogError([found.fault] if found.fault is not None else [])
     return found.path

@@ -140,12 +140,13 @@ def _diff_files(ctx: click.Context, old: str, new: str) -> Diff:
 def _load_version(location: str, beside: str) -> Document | None:
     """Load a catalog. Return None for an empty file, which `git show` yields for a missing one."""
     from heliograph._util.files.reading_and_writing import read_bytes
+    from heliograph.catalog import find
     from heliograph.catalog import project_settings as project
     from heliograph.catalog.find import is_path
     from heliograph.catalog.loading.loader import load_text
 
     if not is_path(location) or (Path(location).is_file() and Path(location).stat().st_size):
-        return project.load_one(location)
+        return find.load_one(location)
     project.require_readable([location])
     # A pipe can only be read once and has no directory, so resolve its imports next to the other
     # file.
@@ -163,7 +164,7 @@ def _diff_against(
 
     Returns the diff of each catalog, and additional notes for the user.
     """
-    from heliograph.catalog import project_settings as project
+    from heliograph.catalog import find
     from heliograph.catalog.checks import diff as differ
 
     files = {
@@ -171,7 +172,7 @@ def _diff_against(
         for each_project in projects
         for each in each_project.catalogs
     }
-    now = dict(zip(files, project.load_all(files.values()), strict=True))
+    now = dict(zip(files, find.load_all(files.values()), strict=True))
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
         before, invalid = _load_earlier(
             checkout, _earlier_projects(checkout, projects, below), files

@@ -9,7 +9,7 @@ import signal
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -65,17 +65,18 @@ def draft(
 def _observe(directory: Path, output: Output) -> None:
     """Record events, and write the drafts as the last step of process shutdown."""
     from heliograph import observe
+    from heliograph._core.declared_catalogs import is_standalone_event
     from heliograph._util.at_exit import final_callbacks
     from heliograph.catalog.catalog import Catalog
     from heliograph.catalog.errors import CatalogError
-    from heliograph.catalog.find import load_installed
+    from heliograph.catalog.find import load_all, load_installed
     from heliograph.catalog.loading.loader import load_document
     from heliograph.catalog.new.draft import Draft
-    from heliograph.catalog.project_settings import find, load_all
+    from heliograph.catalog.project_settings import find
+    from heliograph.catalog.registry import own_files
 
-    project = find()
-    listed = [each.catalog for each in project.catalogs] if project is not None else []
-    own_catalogs = load_all(path for path in listed if path.exists())
+    find()  # report invalid settings before the program runs
+    own_catalogs = [*{each.name: each for each in load_all(own_files())}.values()]
     installed = load_installed(own_catalogs)
     shared = {
         **{os.path.relpath(each.file, directory): each for each in own_catalogs},
@@ -85,7 +86,13 @@ def _observe(directory: Path, output: Output) -> None:
         Catalog([*own_catalogs, *installed]).events,
         shared={name: each for name, each in shared.items() if not each.events},
     )
-    observation, process, cwd = observe(recorder.record), os.getpid(), Path.cwd()
+
+    def record(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
+        # A draft would replace the library's own catalog, and export its sensitive fields.
+        if not is_standalone_event(event):
+            recorder.record(event, measurements, metadata)
+
+    observation, process, cwd = observe(record), os.getpid(), Path.cwd()
 
     def write() -> None:
         if os.getpid() != process:  # running in a forked child

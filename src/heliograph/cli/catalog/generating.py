@@ -40,6 +40,11 @@ def _render(
 
         return {target: typed_module.render(document, licence=licence)}
     if kind == "standalone":
+        if document.foreign_events:
+            raise ValueError(
+                f"a standalone module can't have a metric on {min(document.foreign_events)!r}, "
+                "which is another catalog's event; remove the metric, or omit --standalone"
+            )
         from heliograph.catalog.outputs import standalone as module
 
         return {target: module.render(document, licence=licence)}
@@ -100,7 +105,7 @@ def _generator_command(
         licence: str | None = None,
         standalone: bool = False,
     ) -> None:
-        from heliograph.catalog import project_settings as project
+        from heliograph.catalog import find
 
         output_kind = "standalone" if standalone else kind
         if catalog is None:
@@ -116,7 +121,7 @@ def _generator_command(
             if check and target is None:
                 msg = "--check requires --output, the file to compare with"
                 raise click.UsageError(msg, ctx)
-            document = project.load_one(catalog)
+            document = find.load_one(catalog)
             files = _render_or_fail(ctx, output_kind, document, target or Path(), licence)
         _finish(ctx, output, files, check=check, printing=catalog is not None and target is None)
 
@@ -302,9 +307,9 @@ def _require_project(ctx: click.Context, alternative: str) -> Project:
 
 
 def _render_project(settings: Project, kinds: tuple[str, ...]) -> dict[Path, str]:
-    from heliograph.catalog import project_settings as project
+    from heliograph.catalog import find
 
-    documents = project.load_all([each.catalog for each in settings.catalogs])
+    documents = find.load_all([each.catalog for each in settings.catalogs])
     files: dict[Path, str] = {}
     for each, document in zip(settings.catalogs, documents, strict=True):
         project_name = "" if settings.owns(each.catalog) else settings.name

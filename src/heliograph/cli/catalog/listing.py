@@ -30,10 +30,10 @@ def list_events(catalogs: tuple[str, ...], output: Output) -> None:
 
     When piped, each line has the name, kind and brief, separated by tabs.
     """
-    from heliograph.catalog import project_settings as project
+    from heliograph.catalog import find
     from heliograph.catalog.outputs import json_entries as entries
 
-    found = project.catalogs(catalogs)
+    found = find.catalogs(catalogs)
     if output.json:
         output.document(
             {

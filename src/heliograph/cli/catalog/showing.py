@@ -57,9 +57,11 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     it. An old name resolves to the current one. Exits with 1 if there is no such event.
     """
     from heliograph._util.files.problems import did_you_mean, shorten
-    from heliograph.catalog import project_settings as project
+    from heliograph.catalog import find
 
-    catalog = project.catalogs(catalogs)
+    catalog = find.catalogs(catalogs)
+    if not catalogs:
+        catalog = find.with_namespaces(catalog, [event])
     found = _find(catalog, event)
     if found is None:
         fix = did_you_mean(event, [*catalog.events, *catalog.spans])
@@ -103,7 +105,12 @@ def _find(catalog: Catalog, requested_name: str) -> _Selection | None:
         name=span.name if span is not None else events[0].name,
         events=events,
         span=span if span is not None else catalog.spans.get(events[0].span or ""),
-        metrics=tuple(each for each in catalog.metrics.values() if names & {*each.events}),
+        metrics=tuple(
+            each
+            for document in catalog.documents
+            for each in document.metrics.values()
+            if names & {*each.events}
+        ),
         whole_span=span is not None,
     )
 
@@ -260,13 +267,14 @@ def _emit_example(found: _Selection) -> list[str]:
 
 
 def _attach_example(catalog: Catalog, found: _Selection) -> list[str]:
-    from heliograph.catalog.find import installed
+    from heliograph.catalog.find import installed, is_path
     from heliograph.catalog.outputs.python_layout import literal
 
     attach = f'heliograph.attach("mine", "{found.name}", handle)'
     if found.whole_span:
         [document] = [each for each in catalog.documents if each.name == found.events[0].catalog]
-        name = document.name if document.name in installed() else document.file
+        has_name = document.name in installed() or not is_path(document.file)
+        name = document.name if has_name else document.file
         load = f"load({literal(name)})"
         attach = f'heliograph.catalog.{load}.attach("mine", "{found.name}.*", handle)'
     return [
