@@ -438,5 +438,5 @@ def test_import_says_which_values_of_a_table_cannot_be_right(call: Call, tmp_pat
         done = call("modbus", "import", str(table), server.url, "--json")
 
     [text] = json.loads(done.stdout)["wrong_values"]
-    assert text.endswith("with a scale 10 times smaller it would be 50 Hz")
+    assert text.endswith("with a scale 10 times smaller it would be 50 Hz (`scale: 0.01`)")
     assert f"Plausibility warning: {text}" in done.stderr

@@ -141,7 +141,7 @@ def test_a_doubt_names_the_change_that_makes_the_value_right() -> None:
 
     assert str(doubt) == (
         "active_power is 2.3e+06 W: it is far above voltage times current; with a scale 1000 times "
-        "smaller it would be 2300 W"
+        "smaller it would be 2300 W (`scale: 0.0001`)"
     )
 
 
@@ -151,7 +151,7 @@ def test_summary_lists_all_values_with_the_same_mistake() -> None:
     ((first, text),) = summaries(doubts(meter().mappings, values))
 
     assert first.name == "voltage"
-    assert text.endswith("it would be 230 V. The same is true of active_power, current, frequency")
+    assert text.endswith("V (`scale: 0.01`). The same is true of active_power, current, frequency")
 
 
 def test_a_broken_sensor_is_doubted_without_a_change() -> None:
@@ -220,7 +220,7 @@ def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bi
 def test_a_voltage_alone_has_a_wrong_scale(voltage: float, text: str) -> None:
     (doubt,) = doubts(meter().mappings, {**METER, "voltage": voltage})
 
-    assert str(doubt).endswith(f"{text} it would be 230 V")
+    assert f"{text} it would be 230 V (`scale: " in str(doubt)
 
 
 def test_units_say_what_values_of_any_name_are() -> None:
@@ -261,7 +261,7 @@ def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> 
 
     assert str(doubt) == (
         f"{next(iter(mappings))} is 2.3e+06: it is far above voltage times current; with a scale "
-        "1000 times smaller it would be 2300"
+        "1000 times smaller it would be 2300 (`scale: 0.001`)"
     )
 
 
@@ -317,7 +317,7 @@ def test_a_power_or_its_factor_is_wrong_by_1000() -> None:
 
     (doubt,) = doubts(mappings, {**METER, "active_power": 2070.0, "power_factor": 0.0009})
 
-    assert str(doubt).endswith("would be 2.07 W, or power_factor needs a scale 1000 times larger")
+    assert "2.07 W (`scale: 0.0001`), or power_factor needs a scale 1000 times larger" in str(doubt)
 
 
 def test_a_broken_charge_with_a_usual_scale_gets_no_change() -> None:
@@ -470,7 +470,8 @@ def test_a_wrong_voltage_does_not_change_the_scale_of_power_and_current(volts: f
     found = advice(power=(1450, "W"), voltage=(volts, "V"), current=(6.5, "A"))
 
     assert [*found] == ["voltage"]
-    assert found["voltage"].endswith("it would be 231 V, or all values need that scale")
+    assert "it would be 231 V" in found["voltage"]
+    assert found["voltage"].endswith(", or all values need that scale")
 
 
 @pytest.mark.parametrize(("volts", "size"), [(31.86, "larger"), (3186, "smaller")])
@@ -637,7 +638,7 @@ def test_phases_add_up_to_their_total_however_both_are_called() -> None:
 def test_the_total_shows_that_the_current_of_one_phase_is_wrong() -> None:
     assert advice(**phases(current_l2=1)) == {
         "current_l2": "current_l2 is 1 A: it does not fit power_l2; with a scale 10 times larger "
-        "it would be 10 A"
+        "it would be 10 A (`scale: 10`)"
     }
 
 
@@ -701,7 +702,7 @@ def test_a_charge_without_a_unit_may_be_in_ampere_hours() -> None:
 def test_the_current_of_a_phase_is_not_blamed_for_its_voltage() -> None:
     assert advice(**phases(voltage_l2=23)) == {
         "voltage_l2": "voltage_l2 is 23 V: it does not fit power_l2; with a scale 10 times larger "
-        "it would be 230 V"
+        "it would be 230 V (`scale: 10`)"
     }
 
 

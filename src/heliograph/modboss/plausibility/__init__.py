@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Plausibility checks: detect implausible readings and suggest corrections to the register map.
 
-`roles` identifies each value by its unit, name or `meaning`, and `rules` checks the values against
+`roles` identifies each value by its classification, and `rules` checks the values against
 each other. If a rule is violated, `checks` decodes the same registers in other ways (`map_changes`)
 and suggests a change only if it makes the values consistent. If several changes fit equally well,
 the warning lists them. A value that no device can have is reported even without a change.

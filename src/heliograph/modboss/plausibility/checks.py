@@ -30,7 +30,12 @@ from heliograph.modboss.plausibility.roles import (
     roles_of,
     sums_of,
 )
-from heliograph.modboss.plausibility.rules import MAGNITUDES, REASON_EMPTY_LOW_WORD, evaluate_rules
+from heliograph.modboss.plausibility.rules import (
+    MAGNITUDES,
+    REASON_EMPTY_LOW_WORD,
+    REASON_UNSIGNED,
+    evaluate_rules,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -55,6 +60,7 @@ class Doubt:
             there is none, as with a broken sensor.
         fitting: The value after that change.
         otherwise: An equally good alternative, such as `energy needs a scale 10 times larger`.
+        options: The device file options that make the change, such as `word_order: little`.
     """
 
     name: str
@@ -64,6 +70,7 @@ class Doubt:
     change: str = ""
     fitting: float | None = None
     otherwise: str = ""
+    options: str = ""
 
     def __str__(self) -> str:
         unit = f" {self.unit}" if self.unit not in {None, "1"} else ""
@@ -71,7 +78,8 @@ class Doubt:
         if self.fitting is None:
             return text
         other = f", or {self.otherwise}" if self.otherwise else ""
-        return f"{text}; with {self.change} it would be {self.fitting:.6g}{unit}{other}"
+        options = f" ({self.options})" if self.options else ""
+        return f"{text}; with {self.change} it would be {self.fitting:.6g}{unit}{options}{other}"
 
 
 class Plausibility:
@@ -140,6 +148,11 @@ class Plausibility:
         verdict = self._evaluate(read)
         if not verdict.problems:
             return []
+        # These need no other value's support, and would only mislead the search for a change.
+        if unsigned := [name for name, why in verdict.problems.items() if why == REASON_UNSIGNED]:
+            others = {name: each for name, each in values.items() if name not in unsigned}
+            warnings = [self._unsigned_warning(name, read) for name in unsigned]
+            return [*self.doubts(others, sound, still), *warnings]
         found = self._explain(read, verdict, values, sound)
         # If several values need a change, the file is wrong even if one of them is frozen.
         if still is None or sum(bool(each.change) for each in found) > 1:
@@ -148,6 +161,16 @@ class Plausibility:
             return found
         reason = verdict.problems.get(still, f"it does not fit {next(iter(verdict.problems))}")
         return [self.doubt(still, read, f"{reason}, {REASON_FROZEN}")]
+
+    def _unsigned_warning(self, name: str, read: MappingOf[str, float]) -> Doubt:
+        """Warn about a temperature below zero that was read as an unsigned integer."""
+        unsigned = self._roles[name].unsigned
+        assert unsigned is not None
+        warning = self.doubt(name, read, REASON_UNSIGNED, SIGNED, read[name] - unsigned.size)
+        if unsigned.highest - read[name] > unsigned.step / 2:
+            return warning
+        sentinel = "FFFF" * self._mappings[name].address_count
+        return replace(warning, otherwise=f"it means 'no value' (`missing: 0x{sentinel}`)")
 
     def lively(self, values: MappingOf[str, Any]) -> dict[str, float]:
         """Return values expected to fluctuate (4 or more significant digits), in base units."""
@@ -526,7 +549,13 @@ class Plausibility:
         if change is None:
             return Doubt(name, read[name] / factor, reason, unit)
         then = read[name] * change.factor if then is None else then
-        return Doubt(name, read[name] / factor, reason, unit, change.text, then / factor)
+        # The text may list several changes that fit equally well.
+        changes = [each for each in ORDERS if each.text in change.text.split(" or ")] or [change]
+        options = " or ".join(
+            filter(None, (each.options(self._mappings[name]) for each in changes))
+        )
+        fitting = then / factor
+        return Doubt(name, read[name] / factor, reason, unit, change.text, fitting, "", options)
 
 
 def doubts(mappings: MappingOf[str, Mapping], values: MappingOf[str, Any]) -> list[Doubt]:

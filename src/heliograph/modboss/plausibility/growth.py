@@ -77,6 +77,11 @@ class Growth:
     _ratios: list[float | None] = field(default_factory=list)
     """The ratio of counted to expected energy in the latest windows."""
 
+    @property
+    def matches(self) -> bool:
+        """Whether the counter matched the power in the latest valid window."""
+        return self._ratios[-1:] == [1]
+
     def take(self, amount: float, read: MappingOf[str, float], now: float) -> Change | None:
         """Add a counter sample in Wh and its powers. Return the change it needs, if any."""
         last, self._last = self._last, (now, amount)

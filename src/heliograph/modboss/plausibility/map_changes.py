@@ -7,9 +7,10 @@ import struct
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isclose
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.codecs.base import Codec
+from heliograph.modboss.codecs.numbers import Number
 from heliograph.modboss.errors import ModbossError
 from heliograph.modboss.object_types import REGISTERS
 
@@ -70,6 +71,26 @@ class Change:
             return _read_as(self.codec, mapping, _decode_number(mapping, registers))
         return _decode_number(mapping, registers)
 
+    def options(self, mapping: Mapping) -> str:
+        """Return the device file options that make this change, such as `word_order: little`."""
+        codec = mapping.codec
+        if not isinstance(codec, Codec):
+            return ""  # a custom codec, or a SunSpec point, which has no device file
+        if self.offset:
+            return f"`address` {self.offset:+}"
+        if self.codec or self.signed:
+            name = mapping.codec_name
+            signed = name.removeprefix("u") if name.startswith("uint") else "int16"
+            return f"`codec: {self.codec or signed}`"
+        keys = ["word_order"] * self.swap_words + ["byte_order"] * self.swap_bytes
+        if not isinstance(codec, Number):
+            return " and ".join(f"`{key}`" for key in keys or ["scale"])
+        if not keys:
+            scale = Decimal(f"{codec.scale * self.factor:.9g}")
+            return f"`scale: {scale:f}`"
+        opposite = {"big": "little", "little": "big"}
+        return " and ".join(f"`{key}: {opposite[getattr(codec.order, key)]}`" for key in keys)
+
 
 def _decode_number(mapping: Mapping, registers: list[int]) -> float | None:
     try:
@@ -116,7 +137,8 @@ ORDERS: Final = (
 """Changes that usually apply to every value in a device file."""
 
 SIGNED: Final = Change("a signed codec", signed=True)
-"""Corrects a power or current that appears huge when it flows in reverse."""
+"""Corrects a power or current that appears huge when it flows in reverse, or a temperature
+below zero."""
 
 SCALES: Final = (
     Change("a scale 10 times smaller", factor=1e-1),
@@ -202,6 +224,31 @@ def number_range(mapping: Mapping) -> tuple[float, bool, frozenset[float]]:
         is_little_endian,
         frozenset(each for each in range_limits if each is not None),
     )
+
+
+class UnsignedRange(NamedTuple):
+    """The range of an unsigned integer, after scaling."""
+
+    highest: float
+    size: float
+    """How much too large a negative number reads."""
+    step: float
+
+
+def unsigned_range(mapping: Mapping) -> UnsignedRange | None:
+    """Return the range of a mapping that is an unsigned integer of one or two registers."""
+    count, step = mapping.address_count, getattr(mapping.codec, "scale", 1)
+    if (mapping.codec_name, count) not in _UNSIGNED or not _is_reencodable(mapping) or step <= 0:
+        return None
+    # Probe the offset with a number that is the same in every word and byte order.
+    probe, highest = _decode_number(mapping, [0x0101] * count), (1 << 16 * count) - 1
+    if probe is None:
+        return None
+    return UnsignedRange(probe + (highest - highest // 0xFF) * step, (highest + 1) * step, step)
+
+
+_UNSIGNED: Final = {("raw", 1), ("unsigned_int", 1), ("uint16", 1), ("uint32", 2)}
+"""Codec names and their register counts."""
 
 
 def _is_reencodable(mapping: Mapping) -> bool:

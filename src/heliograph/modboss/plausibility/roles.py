@@ -3,21 +3,20 @@
 
 from __future__ import annotations
 
-import re
-from collections import Counter
-from itertools import takewhile
 from math import log10
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from heliograph.modboss.object_types import REGISTERS
 from heliograph.modboss.plausibility.growth import Flow
-from heliograph.modboss.plausibility.map_changes import number_range
-from heliograph.modboss.profiles.vocabulary import PARTS, QUANTITIES, meaning, usual_words
+from heliograph.modboss.plausibility.map_changes import number_range, unsigned_range
+from heliograph.modboss.profiles.classification import classify, standard_names, to_snake_case
+from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
     from collections.abc import Mapping as MappingOf
 
+    from heliograph.modboss.plausibility.map_changes import UnsignedRange
     from heliograph.modboss.profiles.vocabulary import Meaning
     from heliograph.modboss.schemas.mapping import Mapping
 
@@ -57,6 +56,19 @@ _UNDECLARED_UNIT_FACTORS: Final[dict[str, tuple[float, ...]]] = {
 """Possible conversion factors to each base unit, for values that declare no unit."""
 _AMBIGUOUS_QUANTITIES: Final = {"frequency": "hertz", "temperature": "", "charge": "", "health": ""}
 """Ambiguous names (drives and kilns use them too), and the weaker quantity to assume instead."""
+_BASE_UNITS: Final = {
+    "power": "W",
+    "energy": "W.h",
+    "voltage": "V",
+    "current": "A",
+    "frequency": "Hz",
+    "temperature": "Cel",
+    "battery": "1",
+    "power_factor": "1",
+}
+"""The base unit of each `quantity`, for values that declare no unit."""
+_RATIO_RULES: Final = {"battery": "charge", "power_factor": "power_factor"}
+"""The rules that apply to every measurement of a `quantity`, whatever its name."""
 
 PHASES: Final = ("l1", "l2", "l3")
 DC_PARTS: Final = ("pv", "battery", "dc")
@@ -79,6 +91,8 @@ class Role(NamedTuple):
     quantity: str = ""
     part: str | None = None
     place: str | None = None
+    unsigned: UnsignedRange | None = None
+    """The range of a temperature that is read as an unsigned integer."""
 
 
 class Circuit(NamedTuple):
@@ -101,63 +115,11 @@ class Sum(NamedTuple):
 
 def roles_of(mappings: MappingOf[str, Mapping]) -> dict[str, Role]:
     """Return the role of each value that a rule applies to."""
-    normalized = {name: _to_snake_case(name) for name in mappings}
-    device = _device_prefix(normalized.values())
-    meanings = {name: meaning(each.meaning or normalized[name]) for name, each in mappings.items()}
-    guessed = {
-        name: _guess_role(normalized[name].removeprefix(device)) or _guess_role(normalized[name])
-        for name, each in mappings.items()
-        if not (meanings[name] or each.meaning)
-    }
-    # If two values appear to have the same meaning, neither guess is reliable.
-    counts = Counter([*meanings.values(), *guessed.values()])
-    meanings |= {name: found for name, found in guessed.items() if counts[found] == 1}
+    meanings = standard_names(mappings)
     roles = {
         name: _derive_role(each, meanings[name]) for name, each in mappings.items() if each.readable
     }
     return {name: role for name, role in roles.items() if role is not None}
-
-
-_MIN_NAMES_FOR_PREFIX: Final = 3
-
-
-def _device_prefix(names: Collection[str]) -> str:
-    """Return the prefix shared by all names, limited to words that can only name the device."""
-    columns = zip(*(name.split("_") for name in names), strict=False)
-    words = [each[0] for each in takewhile(lambda column: len({*column}) == 1, columns)]
-    prefix_words = takewhile(
-        lambda word: word not in PARTS and word not in _NON_MEASUREMENT_WORDS, words
-    )
-    return "" if len(names) < _MIN_NAMES_FOR_PREFIX else "_".join(prefix_words)
-
-
-def _guess_role(name: str) -> Meaning | None:
-    """Infer the meaning of a name such as `l1_inverter_voltage` or `battery_soc`, if certain."""
-    for word, canonical in _SYNONYMS.items():
-        name = re.sub(rf"(?<![a-z0-9]){word}(?![a-z0-9])", canonical, name)
-    found = meaning(name.strip("_")) or usual_words(name)
-    if found is None or (found.quantity == "charge" and found.part != "battery"):
-        return None  # `grid_charge` is a setting
-    if found.part in {None, *PARTS}:
-        return found
-    # Without a phase, extra words can change the meaning: `max_charge_current`, `daily_power`.
-    words = {*(found.part or "").split("_")}
-    return found if found.place and not words & _NON_MEASUREMENT_WORDS else None
-
-
-_SYNONYMS: Final = {
-    r"(l[123])n": r"\1",
-    r"(?:pv|mppt)_?([1-9])_([a-z]+)": r"pv_\2_\1",
-    "real": "active",
-    "(?:battery_)?(?:soc|state_of_charge)": "battery_charge",
-}
-"""Patterns for common spellings, and their equivalents in the profile vocabulary."""
-_NON_MEASUREMENT_WORDS: Final = frozenset(
-    {"max", "maximum", "min", "minimum", "peak", "limit", "rated", "nominal", "set", "setpoint",
-     "demand", "average", "avg", "daily", "monthly", "annual", "thd", "harmonic", "angle", "raw",
-     "sf", "scale"}
-)  # fmt: skip
-"""Words that mark a setting, a statistic or an unscaled number instead of a live measurement."""
 
 
 def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
@@ -166,7 +128,8 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
         return None
     misnamed = found is None and mapping.meaning is not None
     known = "1" if misnamed else found and QUANTITIES[found.quantity].unit
-    if (unit := mapping.unit or known) not in UNITS:
+    classified, kind = classify(mapping.name, mapping, mapping.unit)
+    if (unit := mapping.unit or known or _BASE_UNITS.get(classified or "")) not in UNITS:
         return None
     measured, factor = UNITS[unit]
     step, _, range_limits = number_range(mapping)
@@ -176,7 +139,12 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
         step,
         range_limits,
         (1,) if mapping.unit else _UNDECLARED_UNIT_FACTORS[measured],
+        unsigned=unsigned_range(mapping) if measured == "Cel" else None,
     )
+    rule = _RATIO_RULES.get(classified or "")
+    if rule and not (found or misnamed) and (measured, kind) == ("1", "measurement"):
+        # The name as its part keeps the value out of the circuits, because its place is unknown.
+        return role._replace(quantity=rule, part=mapping.name)
     if found is None or known != measured:
         return role._replace(quantity="misnamed" if misnamed else "")
     quantity, part, place = found
@@ -193,7 +161,7 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
 
 def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
     """Return whether this name is also commonly used for values that the rules don't fit."""
-    words = {*_to_snake_case(mapping.name).split("_")}
+    words = {*to_snake_case(mapping.name).split("_")}
     if found.quantity == "charge":  # it may be in ampere-hours
         return not (mapping.unit or words & {"soc", "state"})
     # An EV charger's only current is often the limit that it offers to the car.
@@ -201,11 +169,6 @@ def _is_ambiguous(mapping: Mapping, found: Meaning) -> bool:
 
 
 _CHARGERS: Final = frozenset({"evse", "wallbox", "charger", "charging"})
-
-
-def _to_snake_case(name: str) -> str:
-    """Convert a name such as `PowerFactorL1` or `Power factor L1` to `power_factor_l1`."""
-    return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", "_", name).strip("_").lower()
 
 
 def possible_ratios(

@@ -37,6 +37,8 @@ _MAX_FRACTION: Final = 1.2
 """Some devices report a state of charge or health slightly above 100%."""
 _MIN_TEMPERATURE_C: Final = -100
 _MAX_TEMPERATURE_C: Final = 400
+_MAX_FROST_C: Final = 60
+"""How far below zero a temperature that is read as an unsigned integer is recognized."""
 _TENFOLD_VOLTAGE_MAX_RATIO: Final = 0.11
 """The highest ratio of active to apparent power that a voltage 10 times too large can produce."""
 _FAR_BELOW_RATIO: Final = 0.2
@@ -123,6 +125,9 @@ def evaluate_rules(
         if not value:
             continue
         role = roles[name]
+        if _is_wrapped_temperature(role, value):
+            evaluation.refuse(name, REASON_UNSIGNED, impossible=True)
+            continue
         if role.quantity and value / role.factor in role.range_limits:
             evaluation.refuse(name, "devices use this number to mean 'no value'", impossible=True)
             continue
@@ -150,6 +155,14 @@ def evaluate_rules(
     return evaluation
 
 
+def _is_wrapped_temperature(role: Role, value: float) -> bool:
+    """Return whether a value is a temperature below zero that was read as an unsigned integer."""
+    if role.unsigned is None or value <= _MAX_TEMPERATURE_C:
+        return False
+    # A register without a scale may count tenths of a degree.
+    return role.unsigned.highest - value < _MAX_FROST_C * max(1, 10 * role.unsigned.step)
+
+
 def _cases_of_circuit(
     roles: MappingOf[str, Role], circuit: Circuit, read: MappingOf[str, float]
 ) -> list[tuple[Any, ...]]:
@@ -168,6 +181,7 @@ def _cases_of_circuit(
     ]
 
 
+REASON_UNSIGNED: Final = "it is near the top of its unsigned range"
 REASON_EMPTY_LOW_WORD: Final = "its low word is empty"
 """A violation in the raw registers, which no scale change can resolve."""
 _REGISTER_MODULUS: Final = 1 << 16
