@@ -12,11 +12,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
+from unicodedata import normalize
 
 import pytest
 from websockets.sync.client import connect
 
-from heliograph.apps.gateway.mqtt import entities, publisher
+from heliograph.apps.gateway.mqtt import publisher
+from heliograph.apps.gateway.mqtt.device_classes import UNITS_BY_CLASS
 from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Total
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
@@ -250,6 +252,9 @@ holding_registers:
   level: {{address: 212, enum: {{0: low, 1: high}}, mode: rw}}
   label: {{address: 213-216, codec: ascii, mode: rw}}
   on: {{address: 217, codec: boolean, mode: rw}}
+  g: {{address: 7, unit: m3, quantity: gas, kind: total_increasing, display_name: Gas today}}
+  door: {{address: 8, bit: 0, quantity: door, kind: diagnostic}}
+  target: {{address: 9, unit: Cel, kind: setting}}
 """
 VALUES = {
     "energy": 1000,
@@ -263,6 +268,9 @@ VALUES = {
     "level": "high",
     "label": "A1",
     "on": True,
+    "g": 3,
+    "door": True,
+    "target": 21,
 }
 WRITES = {"power_limit": {"maximum": 10}, "level": {}, "label": {}, "on": {}}
 SHOWN = {
@@ -280,6 +288,9 @@ SHOWN = {
     "select.pump_level": "high",
     "text.pump_label": "A1",
     "switch.pump_on": "on",
+    "sensor.pump_gas_today": "3",
+    "binary_sensor.pump_door": "on",
+    "sensor.pump_target": "21",
 }
 ABOUT = {
     "sensor.pump_energy": {
@@ -293,6 +304,8 @@ ABOUT = {
     "binary_sensor.pump_alarms_too_hot": {"device_class": "problem"},
     "number.pump_power_limit": {"min": 0, "max": 10, "step": 0.1, "unit_of_measurement": "kW"},
     "text.pump_label": {"max": 8},
+    "sensor.pump_gas_today": {"device_class": "gas", "state_class": "total_increasing"},
+    "binary_sensor.pump_door": {"device_class": "door"},
 }
 
 
@@ -395,7 +408,10 @@ def test_units_fit_their_classes() -> None:
     )
     answer = subprocess.run([PYTHON, "-c", code], capture_output=True, text=True, check=True)
     known = json.loads(answer.stdout)
-    fitting = [each for each in entities._UNITS.values() if each.device_class is not None]
 
-    assert [each for each in fitting if each.name not in known[each.device_class]] == []
-    assert {f"{each}_storage" for each in entities._TOTAL_CLASSES} <= known.keys()
+    # Later versions spell the micro sign as a Greek mu, and accept both.
+    def spellings(units: Any) -> set[str]:
+        return {normalize("NFKC", str(each)) for each in units}
+
+    for name, units in UNITS_BY_CLASS.items():
+        assert spellings(units) <= spellings(known[name]), name

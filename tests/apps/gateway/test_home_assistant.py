@@ -298,6 +298,18 @@ CASES = {
     "turns: {codec: uint32, unit: rpm}": (None, "measurement", "rpm"),
     "count: {codec: uint32}": (None, "measurement", None),
     "running: {codec: uint32, unit: h, counter: true}": ("duration", "total_increasing", "h"),
+    "TodayYield: {codec: uint32, unit: kWh}": ("energy", "total_increasing", "kWh"),
+    "x: {codec: uint32, unit: kWh, kind: total_increasing}": ("energy", "total_increasing", "kWh"),
+    "x: {codec: uint32, unit: m3, quantity: gas}": ("gas", "total", "m³"),
+    "x: {codec: uint32, unit: '%', quantity: humidity}": ("humidity", "measurement", "%"),
+    "x: {codec: uint32, unit: '%RF', quantity: humidity}": (None, "measurement", "%RF"),
+    "x: {codec: uint32, unit: kvar}": (None, "measurement", "kvar"),
+    "x: {codec: uint32, unit: kvar, quantity: reactive_power}": (
+        ("reactive_power", "measurement", "var")
+    ),
+    "x: {codec: uint32, unit: kvar.h, quantity: reactive_energy}": (None, "total", "kvarh"),
+    "x: {codec: uint32, unit: kWh, kind: setting}": ("energy", None, "kWh"),
+    "x: {codec: uint32, unit: mS}": (None, "measurement", "mS"),
 }
 
 
@@ -334,9 +346,27 @@ def test_a_number_has_its_class(tmp_path: Path, row: str) -> None:
 
     assert CASES[row] == (
         part.get("device_class"),
-        part["state_class"],
+        part.get("state_class"),
         part.get("unit_of_measurement"),
     )
+
+
+@pytest.mark.parametrize(
+    ("row", "value", "rule", "expected"),
+    [
+        ("x: {codec: uint32, display_name: Tank 2_b}", 5, None, {"name": "Tank 2_b"}),
+        ("x: {bit: 0, quantity: door}", True, None, {"device_class": "door"}),
+        ("x: {bit: 0, quantity: energy}", True, None, {"device_class": None}),
+        ("firmware: {codec: ascii}", "A1", None, {"entity_category": "diagnostic"}),
+        ("x: {codec: uint32, kind: setting}", 5, None, {"entity_category": "diagnostic"}),
+        ("x: {codec: uint32, kind: setting}", 5, {}, {"entity_category": "config"}),
+        ("limit: {codec: uint32}", 5, {}, {"entity_category": None}),
+    ],
+)
+def test_entity_has_its_declared_name_class_and_category(tmp_path, row, value, rule, expected):
+    part = part_of(tmp_path, row, value, rule)
+
+    assert {key: part.get(key) for key in expected} == expected
 
 
 @pytest.mark.parametrize("options", ["codec: timestamp", "codec: timestamp, missing: 0"])

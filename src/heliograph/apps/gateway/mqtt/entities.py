@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import json
 import re
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph.apps.gateway.config.alarm_limits import labels
+from heliograph.apps.gateway.mqtt.device_classes import device_class
 from heliograph.modboss.importing.cells import ucum
+from heliograph.modboss.profiles.classification import METERED_QUANTITIES, classify
 from heliograph.modboss.profiles.vocabulary import meaning
+from heliograph.modboss.schemas.value_types import BOOLEAN_QUANTITIES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,74 +27,56 @@ if TYPE_CHECKING:
 
 
 class _Unit(NamedTuple):
-    """A unit in Home Assistant's notation, and the matching device class."""
+    """A unit in Home Assistant's notation."""
 
     name: str | None
-    device_class: str | None = None
     decimals: int = 2
     """The display precision. Devices report floats with many more digits."""
     factor: float = 1
-    """The conversion factor, if Home Assistant doesn't accept the original unit for this class."""
+    """The conversion factor, if Home Assistant doesn't accept the original unit for its class."""
 
 
 _UNITS: Final = {
-    "W": _Unit("W", "power", 0),
-    "kW": _Unit("kW", "power"),
-    "MW": _Unit("kW", "power", 0, 1000),
-    "W.h": _Unit("Wh", "energy", 0),
-    "kW.h": _Unit("kWh", "energy"),
-    "MW.h": _Unit("MWh", "energy"),
-    "GW.h": _Unit("GWh", "energy"),
-    "MJ": _Unit("MJ", "energy"),
-    "GJ": _Unit("GJ", "energy"),
-    "V": _Unit("V", "voltage", 1),
-    "mV": _Unit("mV", "voltage"),
-    "A": _Unit("A", "current"),
-    "mA": _Unit("mA", "current"),
-    "V.A": _Unit("VA", "apparent_power", 0),
+    "W": _Unit("W", 0),
+    "MW": _Unit("kW", 0, 1000),
+    "W.h": _Unit("Wh", 0),
+    "kW.h": _Unit("kWh"),
+    "MW.h": _Unit("MWh"),
+    "GW.h": _Unit("GWh"),
+    "V": _Unit("V", 1),
+    "V.A": _Unit("VA", 0),
     "kV.A": _Unit("kVA"),
-    "var": _Unit("var", "reactive_power", 0),
-    "kvar": _Unit("kvar"),
-    "var.h": _Unit("varh", None, 0),
+    "var": _Unit("var", 0),
+    "var.h": _Unit("varh", 0),
     "kvar.h": _Unit("kvarh"),
-    "Hz": _Unit("Hz", "frequency"),
-    "kHz": _Unit("kHz", "frequency"),
-    "Cel": _Unit("°C", "temperature", 1),
-    "[degF]": _Unit("°F", "temperature", 1),
-    "K": _Unit("K", "temperature", 1),
-    "Pa": _Unit("Pa", "pressure"),
-    "hPa": _Unit("hPa", "pressure"),
-    "kPa": _Unit("kPa", "pressure"),
-    "bar": _Unit("bar", "pressure"),
-    "mbar": _Unit("mbar", "pressure"),
-    "m3/h": _Unit("m³/h", "volume_flow_rate"),
-    "l/min": _Unit("L/min", "volume_flow_rate"),
-    "l/h": _Unit("L/min", "volume_flow_rate", 2, 1 / 60),
-    "l/s": _Unit("L/min", "volume_flow_rate", 1, 60),
-    "m3": _Unit("m³", "volume"),
-    "L": _Unit("L", "volume"),
-    "l": _Unit("L", "volume"),
-    "g": _Unit("g", "weight"),
-    "kg": _Unit("kg", "weight"),
-    "m/s": _Unit("m/s", "speed"),
-    "km/h": _Unit("km/h", "speed"),
-    "mm": _Unit("mm", "distance"),
-    "cm": _Unit("cm", "distance"),
-    "m": _Unit("m", "distance"),
-    "km": _Unit("km", "distance"),
-    "ms": _Unit("ms", "duration"),
-    "s": _Unit("s", "duration"),
-    "min": _Unit("min", "duration"),
-    "h": _Unit("h", "duration"),
-    "d": _Unit("d", "duration"),
-    "W/m2": _Unit("W/m²", "irradiance", 0),
-    "lx": _Unit("lx", "illuminance", 0),
+    "Cel": _Unit("°C", 1),
+    "[degF]": _Unit("°F", 1),
+    "K": _Unit("K", 1),
+    "m3/h": _Unit("m³/h"),
+    "l/min": _Unit("L/min"),
+    "l/h": _Unit("L/min", 2, 1 / 60),
+    "l/s": _Unit("L/min", 1, 60),
+    "m3": _Unit("m³"),
+    "l": _Unit("L"),
+    "W/m2": _Unit("W/m²", 0),
+    "lx": _Unit("lx", 0),
     "[ppm]": _Unit("ppm"),
+    "ug/m3": _Unit("µg/m³"),
     "Ohm": _Unit("Ω"),
     "deg": _Unit("°"),
+    "{revolutions}/min": _Unit("rpm"),
     "1": _Unit(None),
+    **{each: _Unit(each) for each in ("kW", "mV", "A", "mA", "kvar", "Hz", "Pa", "hPa", "kPa")},
+    **{each: _Unit(each) for each in ("bar", "mbar", "kg", "mm", "cm", "m", "km", "m/s", "km/h")},
+    **{each: _Unit(each) for each in ("ms", "s", "min", "h", "d")},
 }
-"""Keyed by UCUM code. Other units are passed through, without a device class."""
+"""Keyed by UCUM code. Other units are passed through."""
+_CONVERSIONS: Final = {
+    ("apparent_power", "kVA"): _Unit("VA", 0, 1000),
+    ("reactive_power", "kvar"): _Unit("var", 0, 1000),
+    ("voltage", "kV"): _Unit("V", 0, 1000),
+}
+"""Conversions that preserve a declared `quantity` whose unit Home Assistant doesn't accept."""
 _DEFAULT_MINIMUM: Final = -(2**31)
 _DEFAULT_MAXIMUM: Final = 2**32
 """The range of a number that neither the gateway file nor the device file limits."""
@@ -98,13 +84,6 @@ _MIN_STEP: Final = 0.001
 """The smallest step that Home Assistant accepts."""
 _MAX_STATE_CHARS: Final = 255
 """The longest state that Home Assistant accepts, in characters."""
-_TOTAL_CLASSES: Final = frozenset({"energy", "volume"})
-"""The device classes of meter totals. The contents of a battery or tank have separate classes."""
-_RESETTING_NAMES: Final = re.compile(r"(^|_)(today|daily|day|week|month|year)(_|$)")
-"""Matches the names of counters that reset periodically."""
-_STORAGE_NAMES: Final = re.compile(
-    r"(^|_)(left|stored|storage|remaining|available|capacity|content|level|reserve)(_|$)"
-)
 _TIMESTAMP_CODECS: Final = frozenset({"date", "datetime", "timestamp"})
 """The codecs whose values are published as seconds since the epoch."""
 _ALARM_NAMES: Final = re.compile(r"(^|_)(alarm|error|fault|fail|failure|warning|problem)s?(_|$)")
@@ -129,24 +108,31 @@ def entities(
         value: The last known value.
         unit: The value's unit, if any.
     """
-    rule = device.writes.get(series)
+    rule, unit = device.writes.get(series), _ucum_code(unit)
     if isinstance(value, frozenset):
-        yield series, {"p": "sensor", "value_template": _text_template(series)}
-        if mapping is not None:
-            alarms = series in device.limits or getattr(mapping.codec, "alarms", False)
-            for label in labels(mapping):
-                yield f"{series}.{label}", _bit_entity(series, label, alarm=alarms)
+        entity = {"p": "sensor", "value_template": _text_template(series)}
     elif isinstance(value, str):
-        yield series, _string_entity(mapping, series, rule)
+        entity = _string_entity(mapping, series, rule)
     elif isinstance(value, bool) or _is_bit(mapping):
-        yield series, _boolean_entity(series, rule)
+        entity = _boolean_entity(mapping, series, rule)
     elif rule is None and mapping is not None and mapping.codec_name in _TIMESTAMP_CODECS:
         template = _value_template(series, "x | as_datetime")
-        yield series, {"p": "sensor", "value_template": template, "device_class": "timestamp"}
+        entity = {"p": "sensor", "value_template": template, "device_class": "timestamp"}
     elif rule is None:
-        yield series, _sensor_entity(device, mapping, series, value, unit)
+        entity = _sensor_entity(device, mapping, series, value, unit)
     else:
-        yield series, _number_entity(mapping, series, value, unit, rule)
+        entity = _number_entity(mapping, series, value, unit, rule)
+    # Dashboards omit entities with a category, so a setting only gets one if it is declared.
+    if mapping is not None and mapping.kind == "setting":
+        # Home Assistant rejects a sensor in the `config` category.
+        entity["entity_category"] = "diagnostic" if "sensor" in entity["p"] else "config"
+    elif classify(series, mapping, unit).kind == "diagnostic":
+        entity["entity_category"] = "diagnostic"
+    yield series, entity
+    if isinstance(value, frozenset) and mapping is not None:
+        alarms = series in device.limits or getattr(mapping.codec, "alarms", False)
+        for label in labels(mapping):
+            yield f"{series}.{label}", _bit_entity(series, label, alarm=alarms)
 
 
 def _is_bit(mapping: Mapping | None) -> bool:
@@ -182,11 +168,13 @@ def _bit_entity(series: str, label: str, *, alarm: bool) -> dict[str, Any]:
     }
 
 
-def _boolean_entity(series: str, rule: WriteRule | None) -> dict[str, Any]:
+def _boolean_entity(mapping: Mapping | None, series: str, rule: WriteRule | None) -> dict[str, Any]:
     if rule is None:
+        quantity = None if mapping is None else mapping.quantity
         return {
             "p": "binary_sensor",
             "value_template": _value_template(series, "'ON' if x else 'OFF'"),
+            **({"device_class": quantity} if quantity in BOOLEAN_QUANTITIES else {}),
         }
     template = _value_template(series, "'true' if x else 'false'")
     return {"p": "switch", "value_template": template, "payload_on": "true", "payload_off": "false"}
@@ -207,44 +195,43 @@ def _string_entity(mapping: Mapping | None, series: str, rule: WriteRule | None)
     return {"p": "text", "value_template": template, "max": max_chars}
 
 
-def _unit(unit: str | None) -> _Unit:
-    """Look up a unit by its UCUM code or its display notation."""
-    if unit is None:
-        return _Unit(None)
-    return _UNITS.get(unit) or _UNITS.get(ucum(unit) or "") or _Unit(unit)
+def _ucum_code(unit: str | None) -> str | None:
+    """Return the UCUM code of a unit in any known spelling, or else the unit itself."""
+    if unit is None or unit in {"mS", "pA", *_UNITS}:  # `ucum` ignores case, and would find ms, Pa
+        return unit
+    code = ucum(unit)
+    return code if code in _UNITS else unit
+
+
+def _unit(code: str | None) -> _Unit:
+    return _UNITS.get(code or "") or _Unit(code)
 
 
 def _sensor_entity(
     device: DeviceConfig, mapping: Mapping | None, series: str, value: float, unit: str | None
 ) -> dict[str, Any]:
     """Build the configuration of a read-only numeric sensor."""
-    known_meaning, found = meaning(series), _unit(unit)
-    quantity = "" if known_meaning is None else known_meaning.quantity
-    display_unit, device_class, decimals, factor = found
-    ignored = device.ignore.get(series, None if mapping is None else mapping.ignore)
-    counts = ignored is not None and bool(ignored.counter)
-    state_class = "total_increasing" if counts else "measurement"
-    if quantity in {"charge", "health"} and unit == "1":
-        # Display the ratio as a percentage.
-        display_unit, factor, decimals = "%", 100, 1
-        device_class = "battery" if quantity == "charge" else None
-    elif quantity == "power_factor":
-        device_class = "power_factor"
-    elif device_class in _TOTAL_CLASSES:
-        if counts or quantity.startswith("energy") or _RESETTING_NAMES.search(series):
-            state_class = "total_increasing"
-        elif _STORAGE_NAMES.search(series):
-            device_class = f"{device_class}_storage"
-        else:
-            state_class = "total"  # a decrease must not be taken for a meter reset
+    # The gateway file can override the device file's `counter`.
+    if mapping is not None and series in device.ignore:
+        mapping = replace(mapping, ignore=device.ignore[series])
+    quantity, kind = classify(series, mapping, unit)
+    found, standard = _unit(unit), meaning(series)
+    if unit == "1" and (quantity == "battery" or (standard and standard.quantity == "health")):
+        found = _Unit("%", 1, 100)
+    elif mapping is not None:
+        found = _CONVERSIONS.get((mapping.quantity or "", found.name or ""), found)
+    display_unit, decimals, factor = found
+    state_class = None if quantity in METERED_QUANTITIES else "measurement"
+    if kind not in {"setting", "diagnostic"}:
+        state_class = kind
     expression = "x" if factor == 1 else f"(x * {factor!r}) | round({decimals})"
     return {
         "p": "sensor",
         "value_template": _value_template(series, expression),
         "suggested_display_precision": 0 if factor == 1 and type(value) is int else decimals,
-        "state_class": state_class,
+        **({} if state_class is None else {"state_class": state_class}),
         **({} if display_unit is None else {"unit_of_measurement": display_unit}),
-        **({} if device_class is None else {"device_class": device_class}),
+        **device_class(quantity, display_unit),
     }
 
 
@@ -270,9 +257,7 @@ def _number_entity(
         "step": max(_MIN_STEP, step or (1 if type(value) is int else 0.01)),
         "mode": "box",
         **({} if display_unit.name is None else {"unit_of_measurement": display_unit.name}),
-        **(
-            {} if display_unit.device_class is None else {"device_class": display_unit.device_class}
-        ),
+        **device_class(classify(series, mapping, unit).quantity, display_unit.name),
     }
 
 

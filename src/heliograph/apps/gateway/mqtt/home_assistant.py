@@ -81,8 +81,8 @@ def description(
     }
     for series, value in known.latest.items():
         base = _find_mapping(mappings, series)
-        unit = known.units.get(series)
-        for each, about in entities(device, mappings.get(base or ""), series, value, unit):
+        mapping, unit = mappings.get(base or ""), known.units.get(series)
+        for each, about in entities(device, mapping, series, value, unit):
             key = identity(each)
             entity = old.get(key, {}).get("unique_id") or identity(f"{default_id(topic)}_{each}")
             if "unique_id" not in old.get(key, {}) and taken(entity):
@@ -90,7 +90,7 @@ def description(
             command = {"command_topic": f"{topic}/{series}/set"}
             parts[key] = {
                 "unique_id": entity,
-                "name": _title(each),
+                "name": _title(each, mapping),
                 **about,
                 **(
                     command if series in device.writes and about["p"] in _WRITABLE_PLATFORMS else {}
@@ -150,8 +150,10 @@ def _is_polled(
     )
 
 
-def _title(name: str) -> str:
-    """Convert a name such as `voltage_l1` to a title such as "Voltage L1"."""
+def _title(name: str, mapping: modboss.Mapping | None) -> str:
+    """Return the display name, or convert a name such as `voltage_l1` to "Voltage L1"."""
+    if mapping is not None and mapping.display_name:
+        return mapping.display_name + re.sub(r"[_.]", " ", name.removeprefix(mapping.name))
     text = re.sub(r"\bl([123])\b", r"L\1", re.sub(r"[_.]", " ", name))
     return text[:1].upper() + text[1:]
 
