@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway says once which values cannot be right, and hands them on as they are."""
+"""A gateway reports implausible values until they recover, and exports them unchanged."""
 
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 
 import pytest
@@ -16,11 +17,12 @@ from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_page import shown
 
 DOUBT = (
-    "frequency is 500 Hz: a grid has 50 or 60 Hz; with a scale 10 times smaller it would be 50 Hz"
+    "frequency is 500 Hz: a grid has 50 or 60 Hz; with a scale 10 times smaller it would be 50 Hz "
+    "(`scale: 1`)"
 )
 
 
-@pytest.mark.medium
+@pytest.mark.slow
 def test_a_doubt_is_an_event_in_the_state_and_on_the_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -46,6 +48,13 @@ def test_a_doubt_is_an_event_in_the_state_and_on_the_page(
             assert "frequency" in await gateway.series("gateway_device_value")
             page = await shown(gateway.gateway, bool)
             assert [each.get("doubt") for each in page["devices"]] == [DOUBT, None]
+            assert started <= state["meter"]["doubts_since"] <= time.time()
+            assert page["devices"][0]["doubted_since"] / 1000 >= started
 
-    with VirtualServer(VirtualDevice(meter.schema, values)) as server, capture() as events:
+            device["frequency"] = 5
+            await shown(gateway.gateway, lambda page: "doubt" not in page["devices"][0])
+            assert "doubts" not in (await gateway.state())["devices"]["meter"]
+
+    device, started = VirtualDevice(meter.schema, values), time.time()
+    with VirtualServer(device) as server, capture() as events:
         asyncio.run(main(server.url))

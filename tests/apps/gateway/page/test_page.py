@@ -129,10 +129,15 @@ def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path
 def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
     state = plant(3)
     state["devices"][0] |= {"doubt": "frequency is 500 Hz: a grid has 50 or 60 Hz", "doubted": 2}
+    state["devices"][0]["doubted_since"] = state["now"]
+    state["devices"][0]["values"][0]["implausible"] = True
     with served(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert "reports 2 implausible values" in page.text("#needs")
         assert "frequency is 500 Hz" in page.text("#needs")
+        assert page.text("#needs .num").startswith("since ")
+        assert page.text("h1").startswith("1 device reports implausible values")
+        assert (page.count("h1 .good"), page.count(".card .now.implausible")) == (0, 1)
 
 
 def test_a_silent_line_is_one_entry(chromium: Browser) -> None:
@@ -335,3 +340,34 @@ def test_texts_stay_texts(chromium: Browser) -> None:
         page.wait("document.querySelector('.card')")
         assert page.text(".card b") == "<img src=x onerror=alert(1)>"
         assert page.errors == []
+
+
+def test_device_page_has_a_filter_an_axis_and_settings_last(chromium: Browser) -> None:
+    state = plant(12)
+    noise = {"unit": "Hz", "value": 50.02, "curve": [50.02, 49.99] * 36}
+    state["devices"][0]["values"] += [{**noise, "name": f"grid_{each}"} for each in range(5)]
+    state["devices"][0]["values"] += [{**noise, "name": "x", "label": "Limit", "secondary": True}]
+    with served(state) as url, chromium.page(f"{url}#device=boiler-1") as page:
+        page.wait("document.querySelector('#secondary')")
+        assert page.text("#secondary + .series b") == "Limit"
+        assert len(re.findall(r"\d\d:\d\d", page.text("#axis"))) == 3
+        page.press("/")
+        page.call("Input.insertText", {"text": "GRID_3"})
+        page.wait("document.querySelectorAll('.series').length === 1")
+        assert page.text(".series .now") == "50.02 Hz"
+        assert page.do("document.querySelector('.series .line').getBBox().height") < 3  # of 30
+        page.click("#back")
+        page.wait("document.querySelectorAll('.tile').length === 12")
+        assert (page.do("document.querySelector('#find').value"), page.errors) == ("", [])
+
+
+def test_tiles_do_not_truncate_names(chromium: Browser) -> None:
+    state = plant(30)
+    for each in state["devices"]:
+        each["name"] = f"huawei-smartlogger-building-north-{each['name']}"
+        each["values"][0]["name"] = "WP_Heizkreis_Istwerte_kombiniert_Vorlauf_2"
+    fall_silent(state["devices"][0], state["now"], 17)
+    with served(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('.tile')")
+        names = "[...document.querySelectorAll('.tile .head b, .tile .name')]"
+        assert page.do(f"{names}.filter((each) => each.scrollWidth > each.clientWidth).length") == 0

@@ -10,6 +10,7 @@ from collections import Counter
 from functools import cached_property
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
 
 from heliograph.apps.gateway.config.alarm_limits import to_finite_float
 from heliograph.apps.gateway.config.written_values import format_value
@@ -18,10 +19,11 @@ from heliograph.apps.gateway.page.event_stats import EventStats, address_of, lat
 from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.traffic import STALE_AFTER_S, Traffic, rows
 from heliograph.apps.gateway.page.value_history import ValueHistory
+from heliograph.apps.gateway.page.value_layout import ValueLayout
 from heliograph.modboss.faults import ExceptionReplyError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Iterable, Mapping
 
     from heliograph import modboss
     from heliograph.apps.gateway.alarms import AlarmWatch
@@ -52,17 +54,6 @@ _GATEWAY_EXCEPTION_CODES: Final = (10, 11)
 """The Modbus exception codes with which a converter reports an unreachable device behind it."""
 _BY_TIME: Final = attrgetter("at")
 _REQUEST_STAT_KEYS: Final = frozenset({"counted", "requests", "failed", "p95", "busy"})
-_PRIORITY_VALUES: Final = (
-    "active_power",
-    "charge",
-    "energy",
-    "energy_import",
-    "energy_export",
-    "state",
-    "temperature",
-    "voltage",
-)
-"""The standard value names that are shown first, in order of importance."""
 
 
 class PageState:
@@ -102,6 +93,7 @@ class PageState:
         self._latest_devices: dict[str, dict[str, Any]] = {}
         """The devices of the latest `state`, by name."""
         self._grouping_cache: tuple[GatewayConfig | None, str] = None, ""
+        self._layouts: WeakKeyDictionary[type[modboss.Schema], ValueLayout] = WeakKeyDictionary()
         self._event_stats = EventStats(self._place)
         self._traffic = Traffic()
         self._devices_by_gateway: dict[str, set[str]] = {}
@@ -341,7 +333,8 @@ class PageState:
             codes = [g.failure.code for g in groups if isinstance(g.failure, ExceptionReplyError)]
             if codes and codes[0] not in _GATEWAY_EXCEPTION_CODES:
                 found["refused"] = codes[0]
-        if status.doubts:
+        if status.doubts_since is not None:
+            found["doubted_since"] = _to_ms(status.doubts_since)
             found |= {"doubt": next(iter(status.doubts.values())), "doubted": len(status.doubts)}
         if (problem := self._slow_lines.get(str(device.transport))) is not None:
             found["slow"] = str(problem).removeprefix("too slow: ")
@@ -354,6 +347,15 @@ class PageState:
     def _place(self, name: str) -> tuple[object, object, object]:
         device = self._polls.device(name)
         return (None, None, None) if device is None else address_of(device.unit.operation)
+
+    def _layout(self, device: DeviceConfig) -> ValueLayout:
+        polled = self._polls.device(
+            device.name
+        )  # a SunSpec device's schema changes once it is read
+        schema = device.schema if polled is None else polled.schema
+        if schema not in self._layouts:
+            self._layouts[schema] = ValueLayout(schema)
+        return self._layouts[schema]
 
     def _values(
         self, device: DeviceConfig, status: Status, max_values: int | None = None
@@ -373,7 +375,10 @@ class PageState:
             if each.reported or (name in device.limits and not device.sleeps)
         }
         known = readers.keys() | lost.keys()
-        names = _rank_values(device, [n for group in groups for n in group.names if n in known])
+        layout = self._layout(device)
+        names = layout.order(
+            (n for each in groups for n in each.names if n in known), device.limits
+        )
         raised = {each.mapping for each in self._alarm_watch.alarms if each.device == device.name}
         visible = names[:max_values] + [
             name for name in names[len(names[:max_values]) :] if name in raised or name in lost
@@ -387,6 +392,7 @@ class PageState:
                 "name": name,
                 "unit": "" if mapping is None else mapping.unit or "",
                 "value": None if mapping is None else _to_json(mapping, value),
+                **layout.attributes(name),
             }
             if (
                 max_values is None
@@ -399,6 +405,8 @@ class PageState:
                 entry |= {side: limit for side, limit in sides.items() if limit is not None}
             if name in raised:
                 entry["alarm"] = True
+            if name in status.doubts:
+                entry["implausible"] = True
             if name in lost:
                 entry |= {"missing": lost[name].reason, "since": _to_ms(lost[name].since)}
             found.append(entry)
@@ -601,21 +609,6 @@ def _to_ms(seconds: float) -> int:
 
 def _poll_interval(device: DeviceConfig) -> float:
     return min(group.every for group in device.groups)
-
-
-def _rank_values(device: DeviceConfig, names: Sequence[str]) -> list[str]:
-    """Sort values with an alarm limit first, then, for a built-in profile, by importance."""
-    is_custom_schema = (
-        device.content or ":" in device.place
-    )  # keep the order of a user's own schema
-
-    def rank(name: str) -> tuple[bool, int]:
-        known = not is_custom_schema and name in _PRIORITY_VALUES
-        return name not in device.limits, _PRIORITY_VALUES.index(name) if known else len(
-            _PRIORITY_VALUES
-        )
-
-    return sorted(dict.fromkeys(names), key=rank)
 
 
 def _to_json(mapping: modboss.Mapping, value: Any) -> float | bool | str | None:

@@ -8,14 +8,14 @@ import { MAX_CARDS, colour, devicesPanel, map } from "./devices.js";
 import { at, h, say } from "./dom.js";
 import { plural } from "./format.js";
 import { counted, losses, needs, needsPanel, target, waits } from "./needs.js";
-import { Plant } from "./plant.js";
+import { Plant, isImplausible } from "./plant.js";
 import { poll } from "./poll.js";
 import { renewChildren } from "./patch.js";
 import { clientsPanel, linesPanel, sendingPanel, writesPanel } from "./traffic.js";
 import { clock, count } from "./words.js";
 
-// The user's filter and expanded sections.
-const view = { text: "", opened: new Set(), all: false, redraw: draw };
+// The user's filters and expanded sections.
+const view = { text: "", valueText: "", opened: new Set(), all: false, redraw: draw };
 let plant = null;
 // The demo's banner. Its first and last messages arrive without a plant, because no gateway is running then.
 let story = null;
@@ -31,13 +31,13 @@ const ask = stateFetcher();
 
 const chosen = () => new URLSearchParams(location.hash.slice(1)).get("device");
 
-function filter() {
+/** A search input that edits `view[key]`. */
+function filter(key, label, placeholder) {
   function choose(event) {
-    view.text = event.target.value;
+    view[key] = event.target.value;
     draw();
   }
-  const words = { placeholder: "name, group, address, no response", "aria-label": "Filter devices", autocomplete: "off" };
-  return h("input", { id: "find", type: "search", ...words, oninput: choose });
+  return h("input", { id: "find", "data-key": key, type: "search", value: view[key], placeholder, "aria-label": label, autocomplete: "off", oninput: choose });
 }
 
 /** The button that expands the "Needs attention" list. */
@@ -58,7 +58,7 @@ function deviceSummary() {
   const [one, several] = plant.devices.some((each) => each.refused) ? ["returns no values", "return no values"] : ["is not responding", "are not responding"];
   if (unknown === all) return plant.count("starting") || !plant.mute.length ? `Reading ${devices} for the first time` : `No data for ${devices}`;
   if (failing) return [h("b", { class: "bad" }, count(failing)), ` of ${devices} ${failing === 1 ? one : several}${unknown ? `, ${count(unknown)} unknown` : ""}`];
-  if (good === all) return all === 1 ? `${devices} is responding` : [h("b", { class: "good" }, `All ${count(all)}`), " devices are responding"];
+  if (good === all) return all === 1 ? `${devices} is responding` : [h("b", { class: plant.devices.some(isImplausible) ? null : "good" }, `All ${count(all)}`), " devices are responding"];
   const others = [silent && `, ${count(silent)} ${silent === 1 ? "is" : "are"} asleep`, unknown && `, ${count(unknown)} unknown`];
   return [h("b", { class: "good" }, count(good)), ` of ${devices} ${good === 1 ? "is responding" : "are responding"}`, others.filter(Boolean)];
 }
@@ -100,6 +100,7 @@ function gateways() {
 
 function verdict() {
   const alarms = plant.alarms.length;
+  const implausible = plant.devices.filter(isImplausible).length;
   const few = plant.devices.length <= MAX_CARDS;
   const words = [alarms ? "" : "No alarms.", delivery(), ...targets(plant.sending).map(losses)].filter(Boolean).join(" ");
   return h(
@@ -108,7 +109,13 @@ function verdict() {
     h(
       "div",
       {},
-      h("h1", { class: "big" }, alarms > 0 && h("span", {}, h("b", { class: "warn" }, count(alarms)), alarms === 1 ? " alarm" : " alarms"), h("span", {}, deviceSummary())),
+      h(
+        "h1",
+        { class: "big" },
+        alarms > 0 && h("span", {}, h("b", { class: "warn" }, count(alarms)), alarms === 1 ? " alarm" : " alarms"),
+        implausible > 0 && h("span", {}, h("b", { class: "warn" }, count(implausible)), `${implausible === 1 ? " device reports" : " devices report"} implausible values`),
+        h("span", {}, deviceSummary()),
+      ),
       h("p", { class: "under" }, words),
       gateways(),
     ),
@@ -120,7 +127,7 @@ function overview() {
   return [
     verdict(),
     needsPanel(needs(plant), plant.now, { all: view.all, more }),
-    devicesPanel(plant, view, filter()),
+    devicesPanel(plant, view, filter("text", "Filter devices", "name, group, address, no response")),
     h("div", { class: "below", id: "below" }, h("div", {}, linesPanel(plant), sendingPanel(plant)), h("div", {}, clientsPanel(plant), writesPanel(plant))),
   ];
 }
@@ -151,7 +158,7 @@ function lost() {
 
 function parts() {
   const name = chosen();
-  if (name !== null) return plant.named.has(name) ? devicePage(plant, plant.device(name)) : gone(name);
+  if (name !== null) return plant.named.has(name) ? devicePage(plant, plant.device(name), view.valueText, filter("valueText", "Filter values", "name or unit")) : gone(name);
   return plant.devices.length ? overview() : [empty()];
 }
 
@@ -160,7 +167,8 @@ function title() {
   if (isLost()) return `no response · ${plant.name}`;
   const silent = plant.count("failing");
   const alarms = plant.alarms.length;
-  return chosen() ?? [silent && `${silent} without values`, alarms && plural(alarms, "alarm"), plant.name].filter(Boolean).join(" · ");
+  const implausible = plant.devices.filter(isImplausible).length;
+  return chosen() ?? [silent && `${silent} without values`, alarms && plural(alarms, "alarm"), implausible && `${implausible} implausible`, plant.name].filter(Boolean).join(" · ");
 }
 
 function draw() {
@@ -193,6 +201,8 @@ function show(found, error) {
 
 /** Navigates to the section or device in the URL fragment. */
 function go() {
+  view.valueText = "";
+  if (chosen() !== null && at("find")) at("find").value = "";
   draw();
   const name = chosen();
   if (name !== null) {

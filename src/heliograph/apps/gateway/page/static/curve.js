@@ -7,6 +7,10 @@ import { switches } from "./words.js";
 const HEIGHT = 30;
 // A limit is only drawn within this multiple of the chart's range, because a distant one would flatten the line.
 const MAX_LIMIT_DISTANCE = 1.2;
+// A chart spans at least this share of its values' magnitude, so that noise looks flat. For a 50 Hz grid, that is 1 Hz.
+const MIN_RELATIVE_SPAN = 0.02;
+// Near zero, noise is large compared to the value, so common units also have an absolute minimum.
+const MIN_SPANS = { Cel: 1, "°C": 1, "%": 1, W: 10, kW: 0.01, A: 0.1, V: 0.1 };
 
 function limitsNear(value, low, high) {
   return [value.below, value.above].filter((limit) => {
@@ -23,8 +27,11 @@ export function curve(value, { area = false } = {}) {
   const picture = { class: "spark", viewBox: `0 0 100 ${HEIGHT}`, preserveAspectRatio: "none", "aria-hidden": "true" };
   if (!known.length) return s("svg", picture);
   const near = limitsNear(value, Math.min(...known), Math.max(...known));
-  const low = Math.min(...known, ...near);
-  const span = Math.max(...known, ...near) - low;
+  const [least, most] = [Math.min(...known, ...near), Math.max(...known, ...near)];
+  // A meter's total only grows by a tiny share, but its slope is not noise.
+  const floor = value.total || switches(value) ? 0 : Math.max(MIN_RELATIVE_SPAN * Math.max(-least, most), MIN_SPANS[value.unit] ?? 0);
+  const span = Math.max(most - least, floor);
+  const low = (least + most - span) / 2;
   const x = (index) => ((100 * index) / Math.max(1, points.length - 1)).toFixed(1);
   const y = (each) => (span ? HEIGHT - 1 - ((HEIGHT - 2) * (each - low)) / span : HEIGHT / 2).toFixed(1);
   const steps = switches(value);

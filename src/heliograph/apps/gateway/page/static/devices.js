@@ -4,12 +4,13 @@
 import { curve } from "./curve.js";
 import { h, s, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
-import { address, isLow, isQuiet, lack } from "./plant.js";
-import { ago, clock, digits, median, shown } from "./words.js";
+import { address, isImplausible, isLow, isQuiet, lack } from "./plant.js";
+import { ago, clock, digits, label, median, shown } from "./words.js";
 
 const STATES = {
   ok: "online",
   alarm: "alarm",
+  implausible: "implausible",
   failing: "no response",
   silent: "asleep",
   starting: "first reading",
@@ -38,7 +39,8 @@ function condition(plant, device) {
     case "silent":
       return h("span", { class: "chip plain" }, `asleep since ${clock(device.since, plant.now)}`);
     case "alarm":
-      return h("span", { class: "chip warn" }, "alarm");
+    case "implausible":
+      return h("span", { class: "chip warn" }, plant.kind(device));
     case "starting":
     case "elsewhere":
       return h("span", { class: "quiet" }, STATES[device.state]);
@@ -54,11 +56,17 @@ const last = (value) => value.value ?? value.curve.findLast((each) => each !== n
 export function present(value, device) {
   const old = isQuiet(device) || value.missing;
   const text = !old ? h("b", {}, shown(value)) : last(value) === null ? "–" : `was ${shown(value, last(value))}`;
-  return h("span", { class: `now${old ? " old" : ""}` }, text, " ", h("i", {}, unit(value.unit)));
+  const marks = old ? { class: "now old" } : value.implausible ? { class: "now implausible", title: "implausible value" } : { class: "now" };
+  return h("span", marks, text, " ", h("i", {}, unit(value.unit)));
 }
 
+/** Lets a long name wrap after its underscores. Truncating it would hide the end, where similar names differ. */
+export const wrappable = (text) => text.split(/(?<=_)/).flatMap((word, index) => (index ? [h("wbr"), word] : word));
+
+const nameOf = (value) => h("span", { class: "name", title: value.name }, wrappable(label(value)));
+
 function head(plant, device) {
-  return h("span", { class: "head" }, h("b", { class: "one" }, device.name), reader(plant, device), condition(plant, device));
+  return h("span", { class: "head" }, h("b", {}, device.name), reader(plant, device), condition(plant, device));
 }
 
 function tile(plant, device) {
@@ -67,15 +75,17 @@ function tile(plant, device) {
     { class: `tile ${plant.kind(device)}`, href: address(device.name), "data-key": device.name },
     head(plant, device),
     device.values.slice(0, VALUES_PER_TILE).map((value) =>
-      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, h("span", { class: "name one" }, value.name), curve(value), present(value, device)),
+      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, nameOf(value), curve(value), present(value, device)),
     ),
   );
 }
 
-function hours(plant, value) {
-  if (!value.curve.some((each) => each !== null)) return null;
-  const begin = plant.now - plant.begin < 120_000 ? `${ago(plant.now - plant.begin)} ago` : clock(plant.begin, plant.now);
-  return h("span", { class: "hours" }, h("span", {}, begin), h("span", {}, clock(plant.now)));
+/** The time axis that all charts share, with `ticks` evenly spaced labels. */
+export function hours(plant, ticks) {
+  const span = plant.now - plant.begin;
+  const times = Array.from({ length: ticks }, (_, index) => plant.begin + (span * index) / (ticks - 1));
+  const text = (time, index) => (span >= ticks * 60_000 ? clock(time, plant.now) : index === ticks - 1 ? "now" : `${Math.round((plant.now - time) / 1000)} s ago`);
+  return h("span", { class: "hours" }, times.map((time, index) => h("span", {}, text(time, index))));
 }
 
 function card(plant, device) {
@@ -86,12 +96,12 @@ function card(plant, device) {
     head(plant, device),
     main && [
       h("span", { class: "main" }, present(main, device)),
-      h("span", { class: "name" }, main.name),
+      nameOf(main),
       curve(main, { area: true }),
-      hours(plant, main),
+      main.curve.some((each) => each !== null) && hours(plant, 2),
     ],
     others.map((value) =>
-      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, h("span", { class: "name" }, value.name), present(value, device)),
+      h("span", { class: `value${value.alarm ? " alarm" : ""}` }, nameOf(value), present(value, device)),
     ),
   );
 }
@@ -118,6 +128,7 @@ function groupSummary(plant, all) {
   const good = all.filter((each) => each.state === "ok").length;
   if (failing) return h("b", { class: "bad" }, `${failing} of ${all.length} without values`);
   if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
+  if (all.some(isImplausible)) return h("b", { class: "warn" }, `${all.filter(isImplausible).length} of ${all.length} implausible`);
   return h("span", { class: "quiet" }, asleep ? `${asleep} of ${all.length} asleep` : `${good < all.length ? `${good} of ` : ""}${all.length} responding`);
 }
 
@@ -139,7 +150,7 @@ function group(plant, name, all, { opened, redraw }) {
   const alike = kinds.reduce((most, each) => (each.length > most.length ? each : most), []);
   const found = alike.filter((each) => each.state === "ok").map((each) => each.values[0]);
   const values = found.map((each) => each.value);
-  const range = found.length ? `${found[0].name} ${digits(Math.min(...values))} to ${digits(Math.max(...values))} ${unit(found[0].unit)}` : "no values";
+  const range = found.length ? `${label(found[0])} ${digits(Math.min(...values))} to ${digits(Math.max(...values))} ${unit(found[0].unit)}` : "no values";
   const open = opened.has(name);
   // The `toggle` event fires too late: a render in between would close the group again.
   function toggle(event) {

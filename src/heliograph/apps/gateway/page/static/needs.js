@@ -4,8 +4,8 @@
 import { curve } from "./curve.js";
 import { h, prose, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
-import { address, host } from "./plant.js";
-import { clock, count, exact, measured, shown } from "./words.js";
+import { address, host, isImplausible } from "./plant.js";
+import { clock, count, exact, label, measured, shown } from "./words.js";
 
 // The number of entries shown before the list is expanded.
 const COLLAPSED_ENTRIES = 6;
@@ -188,11 +188,12 @@ function missingValues(plant) {
 
 function doubts(plant) {
   return plant.devices
-    .filter((device) => device.doubt)
-    .map(({ name, doubt, doubted }) => ({
+    .filter(isImplausible)
+    .map(({ name, doubt, doubted, doubted_since }) => ({
       key: `doubt ${name}`,
-      chip: ["plain", "implausible"],
+      chip: ["warn", "implausible"],
       to: address(name),
+      since: doubted_since,
       what: `${name} reports ${doubted === 1 ? "an implausible value" : `${doubted} implausible values`}`,
       hint: doubt,
     }));
@@ -206,7 +207,7 @@ function odd(plant) {
       chip: ["plain", "outlier"],
       to: address(device.name),
       value,
-      what: `${device.name} reports ${measured(value)} ${value.name}`,
+      what: `${device.name} reports ${measured(value)} ${label(value)}`,
       hint: `${others} similar devices in its group report about ${measured(value, usual)}`,
     };
   });
@@ -214,7 +215,7 @@ function odd(plant) {
 
 /** Returns all entries that need attention. */
 export function needs(plant) {
-  return [alarms, silences, refusals, goneGateways, problems, slowLines, waitingValues, missingValues, doubts, odd].flatMap((each) => each(plant));
+  return [alarms, silences, refusals, goneGateways, problems, slowLines, waitingValues, doubts, missingValues, odd].flatMap((each) => each(plant));
 }
 
 function row(each, now) {

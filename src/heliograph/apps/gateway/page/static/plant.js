@@ -27,9 +27,10 @@ export class Plant {
     return this.now + performance.now() - this.arrived;
   }
 
-  /** "failing", "alarm", "silent" (during its silent hours), "starting", "elsewhere" or "ok". */
+  /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "elsewhere" or "ok". */
   kind(device) {
-    return device.state !== "failing" && this.alarmed.has(device.name) ? "alarm" : device.state;
+    if (device.state !== "failing" && this.alarmed.has(device.name)) return "alarm";
+    return isImplausible(device) ? "implausible" : device.state;
   }
 
   /** A device, with all of its values if its details have been fetched. */
@@ -71,6 +72,9 @@ export class Plant {
     });
   }
 }
+
+/** Whether a device currently reports values with a plausibility warning. */
+export const isImplausible = (device) => device.state === "ok" && Boolean(device.doubt);
 
 export const isLow = (value, usual) => usual > 0 && value < OUTLIER_RATIO * usual;
 

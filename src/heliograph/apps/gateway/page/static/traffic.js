@@ -49,7 +49,7 @@ export function linesPanel(plant) {
     h(
       "tr",
       { "data-key": line.address },
-      cell(host(line.address), `${plural(line.devices, "device")}${line.counted < 60 ? `, counters reset ${line.counted} s ago` : ""}`),
+      cell(host(line.address), `${plural(line.devices, "device")}${line.counted < 60 ? `, counted for ${line.counted} s` : ""}`),
       h("td", { class: "right num wide" }, count(line.requests)),
       right(line.failed ? h("b", { class: "bad" }, percent(share(line))) : h("span", { class: "quiet" }, "0")),
       right(line.p95 ? duration(1e6 * line.p95) : "–"),

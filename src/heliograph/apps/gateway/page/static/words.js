@@ -8,13 +8,16 @@ const DAY = 24 * 60 * MINUTE;
 
 const two = (value) => String(value).padStart(2, "0");
 
-/** Formats a number with three significant digits, or as an integer from 100 up. */
+/** Formats a number with four significant digits, which tell 50.02 Hz from 50, or as an integer from 1,000 up. */
 export function digits(value) {
   const size = Math.abs(value);
-  const rounded = size >= 100 ? Math.round(value) : Number(value.toPrecision(3));
+  const rounded = size >= 1000 ? Math.round(value) : Number(value.toPrecision(4));
   const text = size >= 1e9 || (size > 0 && size < 1e-3) ? value.toExponential(2) : count(rounded);
   return text.replace("-", "−");
 }
+
+/** The name to show for a value. */
+export const label = (value) => value.label ?? value.name;
 
 /** Formats a number with up to seven significant digits, so that 49.96 visibly stays below a limit of 50. */
 export const exact = (value) => (Number.isInteger(value) ? count(value) : String(Number(value.toPrecision(7)))).replace("-", "−");
