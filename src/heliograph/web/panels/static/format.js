@@ -2,7 +2,7 @@
 // Human-readable formatting of numbers, times and units.
 
 // UCUM codes with a different conventional symbol. Other codes only lose their multiplication dot, as in kW.h.
-const UNITS = { Cel: "°C", "[degF]": "°F", deg: "°", "%": "%", 1: "", "m3/h": "m³/h", m3: "m³", m2: "m²", Ohm: "Ω" };
+const UNITS = { Cel: "°C", "[degF]": "°F", deg: "°", "%": "%", 1: "", "m3/h": "m³/h", m3: "m³", m2: "m²", Ohm: "Ω", "{revolutions}/min": "rpm" };
 
 /** Formats a UCUM unit. Annotations such as {request} are omitted, because the metric's name already conveys them. */
 export function unit(code) {
