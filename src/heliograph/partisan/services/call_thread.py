@@ -1,0 +1,72 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The dedicated thread on which a blocking node runs its served functions."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from contextlib import suppress
+from functools import partial
+from queue import SimpleQueue
+from typing import TYPE_CHECKING, Any
+
+from heliograph import Error, Ok
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class CallThread:
+    """Runs functions one at a time, in order, outside the asyncio event loop.
+
+    It is always the same thread, because libraries such as Django keep their database connections
+    in thread-local storage. Unlike an executor's threads, it is a daemon, so a function that hangs
+    can't prevent the process from exiting.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._thread = threading.Thread(target=self._run_jobs, name=name, daemon=True)
+        # Calls wait for this lock instead of in the queue, so that one that times out is discarded.
+        self._idle = asyncio.Lock()
+
+    async def call(self, function: Callable[..., Any], *arguments: object) -> Any:
+        """Call a function in the current context. Cancellation can't interrupt a running call."""
+        loop = asyncio.get_running_loop()
+        context = contextvars.copy_context()
+        future: asyncio.Future[Ok[Any] | Error[BaseException]] = loop.create_future()
+
+        def job() -> None:
+            outcome: Ok[Any] | Error[BaseException]
+            try:
+                outcome = Ok(context.run(function, *arguments))
+            except BaseException as error:  # noqa: BLE001 - raised again in the event loop
+                outcome = Error(error)
+            with suppress(RuntimeError):  # the event loop has closed
+                loop.call_soon_threadsafe(partial(self._finish, future, outcome))
+
+        if self._thread.ident is None:
+            self._thread.start()
+        await self._idle.acquire()
+        self._jobs.put(job)
+        outcome = await future
+        if isinstance(outcome, Error):
+            raise outcome.reason
+        return await outcome.value if inspect.isawaitable(outcome.value) else outcome.value
+
+    def _finish(self, future: asyncio.Future[Any], outcome: object) -> None:
+        self._idle.release()
+        if not future.cancelled():
+            future.set_result(outcome)
+
+    def _run_jobs(self) -> None:
+        for job in iter(self._jobs.get, None):
+            job()
+
+    def stop(self, seconds: float) -> None:
+        """Stop the thread, and wait up to `seconds` for the function that it is running."""
+        self._jobs.put(None)
+        if self._thread.is_alive() and self._thread is not threading.current_thread():
+            self._thread.join(min(seconds, threading.TIMEOUT_MAX))
