@@ -17,6 +17,7 @@ def layout(device, values):
 INVERTER = {
     "Serial number": {},
     "Export limit": {"unit": "W"},
+    "Max voltage": {"unit": "V", "kind": "measurement"},
     "Mode": {},
     "Cycle time": {"unit": "s"},
     "Kühlkörper": {"unit": "Cel"},
@@ -32,7 +33,7 @@ INVERTER = {
 def test_power_charge_energy_and_temperature_lead_and_diagnostics_trail():
     assert layout("roof", INVERTER).order(INVERTER, ()) == [
         *("Total active power", "Ladung", "Tagesertrag", "Kühlkörper"),
-        *("Peak power", "Reactive power", "Phase A power", "Cycle time", "Mode"),
+        *("Peak power", "Reactive power", "Phase A power", "Cycle time", "Mode", "Max voltage"),
         *("Export limit", "Serial number"),
     ]
 

@@ -46,6 +46,9 @@ class ValueLayout:
                 continue
             if name in _PRIORITY_NAMES:
                 self._ranks[name] = 2, _PRIORITY_NAMES.index(name)
+            elif classify(name, None, mapping.unit).kind in _SECONDARY_KINDS:
+                # Imported files often declare everything a measurement, even a serial number.
+                self._ranks[name] = 3, 3
             elif quantity not in {None, "duration"} or mapping.unit == "%":
                 self._ranks[name] = 3, 0
             else:
