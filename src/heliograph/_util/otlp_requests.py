@@ -86,10 +86,11 @@ def _field_header(number: int, size: int) -> bytes:
 
 
 def _encode_request(parts: dict[Frame, list[bytes]]) -> bytes:
-    messages = []
+    """Enclose the items in their frames, copying them only once."""
+    encoded = []
     for frame, items in parts.items():
-        content = b"".join(items)
+        content, prefix = b"".join(items), b""
         for number, head in reversed(frame.levels):
-            content = message(number, head, content)
-        messages.append(content)
-    return b"".join(messages)
+            prefix = _field_header(number, len(head) + len(prefix) + len(content)) + head + prefix
+        encoded += prefix, content
+    return b"".join(encoded)
