@@ -294,6 +294,16 @@ class Aggregator:
     def forward(self, row: Row, value: Number, measurements: Mapping[str, Any]) -> None:
         """Forward an observation to its recipient. The lock is not held."""
 
+    def forward_many(self, observations: Sequence[tuple[Row, Number, Mapping[str, Any]]]) -> int:
+        """Call `forward` for each observation, and return how many could not be forwarded."""
+        failures = 0
+        for observation in observations:
+            try:
+                self.forward(*observation)
+            except Exception:  # noqa: BLE001 - counted as skipped by the caller
+                failures += 1
+        return failures
+
     def point(self, tags: Mapping[str, TagValue], start: int, time: int, numbers: Any) -> Point:
         """Build a data point, without exemplars."""
         return NumberPoint(tags, start, time, self.number(numbers))
