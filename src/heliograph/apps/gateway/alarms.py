@@ -144,6 +144,8 @@ class Alarms:
             excess = limit - found if side == "below" else found - limit
             known = (device, mapping, side) in self._raised
             exceeded = excess > (-hysteresis if known else 0.0)
+            if not (exceeded or known or device in self._pending):
+                continue
             alarm = Alarm(device, mapping, side, exceeded, found, limit, told_by)
             if exceeded and not known and hold:
                 pending = self._pending.get(device, {}).get(alarm.key)

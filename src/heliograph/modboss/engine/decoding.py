@@ -42,6 +42,7 @@ class Decoder:
     __slots__ = (
         "_compiled",
         "_fast_path",
+        "_finishers",
         "_mappings",
         "_offsets",
         "_order",
@@ -106,6 +107,9 @@ class Decoder:
         self._positions = tuple(places)
         # If `struct` produces all the final values, they only need to be reordered.
         self._plain = plain
+        # Scaled numbers only need one more call each, which is the next most common case.
+        needs_finishing = not plain and all(each >= 0 for each in places)
+        self._finishers = tuple([each.finish for each in mappings]) if needs_finishing else ()
         self._order: Callable[[Sequence[Any]], Sequence[Any]] | None = None
         if plain and self._positions != tuple(range(place)):
             self._order = itemgetter(*self._positions)
@@ -151,6 +155,14 @@ class Decoder:
         else:
             if self._plain:
                 return unpacked if self._order is None else self._order(unpacked)
+            if self._finishers:
+                try:
+                    return [
+                        unpacked[place] if finish is None else finish(unpacked[place])
+                        for place, finish in zip(self._positions, self._finishers, strict=True)
+                    ]
+                except Exception:  # noqa: BLE001, S110 - `_decode_each` finds the mapping at fault
+                    pass
         return self._decode_each(replies, unpacked, context, undecoded)
 
     def _decode_each(

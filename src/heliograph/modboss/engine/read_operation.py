@@ -187,6 +187,8 @@ class _ReadState:
                 return plan.measured
             return read_measurements(plan.batches[:started], started)
         if not started:
+            if calls.attempts == calls.batches == len(plan.batches):
+                return plan.measured
             return read_measurements(plan.batches[: calls.batches], calls.attempts)
         return read_measurements(plan.batches[:started], started - calls.batches + calls.attempts)
 
@@ -274,9 +276,6 @@ class _ReadState:
         values = self._build_results(replies, undecoded)
         if single:
             return values[0]
-        found = dict(zip(self.taken.names, values, strict=True))
-        if undecoded:
-            self._omit_undecoded(undecoded, found)
         refused = self._refused
         if refused:  # restore request order
             refused = {name: refused[name] for name in self._names if name in refused}
@@ -284,7 +283,11 @@ class _ReadState:
         if len(self._times) > 1:
             for batch, at in zip(self.taken.batches, self._times, strict=True):
                 times.update(dict.fromkeys(batch.names, at))
-        return Reading(found, refused, undecoded or {}, times)
+        pairs: Any = zip(self.taken.names, values, strict=True)  # saves copying a dict
+        reading = Reading(pairs, refused, undecoded or {}, times)
+        if undecoded:
+            self._omit_undecoded(undecoded, reading)
+        return reading
 
     def _build_results(
         self, replies: list[list[Any]], undecoded: dict[str, Exception] | None
