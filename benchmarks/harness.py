@@ -235,7 +235,10 @@ def amounts(row: Row) -> tuple[str, ...]:
 
 
 def _amount(value: float, unit: str | None) -> str:
-    return _time(value) if unit is None else f"{value:g} {unit}".rstrip()
+    if unit is None:
+        return _time(value)
+    rounded = f"{value:.3g}" if abs(value) < 100 else f"{value:.0f}"
+    return f"{rounded} {unit}".rstrip()
 
 
 def _time(nanoseconds: float) -> str:

@@ -34,6 +34,7 @@ def main(arguments: list[str] | None = None) -> int:
     load = measure(
         60 * options.minutes,
         devices=options.devices,
+        baseline=True,
         say=lambda text: print(text, file=sys.stderr, flush=True),
     )
     rows = list(rows_of(load))

@@ -19,7 +19,7 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -61,6 +61,7 @@ class Load:
         missed: Periods that it left out, by its own count.
         failed: Readings that gave no values.
         samples: Looks at the process, without those of its warm-up.
+        baseline_samples: Samples of the baseline process, which runs concurrently, if there is one.
         warm_up: Seconds that were left out of these.
         exported: Signal -> what it says at its end.
         received: What arrived, by kind.
@@ -78,6 +79,7 @@ class Load:
     missed: int = 0
     failed: int = 0
     samples: list[Sample] = field(default_factory=list)
+    baseline_samples: list[Sample] = field(default_factory=list)
     warm_up: float = 0.0
     exported: dict[str, Any] = field(default_factory=dict)
     received: Counter[str] = field(default_factory=Counter)
@@ -175,6 +177,26 @@ def counting_plant(devices: int) -> Iterator[tuple[list[str], Callable[[], int]]
         process.wait()
 
 
+@contextmanager
+def _baseline(devices: int, environment: dict[str, str]) -> Iterator[int]:
+    """Run the baseline with separate devices and a separate receiver, and yield its process ID."""
+    with plant(devices) as ports, Receiver(lambda _: None) as receiver:
+        arguments = [f"http://{receiver.http}", str(MAPPINGS), *ports]
+        with subprocess.Popen(
+            [sys.executable, "-m", "benchmarks.gateway.baseline", *arguments],
+            stdout=subprocess.PIPE,
+            env=environment,
+            cwd=ROOT,
+        ) as process:
+            try:
+                assert process.stdout is not None
+                if not process.stdout.readline():
+                    raise RuntimeError("the baseline exited before it had read all devices")
+                yield process.pid
+            finally:
+                process.kill()
+
+
 def write_files(folder: Path, ports: list[str], endpoint: str, *, keep: bool = True) -> Path:
     """Write a gateway's file, and that of its devices; returns the gateway's."""
     mappings = {
@@ -209,20 +231,25 @@ def measure(
     *,
     devices: int = DEVICES,
     warm_up: float | None = None,
+    baseline: bool = False,
     say: Callable[[str], object] = lambda _: None,
 ) -> Load:
-    """Run a gateway for so long, after its warm-up, which takes a sixth of that if it is None."""
-    load = Load(devices, warm_up=seconds / 6 if warm_up is None else warm_up)
+    """Measure a gateway for `seconds`, optionally alongside the baseline.
+
+    The warm-up defaults to a third of that time, or to five minutes if that is less.
+    """
+    load = Load(devices, warm_up=min(seconds / 3, 300) if warm_up is None else warm_up)
+    environment = {key: text for key, text in os.environ.items() if not key.startswith("OTEL_")}
     collector = _Collector()
     others = Others()
     with (
         tempfile.TemporaryDirectory(prefix="heliograph-load-") as name,
         plant(devices) as ports,
         Receiver(collector.take) as receiver,
+        _baseline(devices, environment) if baseline else nullcontext() as baseline_pid,
         Bystander(PERIOD / 2) as bystander,
     ):
         path = write_files(Path(name), ports, f"http://{receiver.http}")
-        environment = {key: text for key, text in os.environ.items() if not key.startswith("OTEL_")}
         process = subprocess.Popen(
             [sys.executable, "-m", "heliograph", "gateway", str(path), "--json"],
             stdout=subprocess.PIPE,
@@ -233,7 +260,7 @@ def measure(
         reading = threading.Thread(target=_read, args=(process, lines))
         reading.start()
         try:
-            _watch(load, process, seconds, lines, say)
+            _watch(load, process, baseline_pid, seconds, lines, say)
         finally:
             process.send_signal(signal.SIGTERM)
             load.code = process.wait()
@@ -257,6 +284,7 @@ def _taken(lines: list[dict[str, Any]]) -> int:
 def _watch(
     load: Load,
     process: subprocess.Popen[str],
+    baseline_pid: int | None,
     seconds: float,
     lines: list[dict[str, Any]],
     say: Callable[[str], object],
@@ -274,6 +302,10 @@ def _watch(
         if look is None:
             raise RuntimeError(f"the gateway has ended: {lines[-1:]}")
         load.samples.append(look)
+        if baseline_pid is not None:
+            if (baseline := sample(baseline_pid)) is None or not baseline.memory:
+                raise RuntimeError("the baseline has exited")
+            load.baseline_samples.append(baseline)
         past = time.monotonic() - began
         if len(load.samples) % 12 == 0:
             say(

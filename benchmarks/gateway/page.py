@@ -36,7 +36,11 @@ def _lines(found: Mapping[str, Any]) -> Iterator[str]:
         verdict = "met" if bar["met"] else "**missed**"
         unit = bar["unit"]
         measured = f"{bar['ours']:.2f}" if unit else f"{bar['ours']:g}"
-        yield f"| {bar['case']} | {measured} {unit} | {bar['bar']:g} {unit} | {verdict} |"
+        threshold = f"{bar['bar']:g} {unit}"
+        if bar["ratio"] is not None:
+            measured, unit = f"{bar['ratio']:.2f}", f"times {bar['rival']}"
+            threshold = f"{bar['bar']:g}"
+        yield f"| {bar['case']} | {measured} {unit} | {threshold} | {verdict} |"
     yield ""
     yield (
         "One gateway, `heliograph gateway` as a process of its own, polls devices in another "
