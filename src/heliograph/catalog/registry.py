@@ -22,7 +22,7 @@ from heliograph.catalog.installed_catalogs import installed, is_path, not_instal
 from heliograph.catalog.standalone_catalogs import find_embedded, imported_catalogs
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterator, Mapping
+    from collections.abc import Container, Iterator
     from zipfile import Path as ZipPath
 
     from heliograph.catalog.installed_catalogs import Installed
@@ -71,20 +71,17 @@ def own_files(start: Path | None = None) -> list[Path]:
     return [file for file in files if file.is_file()]
 
 
-def locate(
-    name: str, known: Mapping[str, Installed], start: Path | None = None
-) -> Installed | Path | Embedded:
+def locate(name: str, start: Path | None = None) -> Installed | Path | Embedded:
     """Find a catalog by name: an installed one, the application's own, or a standalone module's.
 
     Args:
         name: The name of a catalog, or of a package that contains a standalone module.
-        known: The installed catalogs.
         start: A directory in the project. Defaults to the working directory.
 
     Raises:
         UnknownCatalogError: There is no such catalog.
     """
-    if name in known:
+    if name in (known := installed()):
         return known[name]
     declaration = rf"""(?<!\w)catalog["']?\s*:\s*["']?{re.escape(name)}(?!\w)"""
     for file in own_files(start):

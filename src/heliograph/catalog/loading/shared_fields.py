@@ -11,7 +11,6 @@ from heliograph._util.files.problems import FileProblem
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.installed_catalogs import (
     Installed,
-    installed,
     is_path,
     resolve_zip_path,
 )
@@ -75,7 +74,7 @@ def _find_source(reference: str, base_directory: str) -> Source:
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])
         return file
-    found = locate(reference, installed(), Path(base_directory).parent)
+    found = locate(reference, Path(base_directory).parent)
     if not isinstance(found, Installed):
         return found
     if found.path is None or found.fault is not None:
