@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A span of a library's generated module, while nothing listens and nothing exports."""
+"""The cost of one span and one histogram in a library's standalone module."""
 
 from __future__ import annotations
 
+import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -19,42 +21,93 @@ if TYPE_CHECKING:
 
     from benchmarks.harness import Effort
 
-BAR = 2_000  # nanoseconds
-TIMES = 20_000
+MAX_UNUSED_NS = 2_000
+MAX_IDLE_RATIO = 1.0
+MAX_SDK_RATIO = 1.4
 CATALOG = """
 catalog: shop
 version: 1.0.0
 brief: A shop
 fields:
-  order_id: {type: string, brief: The order, examples: [A-17]}
+  order_id: {type: string, brief: The order, cardinality: high, examples: [A-17]}
   method: {type: string, brief: How it is paid, examples: [card]}
 spans:
   shop.checkout: {brief: An order is paid, metadata: [order_id, method]}
+metrics:
+  shop.checkout.duration:
+    brief: Duration of a checkout
+    instrument: histogram
+    event: [shop.checkout.stop, shop.checkout.exception]
+    measurement: duration
+    unit: s
+    tags: [method, error.type]
 """
-# The module looks at what the program has imported, so each row needs a process of its own.
+# The module depends on what the application has imported, so each row needs its own process.
 PROGRAM = """
-import timeit
+import json, time, timeit
 from shop_telemetry import CHECKOUT
-{imports}
-span = timeit.Timer('with CHECKOUT(order_id="A-17", method="card"): pass', globals=globals())
-span.timeit(1)
-print(*span.repeat({rounds}, {times}))
+
+def generated():
+    with CHECKOUT(order_id="A-17", method="card"):
+        pass
+
+sides = [generated]
+{setup}
+timers = [timeit.Timer(side, timer=time.process_time_ns) for side in sides]
+rounds = [[timer.timeit({times}) / {times} for timer in timers] for _ in range({rounds} + 1)]
+print(json.dumps(rounds[1:]))  # the first round is a warm-up
 """
-IMPORTS = {
-    "standalone span, nothing imported": "",
-    "standalone span, heliograph and OpenTelemetry idle": (
-        "import heliograph, opentelemetry.metrics, opentelemetry.trace"
-    ),
-}
+BY_HAND = """
+from opentelemetry import metrics, trace
+tracer = trace.get_tracer("by_hand")
+duration = metrics.get_meter("by_hand").create_histogram("shop.checkout.duration", "s")
+
+def by_hand():
+    tags, started = {"shop.method": "card"}, time.perf_counter()
+    attributes = {"shop.order_id": "A-17", **tags}
+    with tracer.start_as_current_span("shop.checkout", attributes=attributes):
+        try:
+            pass
+        except Exception as error:
+            tags["error.type"] = type(error).__qualname__
+            raise
+        finally:
+            duration.record(time.perf_counter() - started, tags)
+
+sides.append(by_hand)
+"""
+SDK = """
+from opentelemetry import metrics, trace
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import TracerProvider
+trace.set_tracer_provider(TracerProvider())
+metrics.set_meter_provider(MeterProvider([InMemoryMetricReader()]))
+"""
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure the span alone, and beside both ways of exporting."""
-    times = effort.times(TIMES)
-    with TemporaryDirectory() as folder:
-        Path(folder, "shop_telemetry.py").write_text(standalone.render(load_text(CATALOG)), "utf-8")
-        for case, imports in IMPORTS.items():
-            program = PROGRAM.format(imports=imports, rounds=effort.rounds, times=times)
-            printed = subprocess.check_output([sys.executable, "-c", program], cwd=folder)
-            seconds = median(map(float, printed.split()))
-            yield Row(case, seconds / times * 1e9, None, None, None, BAR)
+    """Measure the span without telemetry packages, with idle ones, and under the plain SDK."""
+    unused = median(each[0] for each in _measure("", effort.rounds, effort.times(20_000)))
+    yield Row("standalone span, nothing imported", unused, None, None, None, MAX_UNUSED_NS)
+    for case, setup, times, threshold in (
+        ("heliograph and OpenTelemetry idle", "import heliograph", 5_000, MAX_IDLE_RATIO),
+        ("OpenTelemetry SDK", SDK, 500, MAX_SDK_RATIO),
+    ):
+        rounds = _measure(setup + BY_HAND, effort.rounds, effort.times(times))
+        ours, theirs = map(median, zip(*rounds, strict=True))
+        ratio = median(generated / by_hand for generated, by_hand in rounds)
+        yield Row(f"standalone span, {case}", ours, "written by hand", theirs, ratio, threshold)
+
+
+def _measure(setup: str, rounds: int, times: int) -> list[list[float]]:
+    """Return each side's CPU time per operation in nanoseconds, for each round."""
+    program = PROGRAM.format(setup=setup, rounds=rounds, times=times)
+    environment = {name: value for name, value in os.environ.items() if "OTEL_" not in name}
+    with TemporaryDirectory() as directory:
+        module = Path(directory, "shop_telemetry.py")
+        module.write_text(standalone.render(load_text(CATALOG)), "utf-8")
+        command = [sys.executable, "-c", program]
+        measured: list[list[float]]
+        measured = json.loads(subprocess.check_output(command, cwd=directory, env=environment))
+    return measured

@@ -28,7 +28,8 @@ CORE = {
     ("with span(...), no handler", "two clock reads, empty manager", 1.80),
     ("with span(...), one handler", "written by hand", 1.60),
     ("standalone span, nothing imported", None, 2_000),
-    ("standalone span, heliograph and OpenTelemetry idle", None, 2_000),
+    ("standalone span, heliograph and OpenTelemetry idle", "written by hand", 1.0),
+    ("standalone span, OpenTelemetry SDK", "written by hand", 1.4),
     ("python -c 'import heliograph'", "python -c pass", 2.0),
 }
 

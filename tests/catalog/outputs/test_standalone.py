@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -213,7 +214,7 @@ def test_a_catalog_without_events_makes_a_module() -> None:
     text = standalone.render(load_text("{catalog: shop, version: 1.0.0, brief: None yet}"))
 
     exec(text, {})
-    assert "if TYPE_CHECKING:\n    from contextlib" not in text
+    assert "TYPE_CHECKING" not in text
 
 
 def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
@@ -226,3 +227,74 @@ def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
     assert "def redact_url(" in text
     assert [line for line in text.splitlines() if len(line) > 88] == []
     assert "redact" not in standalone.render(load_text(catalog % "shop.url"))
+
+
+ONE_SPAN = """
+catalog: tinydb
+version: 4.9.0
+brief: A document database in one file
+fields:
+  system: {type: string, brief: System, attribute: db.system.name, values: [tinydb]}
+  operation: {type: string, brief: Operation, attribute: db.operation.name}
+  table: {type: string, brief: Table, attribute: db.collection.name}
+  rows: {type: int, unit: "{row}", brief: Rows, attribute: db.response.returned_rows}
+spans:
+  tinydb.operation:
+    brief: An operation on a table
+    kind: client
+    span_name: "{operation} {table}"
+    metadata: [system, operation, table]
+    stop: {measurements: [rows]}
+metrics:
+  db.client.operation.duration:
+    brief: Duration of database client operations.
+    instrument: histogram
+    event: [tinydb.operation.stop, tinydb.operation.exception]
+    measurement: duration
+    unit: s
+    tags: [system, operation, table, error.type]
+    buckets: [0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1, 5, 10]
+"""
+
+
+def test_module_for_one_span_and_one_histogram_is_small() -> None:
+    text = standalone.render(load_text(ONE_SPAN), licence="MIT")
+
+    assert len(text.splitlines()) <= 370
+
+
+def test_module_uses_no_threads_frames_or_provider_variables(folder: Path) -> None:
+    text = (folder / "everything.py").read_text("utf-8")
+
+    assert re.findall(r"_thread|threading|_getframe|_internal|_[A-Z]+_PROVIDER", text) == []
+
+
+@pytest.mark.medium
+def test_modules_with_few_features_have_no_undefined_or_unused_names(tmp_path: Path) -> None:
+    fields = """{
+      text: {type: string, brief: A}, result: {type: result, brief: A},
+      url: {type: string, brief: A, attribute: url.full}, sizes: {type: "int[]", brief: A},
+      status: {type: int, brief: A, attribute: http.response.status_code},
+      share: {type: float, brief: A}, extra: {type: any, brief: A}}"""
+    metric = ", metrics: {a.m: {brief: A, instrument: %s}}"
+    span = "spans: {a.b: {brief: A, metadata: [text]}}"
+    bodies = [
+        *(
+            f"{section}: {{a.b: {{brief: A, metadata: [{field}]}}}}"
+            for section in ("events", "spans")
+            for field in ("", "text", "result", "url", "sizes", "status", "share", "extra")
+        ),
+        "spans: {a.b: {brief: A, expected: [KeyError], span_name: '{text}', metadata: [text]}}",
+        "events: {a.b: {brief: A, metadata: [result]}}" + metric % "counter, event: a.b",
+        span + metric % "counter, event: a.b.start, keep: {text: x}",
+        span + metric % "sum, event: a.b, measurement: under_way",
+    ]
+    for number, body in enumerate(bodies):
+        catalog = f"{{catalog: a, version: 1.0.0, brief: A, fields: {fields}, {body}}}"
+        text = standalone.render(load_text(catalog))
+        assert max(map(len, text.splitlines())) <= 88
+        (tmp_path / f"module_{number}.py").write_text(text, "utf-8")
+
+    options = ("--isolated", "--no-cache", "--ignore-noqa", "--select", "F")
+    found = run(tmp_path, "-m", "ruff", "check", *options)
+    assert found.endswith("exit 0"), found
