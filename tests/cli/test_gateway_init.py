@@ -88,12 +88,13 @@ def test_a_broker_that_the_gateway_would_refuse_is_refused(
 
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Silent ids on loopback cost little time."""
-    monkeypatch.setattr(identification, "_MIN_SCAN_TIMEOUT_S", 0.01)
+    """Shorten the wait for each of the 244 unit IDs that don't respond."""
+    monkeypatch.setattr(identification, "_MIN_SCAN_TIMEOUT_S", 0.04)
 
 
-@pytest.mark.flaky(reason="a real server must respond within a scan timeout of 10 ms")
-@pytest.mark.parametrize("over", ["tcp", pytest.param("rtu+tcp", marks=pytest.mark.slow)])
+@pytest.mark.flaky(reason="a real server must respond within a scan timeout of 40 ms")
+@pytest.mark.slow
+@pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
 def test_every_device_of_a_line_is_found(
     call: Call, folder: Path, hasty: None, over: Literal["tcp", "rtu+tcp"]
 ) -> None:

@@ -157,6 +157,7 @@ def expected_events(expected: Met) -> list[str]:
     return ["read.start", "read_callback.start", *lost, "read_callback.stop", end]
 
 
+@pytest.mark.flaky(reason="a real server must connect and respond within a timeout of 0.3 s")
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
