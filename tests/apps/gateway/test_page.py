@@ -27,7 +27,7 @@ from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.gateway_page import files
 from heliograph.apps.gateway.page.traffic import Traffic, rows
 from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
-from heliograph.modboss.virtual import Refuse
+from heliograph.modboss.virtual import Refuse, WrongCount
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
 from tests.apps.gateway.broker import Broker
@@ -445,6 +445,17 @@ def test_a_browser_keeps_all_files_but_the_page_that_names_them() -> None:
     assert page.headers["Cache-Control"] == "no-cache"
     assert any(each.endswith("/app.js") for each in named)
     assert all("immutable" in routes[each](request).headers["Cache-Control"] for each in named)
+
+
+def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Path) -> None:
+    async def main() -> None:
+        with served(tmp_path, SCHEMA, {}) as (device, document):
+            device.inject(WrongCount(100), only="read", times=10**6)
+            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                state = await shown(run.gateway, lambda state: "refused" in state["devices"][0])
+        assert state["devices"][0]["refused"] == "invalid"
+
+    asyncio.run(main())
 
 
 def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) -> None:

@@ -333,6 +333,20 @@ def test_a_hint_names_the_cause_and_not_what_follows_from_it(chromium: Browser) 
         assert "The connection works, so check the device's display" in page.text("#needs")
 
 
+def test_hints_name_invalid_responses_and_timeouts(chromium: Browser) -> None:
+    state = plant(30)
+    fall_silent(state["devices"][0], state["now"], 17)
+    state["devices"][0] |= {"refused": "invalid", "failure": "lower `max_batch_reads`"}
+    state["lines"][1] |= {"problem": "50% were skipped, as timeouts took 30 s", "busy": 0.1}
+    with served(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('#needs')")
+        text = page.text("#needs")
+    assert "boiler-1 sends invalid responses" in text
+    assert "timeouts took 30 s" in text
+    assert "power" not in text
+    assert "load" not in text
+
+
 def test_texts_stay_texts(chromium: Browser) -> None:
     state = plant(3)
     state["devices"][0] |= {"name": "<img src=x onerror=alert(1)>", "group": "<b>hall</b>"}

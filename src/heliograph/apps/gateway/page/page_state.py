@@ -20,7 +20,8 @@ from heliograph.apps.gateway.page.failover import carry_over_state
 from heliograph.apps.gateway.page.traffic import STALE_AFTER_S, Traffic, rows
 from heliograph.apps.gateway.page.value_history import ValueHistory
 from heliograph.apps.gateway.page.value_layout import ValueLayout
-from heliograph.modboss.faults import ExceptionReplyError
+from heliograph.modboss.errors import WrongCountError
+from heliograph.modboss.faults import CorruptReplyError, DesyncError, ExceptionReplyError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping
@@ -333,6 +334,11 @@ class PageState:
             codes = [g.failure.code for g in groups if isinstance(g.failure, ExceptionReplyError)]
             if codes and codes[0] not in _GATEWAY_EXCEPTION_CODES:
                 found["refused"] = codes[0]
+            elif any(
+                isinstance(group.failure, WrongCountError | CorruptReplyError | DesyncError)
+                for group in groups
+            ):
+                found["refused"] = "invalid"  # it responds too, but without an exception code
         if status.doubts_since is not None:
             found["doubted_since"] = _to_ms(status.doubts_since)
             found |= {"doubt": next(iter(status.doubts.values())), "doubted": len(status.doubts)}

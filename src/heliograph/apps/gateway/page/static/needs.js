@@ -78,11 +78,11 @@ function refusals(plant) {
     .filter((each) => each.state === "failing" && each.refused)
     .map((each) => ({
       key: `device ${each.name}`,
-      chip: ["bad", "exception"],
+      chip: ["bad", each.refused === "invalid" ? "invalid" : "exception"],
       to: address(each.name),
       since: each.since,
-      what: `${each.name} rejects read requests`,
-      hint: `${each.failure}. The connection works, so ${place(each)}.`,
+      what: `${each.name} ${each.refused === "invalid" ? "sends invalid responses" : "rejects read requests"}`,
+      hint: each.refused === "invalid" ? each.failure : `${each.failure}. The connection works, so ${place(each)}.`,
     }));
 }
 
@@ -124,9 +124,9 @@ function slowLines(plant) {
   // An unresponsive device's timeouts slow down its line, but that device already has its own entry.
   const waiting = new Set(plant.devices.filter((each) => each.state === "failing" && !each.refused).map((each) => each.line));
   const late = plant.lines.filter((each) => each.problem && !waiting.has(each.address));
-  const idle = late.filter((each) => each.busy < MIN_SLOW_UTILIZATION);
+  const idle = late.filter((each) => each.busy < MIN_SLOW_UTILIZATION && !each.problem.includes("timeouts"));
   const found = late
-    .filter((each) => each.busy >= MIN_SLOW_UTILIZATION)
+    .filter((each) => !idle.includes(each))
     .map((each) => ({
       key: `slow ${each.address}`,
       what: `${host(each.address)} is too slow for its ${each.devices === 1 ? "device" : plural(each.devices, "device")}`,
