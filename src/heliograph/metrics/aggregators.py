@@ -212,7 +212,8 @@ class Aggregator:
         """Validate a value and return it as a plain int or float, or raise `SkipObservation`."""
         if value is None:
             raise SkipObservation(MISSING)
-        number = value if value.__class__ is float else number_of(unwrapped(value))
+        kind = value.__class__
+        number = value if kind is int or kind is float else number_of(unwrapped(value))
         if number is None:
             raise SkipObservation(NOT_A_NUMBER)
         if isinstance(number, int) and abs(number) > MAX_OTLP_INT:

@@ -21,7 +21,7 @@ def without_transport(put: Callable[[Any], None]) -> Callable[[Any], None]:
     """Wrap a span consumer so that it skips successful transport spans."""
 
     def put_filtered(span: Any) -> None:
-        if span.status.status_code is StatusCode.ERROR or not _is_transport(span):
+        if not _is_transport(span) or span.status.status_code is StatusCode.ERROR:
             put(span)
 
     return put_filtered
@@ -31,5 +31,4 @@ def _is_transport(span: Any) -> bool:
     attributes = span.attributes
     if "asgi.event.type" in attributes or OWN_PAGE in attributes:
         return True
-    scope: str = span.instrumentation_scope.name
-    return span.name == "connect" and scope.endswith(".sqlalchemy")
+    return bool(span.name == "connect" and span.instrumentation_scope.name.endswith(".sqlalchemy"))
