@@ -33,7 +33,7 @@ with Extra("cluster", "heliograph.partisan"):
         UnknownNodeError,
     )
     from heliograph.partisan.limits import Admission, Limits
-    from heliograph.partisan.local.inbox import Inbox, Overflow
+    from heliograph.partisan.local.inbox import Gap, Inbox, Overflow
     from heliograph.partisan.local.membership_changes import (
         Change,
         ChangeKind,
@@ -83,6 +83,7 @@ __all__ = [
     "EncodeError",
     "FrameError",
     "FullMesh",
+    "Gap",
     "HyParView",
     "Inbox",
     "InboxClosedError",

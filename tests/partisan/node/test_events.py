@@ -412,6 +412,25 @@ def test_trace_context_travels_with_messages(run: Run, telemetry_events: Capture
     assert [span.outcome for span in processed] == ["stop"] * 3
 
 
+def test_trace_context_travels_with_broadcasts(run: Run, telemetry_events: Captured) -> None:
+    propagator = Carrying()
+
+    async def main() -> None:
+        async with cluster("a", "b", trace=True) as (a, b):
+            processed, received = b.subscribe("news"), b.subscribe("news")
+            await a.broadcast("news", "message")
+            async with processed.processing() as message:
+                assert message == await received.receive() == "message"
+
+    before = set_propagator(propagator)
+    try:
+        run(main)
+    finally:
+        set_propagator(before)
+    assert propagator.extracted == [{"traceparent": "00-word"}]
+    assert [span.outcome for span in telemetry_events.spans("partisan.broadcast.send")] == ["stop"]
+
+
 @pytest.mark.parametrize("event", [SOCKET_SEND, SOCKET_RECV, SOCKET_TAG_MSG])
 def test_frames_are_not_counted_without_handlers(
     run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, unwatched: None

@@ -25,7 +25,6 @@ from heliograph.partisan import (
     JoinError,
     Manager,
     MismatchError,
-    NameTakenError,
     Node,
     NotConnectedError,
     Own,
@@ -171,8 +170,6 @@ class TestBroadcasting:
                 # It can subscribe later, and again after it has closed its inbox.
                 for number in (2, 3):
                     with a.subscribe("news") as late:
-                        with pytest.raises(NameTakenError):
-                            a.subscribe("news")
                         await b.broadcast("news", number)
                         assert await late.receive() == number
 

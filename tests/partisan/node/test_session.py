@@ -133,6 +133,20 @@ async def trees() -> None:
             await events.until("partisan.broadcast.graft")
 
 
+async def gap() -> None:
+    """A traced node broadcasts more than it caches, and then an invalid term."""
+    tiny = replace(
+        QUICK, broadcast=PlumtreeConfig.in_seconds(memory=1, lazy_tick=0.02, gap_timeout=0)
+    )
+    async with make("a", protocol=tiny, trace=True) as a, make("b", protocol=tiny) as b:
+        news = b.subscribe("news")
+        with suppress(EncodeError):
+            for message in (1, 2, object()):
+                await a.broadcast("news", message)
+        await b.join(a.name, *a.listen_addrs)
+        await until(lambda: news.dropped > 0)
+
+
 class Never(Source):
     """Finds nothing, and never says so."""
 
@@ -219,6 +233,7 @@ def test_events_are_emitted_by_their_causes(
             await partial_views()
             await optimization()
             await trees()
+            await gap()
             await discovery()
             await calls()
             await ordering()

@@ -898,6 +898,21 @@ metrics:
       value_type: int
       events: [partisan.broadcast.prune]
       cardinality_limit: 2000
+- name: partisan.broadcast.missed
+  instrument: counter
+  unit: '{message}'
+  brief: Broadcasts that subscribers missed
+  stability: development
+  attributes:
+  - ref: partisan.node.name
+    requirement_level: required
+  annotations:
+    heliograph:
+      instrument: sum
+      value_type: int
+      events: [partisan.broadcast.gap]
+      measurement: count
+      cardinality_limit: 2000
 - name: partisan.broadcast.outstanding.count
   instrument: gauge
   unit: '{message}'

@@ -32,6 +32,28 @@ spans:
   - ref: heliograph.orphan
     requirement_level:
       conditionally_required: If the span's end event never arrived.
+- type: partisan.broadcast.send
+  kind: producer
+  name:
+    note: partisan.broadcast.send
+  brief: Publishes a broadcast; the span ends when the message is queued
+  stability: development
+  note: Only emitted by nodes with tracing enabled
+  attributes:
+  - ref: partisan.node.name
+    requirement_level: required
+    sampling_relevant: true
+  - ref: partisan.broadcast.topic
+    requirement_level: required
+  - ref: error.type
+    requirement_level:
+      conditionally_required: If the operation failed.
+  - ref: heliograph.truncated
+    requirement_level:
+      conditionally_required: If a value was longer than its limit.
+  - ref: heliograph.orphan
+    requirement_level:
+      conditionally_required: If the span's end event never arrived.
 - type: partisan.message.process
   kind: consumer
   name:

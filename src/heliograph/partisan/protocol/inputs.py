@@ -21,9 +21,9 @@ class TimerKey(NamedTuple):
     """Identifies a timer by its kind and the connection or peer that it belongs to."""
 
     kind: str
-    """`handshake`, `keep_alive`, `connect`, `gossip`, `retransmit`, `lazy` or `exchange`; with
-    failure detection `suspect` or `health`; with a partial view `overlay`, `join`, `lost`,
-    `linger`, `forget`, `evicted` or `parted`."""
+    """`handshake`, `keep_alive`, `connect`, `gossip`, `retransmit`, `lazy`, `exchange`, `topics`
+    or `repair`; with failure detection `suspect` or `health`; with a partial view `overlay`,
+    `join`, `lost`, `linger`, `forget`, `evicted` or `parted`."""
     of: int | str = 0
     """The connection ID or peer name, or 0 for a node-wide timer."""
 
@@ -193,11 +193,13 @@ class AddHandler:
 
 @dataclass(frozen=True, slots=True)
 class Broadcast:
-    """Broadcast a value through a registered handler."""
+    """Broadcast a value on a topic, or through the handler registered under that name."""
 
     module: Atom
     broadcast: Any
-    """The argument of the handler's `broadcast_data`."""
+    """The message, or the argument of the handler's `broadcast_data`."""
+    context: bytes = b""
+    """Encoded trace context of at most `MAX_CONTEXT_BYTES`. Custom handlers don't carry it."""
 
 
 @dataclass(frozen=True, slots=True)

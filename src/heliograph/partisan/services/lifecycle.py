@@ -188,6 +188,23 @@ class PendingJoins:
         ) from cause
 
 
+async def wait_joined(driver: Driver, peers: int, seconds: float) -> None:
+    """Wait until enough members are connected; see `Node.wait_joined`."""
+    core = driver.core
+
+    def connected() -> int:
+        return sum(map(core.is_member, core.trees.plumtree.neighbors))
+
+    with anyio.move_on_after(seconds):
+        while connected() < peers:
+            await driver.wait_for_progress()
+    if connected() < peers:
+        raise JoinError(
+            f"{driver.name} is connected to {connected()} of {peers} peers after {seconds:g} s:"
+            " check that they are running and that its discovery sources list them"
+        )
+
+
 async def _wait_for_connect_back(driver: Driver, name: Atom) -> None:
     """Wait until an Erlang peer has connected back. Other peers queue their replies."""
     while (

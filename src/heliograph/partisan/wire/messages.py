@@ -44,6 +44,9 @@ MANAGER: Final = Atom("partisan_pluggable_peer_service_manager")
 """The server that receives full-mesh membership messages."""
 PLUMTREE: Final = Atom("partisan_plumtree_broadcast")
 """The server that receives Plumtree messages."""
+_GROUP_PREFIX: Final = "partisan_bcast_"
+"""Partisan 6 sends a handler's Plumtree messages to this prefix plus the handler's module name. It
+still accepts them at `PLUMTREE`."""
 RPC_BACKEND: Final = Atom("partisan_rpc_backend")
 """The server that receives remote procedure calls."""
 MONITOR: Final = Atom("partisan_monitor")
@@ -816,6 +819,9 @@ def parse_forward(to: Term, message: Term) -> Message:
             return parsed(Where.MONITOR_CAST, inner, full_term)
         case (_, "partisan_monitor", ("$gen_call", caller, inner)):
             return parsed(Where.MONITOR_CALL, inner, full_term, caller)
+        case (_, Atom() as name, ("$gen_cast", inner)) if name.startswith(_GROUP_PREFIX):
+            found = parsed(Where.BROADCAST, inner, full_term)
+            return Forward(to, message) if isinstance(found, Unknown) else found
         case _:
             return Forward(to, message)
 

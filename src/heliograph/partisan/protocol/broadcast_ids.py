@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The message IDs of topics, which carry sequence numbers and trace context.
+
+Erlang nodes and older heliograph nodes treat an ID as opaque and forward it unchanged. Everything
+that gap detection and tracing need is therefore part of the ID, and the payload stays as it is:
+
+```text
+message   "hgm" | incarnation, 6 bytes | began | sequence | sent | previous | trace context
+evicted   "hge" | the same fields
+request   "hgr" | incarnation, 6 bytes | began | first | last | since
+```
+
+Numbers have 8 bytes, and times are nanoseconds since the Unix epoch. The incarnation and `began`
+identify a stream: the messages of one sender on one topic.
+
+No message has an ID of the last two kinds, so other nodes ignore them. An `evicted` ID is announced
+to a neighbor that was disconnected when the message was sent, if the message is no longer cached. A
+`request` ID is grafted to make a neighbor announce a range of messages.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from heliograph.partisan.wire import Term
+
+MESSAGE: Final = b"hgm"
+EVICTED: Final = b"hge"
+_REQUEST: Final = b"hgr"
+_LAYOUT: Final = Struct(">3s6sqqqq")
+MAX_CONTEXT_BYTES: Final = 512
+"""Maximum size of the trace context, which is repeated in every announcement of a message."""
+
+
+class Stamp(NamedTuple):
+    """The fields of a message ID."""
+
+    kind: bytes
+    incarnation: bytes
+    began: int
+    """When the stream's first message was sent."""
+    sequence: int
+    """The message's position in the stream, starting at 1."""
+    sent: int
+    previous: int
+    """When the preceding message was sent, or 0 for the first one."""
+
+    def pack(self, context: bytes = b"") -> bytes:
+        """Return the message ID."""
+        return _LAYOUT.pack(*self) + context
+
+
+class RepairRequest(NamedTuple):
+    """Asks for the messages `first` to `last` of a stream, and earlier ones sent from `since`."""
+
+    incarnation: bytes
+    began: int
+    first: int
+    last: int
+    since: int
+
+    def pack(self) -> bytes:
+        """Return the ID to graft."""
+        return _LAYOUT.pack(_REQUEST, *self)
+
+    def covers(self, stamp: Stamp) -> bool:
+        """Return whether a message is among the requested ones."""
+        return (
+            (stamp.incarnation, stamp.began) == (self.incarnation, self.began)
+            and stamp.sequence <= self.last
+            and (stamp.sequence >= self.first or stamp.sent >= self.since)
+        )
+
+
+def _has_layout(message_id: bytes, kinds: bytes | tuple[bytes, ...]) -> bool:
+    return message_id.startswith(kinds) and 0 <= len(message_id) - _LAYOUT.size <= MAX_CONTEXT_BYTES
+
+
+def parse_stamp(message_id: Term) -> Stamp | None:
+    """Parse a message ID. Return None if an Erlang node or an older version has assigned it."""
+    if type(message_id) is bytes and _has_layout(message_id, (MESSAGE, EVICTED)):
+        stamp = Stamp._make(_LAYOUT.unpack_from(message_id))
+        if stamp.sequence > 0:
+            return stamp
+    return None
+
+
+def parse_request(message_id: Term) -> RepairRequest | None:
+    """Parse the ID of a graft. Return None if it refers to a single message."""
+    if type(message_id) is bytes and _has_layout(message_id, _REQUEST):
+        return RepairRequest._make(_LAYOUT.unpack_from(message_id)[1:])
+    return None
+
+
+def context_of(message_id: bytes) -> bytes:
+    """Return the encoded trace context of a valid message ID, which may be empty."""
+    return message_id[_LAYOUT.size :]

@@ -1,0 +1,418 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The topics of a node: its message cache, anti-entropy and the repair of gaps.
+
+A node relays every topic, whether it subscribes or not. It caches the encoded messages for
+`PlumtreeConfig.retention`, within node-wide limits at which the largest topic is evicted first.
+
+The latest ID of each stream outlives its message, so that a node that was unreachable for longer
+than the retention still learns that it has missed something. Each neighbor is only offered what has
+changed since its last exchange, so an idle topic causes no traffic.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from heapq import heapify, heapreplace
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler, key_of
+from heliograph.partisan.protocol.broadcast_ids import EVICTED, MESSAGE, Stamp, parse_stamp
+from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
+from heliograph.partisan.wire import decode, encode
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from heliograph.partisan.protocol.broadcast_ids import RepairRequest
+    from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+    from heliograph.partisan.wire import Atom, Term
+
+_STREAM_LIFETIME_NS: Final = 3_600 * 1_000_000_000
+"""How long an idle stream is still announced, and may be continued by its sender. Receivers
+remember it for twice as long, so that they never mistake a known stream for a new one."""
+_RECENT_MESSAGES: Final = 16
+"""How many of each topic's latest messages are offered in an exchange."""
+_ENTRY_OVERHEAD_BYTES: Final = 512
+"""The approximate memory that a cached message needs in addition to its payload."""
+_MAX_RECORDS: Final = 65_536
+"""Node-wide limit on streams plus remembered IDs that have no sequence number."""
+
+
+class Listener:
+    """Receives the messages and gaps of all topics. This base class discards them."""
+
+    def deliver(self, topic: Atom, encoded: bytes, message_id: Term, stamp: Stamp | None) -> None:
+        """Handle a new message from another node. `stamp` is None for a foreign ID."""
+
+    def missed(self, topic: Atom, missed: Missed) -> None:
+        """Handle a gap."""
+
+    def is_blocked(self) -> bool:
+        """Return whether backpressure is keeping the node from reading its connections."""
+        return False
+
+
+class _Entry(NamedTuple):
+    """A cached message."""
+
+    id: Term
+    stamp: Stamp | None
+    encoded: bytes
+    arrived: int
+
+
+class Topic(BroadcastHandler):
+    """The broadcast handler of one topic. Its methods are called at the time `Topics.now`.
+
+    Attributes:
+        size: The memory used by the cached messages, in bytes.
+        touched: The monotonic time at which any node last mentioned the topic.
+    """
+
+    def __init__(self, owner: Topics, name: Atom, channel: Atom) -> None:
+        self.name = name
+        self.channel = channel
+        self.size: int = 0
+        self.touched: int = 0
+        self._owner = owner
+        self._cache: OrderedDict[Any, _Entry] = OrderedDict()
+        self._streams: dict[tuple[bytes, int], Stream] = {}
+        self._foreign_ids: dict[Any, None] = {}  # assigned by Erlang nodes and older versions
+        self._last_sent: Stamp | None = None
+
+    @property
+    def records(self) -> int:
+        """The number of streams and foreign IDs."""
+        return len(self._streams) + len(self._foreign_ids)
+
+    @property
+    def last_sent_at(self) -> int:
+        """The latest timestamp of any known message, or 0."""
+        return max((each.head.sent for each in self._streams.values()), default=0)
+
+    def broadcast_data(self, broadcast: Any) -> tuple[Term, Term]:
+        """Assign the next ID to a pair of payload and encoded trace context."""
+        payload, context = broadcast
+        encoded = encode(payload)
+        owner, last = self._owner, self._last_sent
+        sent = owner.next_timestamp()
+        if last is None or sent - last.sent > _STREAM_LIFETIME_NS:
+            stamp = Stamp(MESSAGE, owner.incarnation, sent, 1, sent, 0)
+        else:
+            stamp = Stamp(
+                MESSAGE, owner.incarnation, last.began, last.sequence + 1, sent, last.sent
+            )
+        self._last_sent = stamp
+        message_id = stamp.pack(context)
+        self._note(stamp, message_id)
+        self._store(_Entry(message_id, stamp, encoded, owner.now))
+        return message_id, payload
+
+    def merge(self, message_id: Term, payload: Term) -> bool:
+        owner = self._owner
+        stamp = parse_stamp(message_id)
+        if self._is_known(message_id, stamp, arrived=True):
+            return False
+        encoded = encode(payload)
+        # Caching old messages again would pass them on from each new node to the next, forever.
+        if stamp is None or stamp.sent >= owner.started - owner.config.retention // 2:
+            self._store(_Entry(message_id, stamp, encoded, owner.now))
+        owner.listener.deliver(self.name, encoded, message_id, stamp)
+        return True
+
+    def is_stale(self, message_id: Term) -> bool:
+        return self._is_known(message_id, parse_stamp(message_id), arrived=False)
+
+    def graft(self, message_id: Term) -> Term:
+        return decode(self._cache[key_of(message_id)].encoded)
+
+    def _is_known(self, message_id: Term, stamp: Stamp | None, *, arrived: bool) -> bool:
+        """Record the announcement or arrival of a message, and return whether it is a duplicate."""
+        if stamp is None:
+            key = key_of(message_id)
+            known = key in self._foreign_ids
+            if arrived and not known:
+                self._foreign_ids[key] = None
+                self._owner.count_record()
+            return known
+        if stamp.incarnation == self._owner.incarnation:
+            return True
+        assert isinstance(message_id, bytes)
+        stream = self._note(stamp, message_id)
+        known = stamp.kind == EVICTED or stream.has(stamp.sequence)
+        if arrived and not known:
+            stream.add(stamp.sequence)
+        if not stream.is_complete:
+            self._owner.start_repair(stream, self.name)
+        return known
+
+    def _note(self, stamp: Stamp, message_id: bytes) -> Stream:
+        key = stamp.incarnation, stamp.began
+        stream = self._streams.get(key)
+        if stream is None:
+            self._owner.count_record()
+            stream = self._streams[key] = Stream(stamp, self._owner.started)
+        stream.note(stamp, message_id, self._owner.now)
+        return stream
+
+    def _store(self, entry: _Entry) -> None:
+        key = key_of(entry.id)
+        if key in self._cache:  # its record was evicted
+            return
+        self._cache[key] = entry
+        self._resize(len(entry.encoded) + _ENTRY_OVERHEAD_BYTES)
+        if len(self._cache) > self._owner.config.memory:
+            self.evict_message()
+        self._owner.stored(self)
+
+    def _resize(self, change: int) -> None:
+        self.size += change
+        self._owner.size += change
+
+    def evict_message(self) -> None:
+        """Evict the oldest cached message."""
+        _, (_, stamp, encoded, arrived) = self._cache.popitem(last=False)
+        self._resize(-len(encoded) - _ENTRY_OVERHEAD_BYTES)
+        if stamp is not None and (stream := self._streams.get((stamp.incarnation, stamp.began))):
+            stream.evicted = stamp, arrived
+
+    def evict_records(self) -> None:
+        """Evict the older half of the foreign IDs or of the streams, whichever are more."""
+        records: dict[Any, Any] = self._foreign_ids
+        oldest_first = [*records]
+        if len(self._streams) > len(records):
+            records = self._streams
+            oldest_first = sorted(records, key=lambda key: self._streams[key].touched)
+        for key in oldest_first[: (len(records) + 1) // 2]:
+            del records[key]
+
+    def expire(self, now: int) -> None:
+        """Evict the messages and streams that are too old."""
+        oldest = now - self._owner.config.retention
+        if self._cache:
+            while self._cache and next(iter(self._cache.values())).arrived <= oldest:
+                self.evict_message()
+            if not self._cache:
+                self._cache.clear()  # releases the hash table
+        oldest = now - 2 * _STREAM_LIFETIME_NS
+        for key in [key for key, each in self._streams.items() if each.touched <= oldest]:
+            del self._streams[key]
+
+    def offer(self, changed_since: int, absent_since: int | None) -> Iterator[Term]:
+        """Yield the IDs to announce in an exchange; see `Topics.offer`."""
+        owner, entries = self._owner, self._cache.values()
+        # Offer nothing that is about to expire, because the neighbor would be left with a gap.
+        recent_since = max(changed_since, owner.now - owner.config.retention // 2)
+        recent = islice(reversed(entries), _RECENT_MESSAGES)
+        offered = [each.id for each in recent if each.arrived >= recent_since]
+        if absent_since is not None:
+            since = absent_since
+            missed = takewhile(lambda each: each.arrived >= since, reversed(entries))
+            offered = max(offered, [each.id for each in missed], key=len)
+        yield from reversed(offered)
+        for stream in self._streams.values():
+            if stream.head.sent < owner.wall_time - _STREAM_LIFETIME_NS:
+                continue
+            if stream.head_id and stream.changed >= changed_since:
+                yield stream.head_id
+            if absent_since is not None and stream.evicted and stream.evicted[1] >= absent_since:
+                yield stream.evicted[0]._replace(kind=EVICTED).pack()
+
+    def find(self, request: RepairRequest) -> list[Term]:
+        """Return the IDs of the cached messages that a neighbor has requested."""
+        return [
+            each.id for each in self._cache.values() if each.stamp and request.covers(each.stamp)
+        ]
+
+
+class Topics:
+    """All topics of a node, and their node-wide limits.
+
+    Args:
+        handlers: Plumtree's handlers, to which topics are added and from which they are removed.
+        config: The limits.
+        incarnation: Identifies this run of the node in message IDs.
+
+    Attributes:
+        now: The monotonic time of the current input. The caller keeps it up to date.
+        started: When the node started, in nanoseconds since the Unix epoch.
+        size: The memory used by all cached messages, in bytes.
+        listener: Receives the messages and gaps.
+    """
+
+    def __init__(
+        self, handlers: dict[Atom, BroadcastHandler], config: PlumtreeConfig, incarnation: int
+    ) -> None:
+        self.config = config
+        self.incarnation: bytes = incarnation.to_bytes(6, "big")
+        self.now: int = 0
+        self.started: int = 0
+        self.size: int = 0
+        self.listener: Listener = Listener()
+        self._handlers = handlers
+        self._topics: OrderedDict[Atom, Topic] = OrderedDict()  # the longest idle comes first
+        self._subscribed: dict[Atom, Atom] = {}  # the channel of each subscribed topic
+        self._repairs: dict[Stream, Atom] = {}
+        self._records = 0  # an upper bound, which is corrected when it reaches the limit
+        self._system_offset = 0
+        self._last_timestamp = 0
+        self._evicted_until = -1  # the latest timestamp in any topic that the limit has evicted
+
+    def __len__(self) -> int:
+        return len(self._topics)
+
+    def start(self, now: int, system_offset: int) -> None:
+        """Record the node's start, and the offset of the wall clock from the monotonic clock."""
+        self.now, self._system_offset = now, system_offset
+        self.started = self.wall_time
+
+    @property
+    def wall_time(self) -> int:
+        """`now`, in nanoseconds since the Unix epoch."""
+        return self.now + self._system_offset
+
+    def next_timestamp(self) -> int:
+        """Return the wall time, made unique so that it can identify a stream."""
+        self._last_timestamp = max(self.wall_time, self._last_timestamp + 1)
+        return self._last_timestamp
+
+    # --- topics ---
+
+    def subscribe(self, name: Atom, channel: Atom) -> None:
+        """Set a topic's channel, and exempt it from the limit on topics."""
+        self._subscribed[name] = channel
+        if name in self._topics:
+            self._topics[name].channel = channel
+
+    def unsubscribe(self, name: Atom) -> None:
+        """Undo `subscribe`. The node keeps relaying the topic."""
+        del self._subscribed[name]
+
+    def channel(self, name: Atom, default: Atom) -> Atom:
+        """Return the channel that carries a topic or a custom handler's messages."""
+        handler = self._handlers.get(name)
+        return self._subscribed.get(name, default) if handler is None else handler.channel
+
+    def touch(self, name: Atom, channel: Atom, announced: Term = None) -> None:
+        """Mark a topic as in use, and create it unless a custom handler has its name.
+
+        Args:
+            name: The topic.
+            channel: Its channel, unless it already has one.
+            announced: The ID of an announced message. One that may belong to an evicted topic
+                doesn't create it again, or nodes at the limit would keep exchanging old messages.
+        """
+        topic = self._topics.get(name)
+        if topic is None:
+            if name in self._handlers:
+                return
+            stamp = None if name in self._subscribed else parse_stamp(announced)
+            if stamp is not None and stamp.sent <= self._evicted_until:
+                return
+            if len(self._topics) >= self.config.topics:
+                self._evict_topic()
+            topic = Topic(self, name, self.channel(name, channel))
+            self._handlers[name] = self._topics[name] = topic
+        topic.touched = self.now
+
+    def _evict_topic(self) -> None:
+        for _ in range(len(self._topics)):
+            name, topic = next(iter(self._topics.items()))
+            if name not in self._subscribed:
+                sent = min(topic.last_sent_at, self.wall_time)
+                self._evicted_until = max(self._evicted_until, sent)
+                self.remove(name)
+                return
+            self._topics.move_to_end(name)
+
+    def remove(self, name: Atom) -> None:
+        """Release a topic, if it exists."""
+        topic = self._topics.pop(name, None)
+        if topic is not None:
+            self.size -= topic.size
+            del self._handlers[name]
+
+    def expire(self) -> None:
+        """Release the messages, streams and topics that are too old."""
+        idle_since = self.now - max(2 * _STREAM_LIFETIME_NS, self.config.retention)
+        for topic in [*self._topics.values()]:
+            if topic.touched <= idle_since:
+                self.remove(topic.name)
+            else:
+                topic.expire(self.now)
+
+    # --- node-wide limits ---
+
+    def stored(self, topic: Topic) -> None:
+        """Enforce the size limit after a topic has cached a message."""
+        self._topics.move_to_end(topic.name)
+        limit = self.config.cache_bytes
+        if self.size <= limit:
+            return
+        largest = [(-each.size, name) for name, each in self._topics.items()]
+        heapify(largest)
+        while self.size > limit - limit // 64:  # the headroom amortizes building the heap
+            victim = self._topics[largest[0][1]]
+            victim.evict_message()
+            heapreplace(largest, (-victim.size, victim.name))
+
+    def count_record(self) -> None:
+        """Count a new stream or foreign ID, and enforce the limit on them."""
+        self._records += 1
+        if self._records <= _MAX_RECORDS:
+            return
+        topics = sorted(self._topics.values(), key=lambda each: each.records)
+        self._records = 1 + sum(each.records for each in topics)
+        while topics and self._records > _MAX_RECORDS - _MAX_RECORDS // 16:
+            largest = topics.pop()
+            self._records -= largest.records
+            largest.evict_records()
+            self._records += largest.records
+
+    # --- anti-entropy and repair ---
+
+    def offer(self, changed_since: int, absent_since: int | None) -> list[tuple[Atom, Term]]:
+        """Return the topics and IDs to announce to a neighbor.
+
+        Args:
+            changed_since: The time of its last exchange. The latest messages of each topic and the
+                head of each stream are offered if they are newer.
+            absent_since: If it is reconnecting, the time since which it has missed all messages.
+        """
+        return [
+            (name, message_id)
+            for name, topic in self._topics.items()
+            if topic.touched >= changed_since
+            for message_id in topic.offer(changed_since, absent_since)
+        ]
+
+    def find(self, name: Atom, request: RepairRequest) -> list[tuple[Atom, Term]]:
+        """Return the topic and ID of each cached message that a neighbor has requested."""
+        topic = self._topics.get(name)
+        return [] if topic is None else [(name, each) for each in topic.find(request)]
+
+    def start_repair(self, stream: Stream, name: Atom) -> None:
+        """Include an incomplete stream in the following calls of `repair`."""
+        self._repairs[stream] = name
+
+    @property
+    def is_repairing(self) -> bool:
+        """Whether `repair` must be called on the next lazy tick."""
+        return bool(self._repairs)
+
+    def repair(self) -> list[tuple[Atom, RepairRequest]]:
+        """Report the gaps that could not be repaired, and return the requests for the others."""
+        if self.listener.is_blocked():  # the missing messages may be waiting in a socket
+            return []
+        requests = []
+        patience = max(2, self.config.gap_timeout // self.config.lazy_tick)
+        for stream, name in [*self._repairs.items()]:
+            step = stream.repair(patience)
+            if stream.is_complete:
+                del self._repairs[stream]
+            if isinstance(step, Missed):
+                self.listener.missed(name, step)
+            elif step is not None:
+                requests.append((name, step))
+        return requests

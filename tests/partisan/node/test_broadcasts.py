@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Subscriptions and broadcasts between real nodes."""
+
+from __future__ import annotations
+
+import socket
+from dataclasses import replace
+
+import anyio
+import pytest
+
+from heliograph.partisan import Gap, JoinError, NameTakenError, Node
+from heliograph.partisan.discovery import DiscoveryConfig, ListSource
+from heliograph.partisan.protocol.broadcast_handlers import Heartbeats
+from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.services import broadcasts
+from heliograph.partisan.wire import encode
+from tests.partisan.node.clusters import QUICK, cluster, make, until
+from tests.timeouts import WAIT_TIMEOUT_S
+
+FAST = replace(QUICK, broadcast=PlumtreeConfig.in_seconds(lazy_tick=0.02, gap_timeout=0.1))
+PATIENT = DiscoveryConfig(timeout=WAIT_TIMEOUT_S)
+
+
+async def take(inbox, count):
+    return [await inbox.receive(timeout=WAIT_TIMEOUT_S) for _ in range(count)]
+
+
+def test_each_subscriber_gets_its_own_copy(run):
+    async def main():
+        async with cluster("a", "b", protocol=FAST) as (a, b):
+            first, second = b.subscribe("chat"), b.subscribe("chat")
+            with pytest.raises(NameTakenError):
+                b.handle_broadcasts("chat", Heartbeats())
+            await a.broadcast("chat", {"room": "lobby"})
+            (await first.receive()).clear()
+            first.close()
+            await a.broadcast("chat", "bye")
+            assert await take(second, 2) == [{"room": "lobby"}, "bye"]
+
+            await a.leave()
+            async with make("c", protocol=FAST) as c:
+                late = c.subscribe("chat")
+                await c.join(b.name, *b.listen_addrs)
+                assert await take(late, 2) == [{"room": "lobby"}, "bye"]
+
+    run(main)
+
+
+def test_subscription_without_replay_only_gets_new_messages(run):
+    async def main():
+        async with make("a", protocol=FAST) as a:
+            await a.broadcast("chat", "old")
+            b = make("b", protocol=FAST)
+            everything, only_new = b.subscribe("chat"), b.subscribe("chat", replay=False)
+            async with b:
+                await b.sync_join(a.name, *a.listen_addrs)
+                assert await take(everything, 1) == ["old"]
+                await a.broadcast("chat", "new")
+                assert await take(only_new, 1) == ["new"]
+
+    run(main)
+
+
+def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplog):
+    small = replace(FAST, broadcast=replace(FAST.broadcast, memory=4))
+
+    async def main():
+        async with make("a", protocol=small) as a, make("b", protocol=FAST) as b:
+            told, untold = b.subscribe("stale", gaps=True), b.subscribe("stale")
+            for number in range(10):
+                await a.broadcast("stale", number)
+            await b.sync_join(a.name, *a.listen_addrs)
+            await until(lambda: len(untold) == 4 and untold.dropped >= 6)
+
+            assert await take(told, 5) == [Gap(told.dropped), 6, 7, 8, 9]
+            assert await take(untold, 4) == [6, 7, 8, 9]
+            return told.dropped
+
+    dropped = run(main)
+    gaps = telemetry_events.named("partisan.broadcast.gap")
+    assert sum(each.measurements["count"] for each in gaps) == dropped
+    assert {each.metadata["topic"] for each in gaps} == {"stale"}
+    assert "b@127.0.0.1 missed at least" in caplog.text
+
+
+@pytest.mark.parametrize(("overflow", "kept"), [("drop_old", [3, 4]), ("drop_new", [0, 1])])
+def test_overflow_is_reported_as_a_gap(run, overflow, kept):
+    async def main():
+        async with cluster("a", "b") as (a, b):
+            inbox = b.subscribe("ticks", capacity=2, overflow=overflow, gaps=True)
+            for number in range(5):
+                await a.broadcast("ticks", number)
+            await until(lambda: inbox.dropped == 3)
+            assert await take(inbox, 3) == [Gap(3), *kept]
+
+    run(main)
+
+
+def test_full_subscription_applies_backpressure_and_loses_nothing(run):
+    async def main():
+        async with cluster("a", "b") as (a, b):
+            inbox = b.subscribe("ticks", capacity=1)
+            for number in range(3):
+                await a.broadcast("ticks", number)
+                await until(lambda: any(each.held for each in b._driver.links.values()))
+            assert await take(inbox, 3) == [0, 1, 2]
+
+    run(main)
+
+
+def test_script_with_discovery_delivers_what_it_broadcasts_before_exiting(run):
+    async def main():
+        async with make("web") as web:
+            stale = web.subscribe("stale")
+            sources = [ListSource(web.listen_addrs)]
+            async with make("script", discovery=sources, discovery_config=PATIENT) as script:
+                for number in range(100):
+                    await script.broadcast("stale", number)
+            assert await take(stale, 100) == [*range(100)]
+
+    run(main)
+
+
+def test_first_node_of_a_cluster_broadcasts_without_waiting_for_the_timeout(run):
+    async def main():
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            sources = [ListSource([f"127.0.0.1:{unused.getsockname()[1]}"])]
+            config = DiscoveryConfig(timeout=10 * WAIT_TIMEOUT_S)
+            async with make("a", discovery=sources, discovery_config=config) as a:
+                with anyio.fail_after(WAIT_TIMEOUT_S):
+                    await a.broadcast("stale", 1)
+                with pytest.raises(JoinError, match="connected to 0 of 1 peers"):
+                    await a.wait_joined(timeout=0)
+
+    run(main)
+
+
+def test_blocking_node_waits_until_joined_and_takes_subscription_options():
+    with Node("a@127.0.0.1") as a:
+        sources = [ListSource(a.listen_addrs)]
+        with Node("b@127.0.0.1", discovery=sources, discovery_config=PATIENT) as b:
+            inbox = b.subscribe("news", gaps=True, replay=False)
+            a.wait_joined(timeout=WAIT_TIMEOUT_S)
+            assert [each.name for each in a.members()] == [a.name, b.name]
+            a.broadcast("news", 1)
+            assert inbox.receive(timeout=WAIT_TIMEOUT_S) == 1
+
+
+def test_trace_context_is_limited_and_validated(monkeypatch):
+    pairs = {b"traceparent": b"00-1-2-01", b"baggage": bytes(1_000)}
+    monkeypatch.setattr(broadcasts, "context_pairs", pairs.copy)
+
+    assert broadcasts._decode_context(broadcasts._encode_context()) == {"traceparent": "00-1-2-01"}
+    assert broadcasts._decode_context(b"invalid") == broadcasts._decode_context(encode(1)) == {}

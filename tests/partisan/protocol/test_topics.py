@@ -1,0 +1,236 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The limits of topics, and their handling of unusual IDs."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from heliograph.partisan.protocol import ProtocolConfig, broadcast_streams, topics
+from heliograph.partisan.protocol.broadcast_ids import (
+    MESSAGE,
+    RepairRequest,
+    Stamp,
+    context_of,
+    parse_stamp,
+)
+from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
+from heliograph.partisan.protocol.effects import Write, WriteAll
+from heliograph.partisan.protocol.inputs import TimerKey
+from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.wire import Atom, decode
+from heliograph.partisan.wire.messages import UNDEFINED, Broadcast, Graft, IHave, Prune, parse
+from tests.partisan.protocol.playing import N1, N2, N3, of
+from tests.partisan.protocol.test_broadcast_trees import Part
+
+SECOND = 1_000_000_000
+HOUR = 3_600 * SECOND
+CHAT, OTHER, DATA = Atom("chat"), Atom("other"), Atom("data")
+
+
+def stamp(sequence, sender=b"sender"):
+    return Stamp(MESSAGE, sender, 1, sequence, sequence, sequence - 1)
+
+
+class Relay(Part, topics.Listener):
+    """A node with two neighbors that records what its topics deliver."""
+
+    def __init__(self, **settings):
+        super().__init__(ProtocolConfig(broadcast=PlumtreeConfig(**settings)))
+        self.topics = self.trees.topics
+        self.topics.listener = self
+        self.gaps = []
+        self.blocked = False
+        self.reached()
+
+    def deliver(self, topic, encoded, message_id, stamp):
+        self.got.append(decode(encoded))
+
+    def missed(self, topic, missed):
+        self.gaps.append(missed.total)
+
+    def is_blocked(self):
+        return self.blocked
+
+    def hear(self, message_id, payload=0, topic=CHAT, now=0):
+        message = Broadcast(message_id, payload, topic, 0, N2, N2)
+        return self.trees.received(N2, message, UNDEFINED, now)
+
+    def fire(self, kind, now=0, times=1):
+        return [each for _ in range(times) for each in self.trees.fired(TimerKey(kind), now)]
+
+
+@given(st.lists(st.integers(1, 30), min_size=1, unique=True))
+def test_stream_reports_exactly_the_missing_messages(sequences):
+    stream = Stream(stamp(1), 0)
+    for each in sequences:
+        stream.note(stamp(each), b"id", 0)
+        stream.add(each)
+    missing = max(sequences) - len(sequences)
+
+    assert [each for each in range(32) if stream.has(each)] == sorted(sequences)
+    assert stream.is_complete == (not missing)
+    assert [stream.repair(1), stream.repair(1)] == [
+        None,
+        Missed(missing, missing) if missing else None,
+    ]
+    assert stream.is_complete
+
+
+def test_stream_with_too_many_holes_reports_the_oldest(monkeypatch):
+    monkeypatch.setattr(broadcast_streams, "_MAX_RANGES", 2)
+    node = Relay()
+    for each in (1, 4, 6, 5):
+        node.hear(stamp(each).pack())
+    node.fire("repair")
+
+    assert node.gaps == [2]
+    assert not node.topics.is_repairing
+
+
+def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_after_the_gap():
+    node = Relay()
+    node.ours = {N3}
+    node.hear(stamp(3).pack(), 3)
+    node.blocked = True
+    assert not of(Write, node.fire("repair", times=10))
+    node.blocked = False
+
+    requests = of(Write, node.fire("repair", times=2))
+    node.hear(stamp(1).pack(), 1)
+    node.fire("repair", times=5)
+    assert node.gaps == []
+    node.fire("repair")
+    node.hear(stamp(2).pack(), 2)
+
+    assert requests == [
+        Write(3, Graft(RepairRequest(b"sender", 1, 1, 2, 0).pack(), CHAT, 0, N1, N1))
+    ]
+    assert (node.gaps, node.got) == ([1], [3, 1, 2])
+
+
+@pytest.mark.parametrize(("peer", "topic"), [(Atom("stranger"), CHAT), (N3, OTHER)])
+def test_request_from_a_stranger_or_for_an_unknown_topic_is_ignored(peer, topic):
+    node = Relay()
+    node.hear(stamp(1).pack())
+    graft = Graft(RepairRequest(b"sender", 1, 1, 1, 0).pack(), topic, 0, peer, peer)
+
+    assert node.trees.received(peer, graft, UNDEFINED, 0) == []
+
+
+def test_cached_message_is_not_affected_by_changes_to_the_original():
+    node = Relay()
+    message = {"text": ["hello"]}
+    [pushed] = of(WriteAll, node.trees.broadcast(CHAT, message, 0, b"context"))
+    message["text"].clear()
+    graft = Graft(pushed.message.id, CHAT, 0, N1, N2)
+    [again] = node.trees.received(N2, graft, UNDEFINED, 0)
+
+    assert again.message.payload == {"text": ["hello"]}
+    assert context_of(again.message.id) == b"context"
+
+
+@pytest.mark.parametrize(
+    "message_id", [7, (N2, [1]), b"hgm", stamp(0).pack(), stamp(1).pack(bytes(513))]
+)
+def test_foreign_id_is_deduplicated_after_its_message_has_expired(message_id):
+    node = Relay()
+    assert parse_stamp(message_id) is None
+    node.hear(message_id)
+    node.fire("topics", HOUR)
+    node.hear(message_id, now=HOUR)
+
+    assert (node.got, node.topics.size) == ([0], 0)
+
+
+@pytest.mark.parametrize("new_id", [int, lambda each: stamp(1, b"%6d" % each).pack()])
+def test_records_are_evicted_from_the_largest_topic(monkeypatch, new_id):
+    monkeypatch.setattr(topics, "_MAX_RECORDS", 16)
+    node = Relay()
+    node.hear(new_id(0), "quiet", OTHER)
+    for number in range(100):
+        node.hear(new_id(number))
+    size = node.topics.size
+    for topic in (OTHER, CHAT):
+        node.hear(new_id(0), "again", topic)
+
+    assert node.trees.plumtree.handlers[CHAT].records <= 16
+    assert (node.got.count("again"), node.topics.size) == (1, size)
+
+
+def test_idle_stream_is_replaced_and_idle_topic_is_released():
+    node = Relay()
+    sent = [of(WriteAll, node.trees.broadcast(CHAT, 0, at))[0] for at in (0, SECOND, 2 * HOUR)]
+    assert [parse_stamp(each.message.id).sequence for each in sent] == [1, 2, 1]
+    assert {each for _, each in node.topics.offer(0, None)} == {sent[2].message.id}
+    node.fire("topics", 3 * HOUR)
+    assert node.trees.plumtree.handlers[CHAT].records == 1
+
+    assert node.fire("topics", 4 * HOUR) == []  # not even a timer
+    assert CHAT not in node.trees.plumtree.handlers
+
+
+def test_subscribed_topic_keeps_its_channel_and_is_not_evicted():
+    node = Relay(topics=1)
+    handlers = node.trees.plumtree.handlers
+    node.hear(1)
+    node.topics.subscribe(CHAT, DATA)
+    node.topics.subscribe(OTHER, DATA)
+    node.hear(1, topic=OTHER)
+    assert handlers[CHAT].channel == handlers[OTHER].channel == DATA
+    node.topics.unsubscribe(OTHER)
+    node.hear(1, topic=Atom("third"))
+
+    assert (CHAT in handlers, OTHER in handlers) == (True, False)
+
+
+def test_graft_for_an_evicted_topic_ends_its_announcement():
+    node = Relay(topics=1)
+    node.trees.received(N3, Prune(N2, N3), UNDEFINED, 0)
+    node.hear(1)
+    node.trees.broadcast(OTHER, 0, 0)
+    node.trees.received(N3, Graft(1, CHAT, 1, N2, N3), UNDEFINED, 0)
+
+    assert node.trees.plumtree.outstanding == 0
+
+
+def test_heads_are_offered_again_after_announcements_were_evicted():
+    node = Relay(announcements=4)
+    node.trees.lost(N2)
+    node.trees.congested = lambda _: True
+    node.trees.broadcast(CHAT, 0, 0)
+    node.fire("topics", SECOND)
+    for _ in range(4):
+        node.trees.broadcast(OTHER, 0, 2 * SECOND)
+    node.trees.congested = lambda _: False
+    node.fire("topics", 3 * SECOND, times=2)
+
+    announced = set()
+    for _ in range(3):
+        for each in of(WriteAll, node.fire("lazy", 4 * SECOND)):
+            header = each.message
+            announced.add(header.module)
+            node.trees.received(N3, IHave(header.id, header.module, 0, N1, N3), UNDEFINED, 0)
+    assert announced == {CHAT, OTHER}
+
+
+def test_absences_are_bounded():
+    node = Relay(trees=1)
+    for _ in range(20):
+        node.trees.broadcast(CHAT, 0, 0)
+    node.trees.lost(N2, 0)
+    node.trees.lost(N3, 0)
+    node.reached()
+
+    announced = [each.connections for each in of(WriteAll, node.fire("lazy"))]
+    assert [sum(number in each for each in announced) for number in (2, 3)] == [16, 20]
+
+
+def test_partisan_6_address_is_accepted_for_plumtree_messages_only():
+    message = Broadcast(1, b"x", CHAT, 0, N2, N2)
+    tag, _, cast = message.term()
+    address = Atom("partisan_bcast_chat")
+
+    assert parse((tag, address, cast)) == message
+    assert parse((tag, address, (cast[0], 1))).to == address
