@@ -440,6 +440,11 @@ class OverlayCore(BaseCore):
         effects: list[Effect] = []
         for each in overlay_effects:
             effects += self._apply_effect(each, now)
+        if any(type(each) is on.Left for each in overlay_effects):
+            effects = [
+                out.PeerLeft(each.spec, remains=True) if type(each) is out.PeerLeft else each
+                for each in effects
+            ]
         for name, count in self._overlay_tally.changes():
             if name == "shuffles":
                 effects.append(out.Shuffled())

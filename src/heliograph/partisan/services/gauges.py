@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Polled gauges for a node's connections, message queues, views and broadcast trees."""
+"""Polled gauges for a node's members, connections, message queues, views and broadcast trees."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.partisan import events
 from heliograph.partisan.protocol.overlay_core import OverlayCore
+from heliograph.partisan.services.members import members_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,6 +31,23 @@ _TOTALS: Final = (
     events.QUEUE_DELIVERED_BYTES,
 )
 """Cumulative totals, which must not be reset to 0 when a peer leaves."""
+
+
+def _count_members(driver: Driver) -> dict[str, int]:
+    """Count the members by state, with this node as up. A node that has stopped counts none."""
+    counts = {"up": 0, "partial": 0, "down": 0}
+    if not driver.stopping:
+        for member in members_of(driver.core):
+            counts["up" if member.state == "self" else member.state] += 1
+    return counts
+
+
+def report_members(driver: Driver) -> None:
+    """Emit the member counts after a change, so that their alert works without a poller."""
+    if events.MEMBERSHIP_MEMBERS.handlers:
+        for state, count in _count_members(driver).items():
+            metadata: Any = {"node": str(driver.name), "state": state}
+            events.MEMBERSHIP_MEMBERS.execute({"count": count}, metadata)
 
 
 class Gauges:
@@ -72,6 +90,11 @@ class Gauges:
         ) -> None:
             values[event, measurement, (("node", node), *tags.items())] += value
 
+        for state, count in _count_members(driver).items():
+            add(events.MEMBERSHIP_MEMBERS, count, state=state)
+        for member in members_of(core):
+            if member.state != "self":
+                add(events.MEMBERSHIP_PEER_RECENT_DOWNS, member.downs, "downs", name=member.name)
         links = [*driver.links.values()]
         for link in links:
             if link.peer is not None and link.channel is not None:
