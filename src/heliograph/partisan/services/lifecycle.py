@@ -76,7 +76,7 @@ async def listening_driver(
             found += await listeners.open(loop, host, port, new_link, server, limits.handshake)
         await setup.manager.prepare()
         advertised = await advertised_addresses(setup.name, setup.advertise, found)
-        core = _make_core(setup, advertised, state, loop.now())
+        core = _make_core(setup, advertised, state, loop)
         driver = Driver(
             setup, tasks, loop, core, listeners, certificates, state_file, reporter, services
         )
@@ -96,13 +96,14 @@ def _running_loop(tasks: TaskGroup) -> Loop:
         return StreamLoop(tasks)
 
 
-def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, now: int) -> BaseCore:
+def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, loop: Loop) -> BaseCore:
     channels = [
         ChannelSpec(Atom(each.name), each.parallelism, each.monotonic, each.compression)
         for each in setup.channels
     ]
     spec = NodeSpec(setup.name, tuple(addresses), tuple(channels))
-    offset = time.time_ns() - now
+    # Nodes compare their timestamps, so discard readings that a preemption has distorted.
+    offset = max(time.time_ns() - loop.now() for _ in range(3))
     core: BaseCore
     if setup.manager.mesh:
         core = NodeCore(
@@ -115,7 +116,7 @@ def _make_core(setup: Setup, addresses: list[ListenAddr], state: Term, now: int)
             config=setup.protocol,
             random=setup.random,
             system_offset=offset,
-            now=now,
+            now=loop.now(),
         )
     if setup.as_original:
         # Use an actor ID in Erlang's format, so that peers treat this node as an Erlang node.
