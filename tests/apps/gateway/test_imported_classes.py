@@ -1,0 +1,62 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A Home Assistant file that is imported and announced again keeps its classes."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from pathlib import Path
+
+import yaml
+
+from heliograph.modboss import Schema
+from heliograph.modboss.importing.tool_detection import read_configuration
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from tests.apps.gateway.broker import Broker, Listener
+from tests.apps.gateway.inside import running
+
+# Name -> unit, device class and state class. Several names suggest other classes than these.
+SENSORS = {
+    "Tagesertrag": ("kWh", "energy", "total_increasing"),
+    "Daily balance": ("kWh", "energy", "total"),
+    "Total energy left": ("kWh", "energy_storage", "measurement"),
+    "Gas": ("m³", "gas", "total_increasing"),
+    "Zisterne": ("L", "water", "total"),
+    "Akku": ("%", "battery", "measurement"),
+    "Keller": ("%", "humidity", "measurement"),
+    "Vorlauf": ("°C", "temperature", "measurement"),
+    "Netz": ("W", "power", "measurement"),
+    "Scheinleistung": ("VA", "apparent_power", "measurement"),
+    "Starts": (None, None, "total_increasing"),
+}
+KEYS = ("unit_of_measurement", "device_class", "state_class")
+
+
+def test_imported_entities_are_announced_with_their_classes(tmp_path: Path, broker: Broker) -> None:
+    sensors = [
+        {"name": name, "address": at, **dict(zip(KEYS, classes, strict=True))}
+        for at, (name, classes) in enumerate(SENSORS.items())
+    ]
+    door = {"name": "Klappe", "address": 0, "device_class": "door"}
+    hub = {"type": "tcp", "host": "127.0.0.1", "sensors": sensors, "binary_sensors": [door]}
+    (tmp_path / "configuration.yaml").write_text(yaml.safe_dump({"modbus": [hub]}))
+    _, (imported,) = read_configuration(tmp_path / "configuration.yaml")
+    assert not imported.left_out
+    (tmp_path / "roof.yaml").write_text(imported.dumps(), encoding="utf-8")
+    device = VirtualDevice(Schema.from_file(tmp_path / "roof.yaml"))
+
+    async def announce():
+        with VirtualServer(device) as server, closing(Listener(broker)) as listener:
+            file = {
+                "devices": {"roof": {"address": server.url, "schema": "roof.yaml"}},
+                "mqtt": {"broker": broker.url, "home_assistant": True},
+            }
+            async with running(tmp_path, file):
+                topic = "homeassistant/device/heliograph_roof/config"
+                return await asyncio.to_thread(listener.until, topic)
+
+    announced = {
+        each["name"]: tuple(map(each.get, KEYS))
+        for each in asyncio.run(announce())["cmps"].values()
+    }
+    assert announced == {**SENSORS, "Klappe": (None, "door", None)}
