@@ -164,7 +164,8 @@ class TestDevices:
         virtual, url = boiler
 
         with virtual.inject(Silence()):
-            found = look(devices=device(url), timeout=0.3)["device"]
+            entry = {**device(url)["boiler"], "attempts": 1}
+            found = look(devices={"boiler": entry}, timeout=0.3)["device"]
 
         assert (found.status, found.text) == ("failed", "no response within 0.3 s")
         assert "unit ID" in found.mend
@@ -176,7 +177,8 @@ class TestDevices:
     ) -> None:
         with VirtualServer(boiler[0], over=right) as server:
             address = f"127.0.0.1:{server.port}"
-            found = look(devices=device(f"{wrong}://{address}"), timeout=1)["device"]
+            entry = {**device(f"{wrong}://{address}")["boiler"], "attempts": 1}
+            found = look(devices={"boiler": entry}, timeout=1)["device"]
 
         assert found.status == "failed"
         assert found.text == f"responds to {right}://, not to {wrong}://"
