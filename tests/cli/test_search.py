@@ -15,6 +15,7 @@ from heliograph.apps.collect import Batch
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.cli import ExitCode
+from heliograph.web import Page
 from heliograph.web.history import History
 from heliograph.web.history.database import FILE_NAME
 from tests.apps.collect.samples import span
@@ -145,3 +146,27 @@ def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, call: Call) -> No
 
     assert found.exit_code == ExitCode.UNREACHABLE
     assert "mount a page with heliograph.web.asgi(page=True)" in found.stderr
+
+
+def test_each_result_is_one_line_and_library_frames_are_only_in_json(call, folder):
+    stack = '  File "/site-packages/orm/a.py", line 7, in run\n  File "/srv/a.py", line 1, in f\nE'
+    events = [(samples.NOW, "exception", {"exception.stacktrace": stack})]
+    request = samples.span("a", status="error", attributes={"url.path": "/a\nb"}, events=events)
+    History(folder / FILE_NAME).write([("t", request)], [], samples.worker())
+
+    text = call("search", "--folder", str(folder)).output
+
+    assert "/a␊b" in text
+    assert "(1 frame of orm)" in text
+    assert "orm/a.py:7" not in text
+    assert "orm/a.py:7" in call("search", "--folder", str(folder), "--json").output
+
+
+def test_requests_of_a_pytest_run_are_not_found_outside_of_it(call, folder, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(folder))
+    History(Page().place() / FILE_NAME).write([("t", samples.span("a"))], [], samples.worker())
+    assert call("search").exit_code == ExitCode.OK
+
+    monkeypatch.delenv("PYTEST_VERSION")
+
+    assert call("search").exit_code == ExitCode.UNREACHABLE

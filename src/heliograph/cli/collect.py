@@ -160,7 +160,7 @@ def collect(
     with (
         TemporaryDirectory(prefix="heliograph-") as reasons,
         stop_on_signals(end),
-        _live_page(web, output, _enqueuer(batches)) as put,
+        _live_page(web, command, output, _enqueuer(batches)) as put,
         Receiver(
             put, http=at_http, grpc=at_grpc, origins=allow_origin, waits=web is not None
         ) as receiver,
@@ -387,7 +387,7 @@ class _CollectSession:
 
 @contextmanager
 def _live_page(
-    listen: str | None, output: Output, put: Callable[[Batch], None]
+    listen: str | None, command: tuple[str, ...], output: Output, put: Callable[[Batch], None]
 ) -> Iterator[Callable[[Batch], None]]:
     """Serve the live page if `listen` is set, and yield a callback that feeds it and `put`."""
     if listen is None:
@@ -396,7 +396,9 @@ def _live_page(
     from heliograph.apps.collect.receiver import Address
     from heliograph.apps.page import ReceivedPage
     from heliograph.metrics.shared.folder import FolderError
+    from heliograph.web.panels.application_packages import register_command
 
+    register_command(command)
     with ExitStack() as opened:
         try:
             page = opened.enter_context(ReceivedPage(Address.parse(listen, 0)))

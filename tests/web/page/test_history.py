@@ -136,7 +136,7 @@ def test_the_list_says_which_request_it_was_and_what_went_wrong(history: History
     assert found["t1"]["failure"] == "KeyError: 'customer'"
     assert found["t2"]["failure"] == "gone"
     assert (found["t3"]["about"], found["t3"]["failure"]) == ("", "")
-    assert found["t4"]["about"] == "/orders/8"
+    assert found["t4"]["about"] == "/orders/8?x=1"
 
 
 def test_log_records_of_a_trace_are_in_the_order_of_their_times(history: History) -> None:
@@ -454,7 +454,7 @@ def test_equal_neighbours_are_counted_and_leave_room_for_other_spans(history: Hi
     assert whole is not None
     *_, last, commit = whole["spans"]
     assert (last["id"], commit["id"]) == ("s197", "commit")
-    assert last["more"] == {"count": 702, "took": 1404}
+    assert last["more"] == {"count": 702, "took": 1404, "until": 704}
 
 
 def test_an_unknown_address_is_no_route(history: History) -> None:

@@ -184,6 +184,96 @@ def test_the_page_tells_a_handled_error_from_a_failure(chromium: Browser) -> Non
             assert page.errors == []
 
 
+def counted(history):
+    return sum(count for _, count, _ in history.latest(0, MOST)["overview"]["minutes"])
+
+
+def test_logged_exception_is_listed_and_marks_its_request(write):
+    logged = log(severity=17, trace_id="t", attributes=raised("OSError: no mail", OWN))
+    history = write(logged, request())
+    found = trouble(history)
+    assert failures(history) == 0
+    assert (found["logged"], found["trace"], found["name"]) == (True, "t", "GET /a")
+    assert found["place"] == "shop/orders.py:58 in pay"
+    assert history.latest(0, MOST)["traces"][0]["logged"] == "OSError: no mail"
+    assert history.latest(0, MOST, {"service": "other"})["overview"]["troubles"] == []
+
+
+def test_logged_exceptions_are_grouped_and_deleted_with_their_records(write):
+    records = [log(severity=17, attributes=raised(f"OSError: {each}", OWN)) for each in "ab"]
+    history = write(*records, log(severity=13, attributes=raised("KeyError: a warning", OWN)))
+    assert (trouble(history)["count"], trouble(history)["trace"]) == (2, "")
+    with closing(sqlite3.connect(history.file)) as connection:
+        connection.execute("DELETE FROM log")
+        assert connection.execute("SELECT * FROM logged_exception").fetchall() == []
+
+
+@pytest.mark.parametrize("trace_id", ["t", None])
+def test_exception_that_the_server_also_logs_is_listed_once(write, trace_id):
+    logged = log(severity=17, trace_id=trace_id, attributes=raised("Refused: no", OWN))
+    found = trouble(write(request(**failing("shop.Refused: no", OWN)), logged))
+    assert (found["failed"], found["count"]) == (True, 1)
+
+
+@pytest.mark.parametrize(("code", "count"), [(200, 0), (500, 1), (None, 1)])
+def test_cancelled_request_only_fails_without_a_successful_response(write, code, count):
+    attributes = {"http.method": "GET"} | ({"http.status_code": code} if code else {})
+    cancelled = failing("asyncio.exceptions.CancelledError: ", OWN)
+    history = write(request(end=NOW + 9 * SECOND, attributes=attributes, **cancelled))
+    assert failures(history) == count
+
+
+def test_websocket_is_neither_a_request_nor_slow(write):
+    attributes = {"url.scheme": "wss", "http.request.method": "GET"}
+    call = span("query", "request", kind="client", attributes={"db.system": "sqlite"})
+    history = write(call, request(end=NOW + 60 * SECOND, attributes=attributes))
+    assert history.latest(0, MOST)["overview"] == {"minutes": [], "troubles": []}
+    assert history.routes() == []
+
+
+def test_root_span_only_counts_in_a_service_without_requests(tmp_path):
+    history = History(tmp_path / "page.sqlite")
+    roots = [("pool", span("resize")), ("script", span("backup", sender="cron:2"))]
+    history.write(roots, [], worker())
+    assert counted(history) == 2
+    history.write([("t", request())], [], worker())
+    assert {each["name"] for each in history.routes()} == {"backup", "GET /a"}
+
+
+def test_job_counts_although_a_scheduler_started_its_trace(write):
+    assert counted(write(span("run", "beat", kind="consumer"), span("beat", kind="producer"))) == 1
+
+
+def test_redis_commands_of_a_worker_are_not_requests(tmp_path):
+    history = History(tmp_path / "page.sqlite")
+    command = {"kind": "client", "attributes": {"db.system": "redis"}}
+    failed = span("EVALSHA", **command, **failing("NoScriptError: unknown", LIBRARY))
+    history.write([("t1", span("PUBLISH", **command)), ("t2", failed)], [], worker())
+    assert (counted(history), failures(history)) == (0, 0)
+    history.write([("t3", span("run", kind="consumer"))], [], worker())
+    assert [each["name"] for each in history.latest(0, MOST)["traces"]] == ["run"]
+    assert len(history.search("publish")["traces"]) == 1
+
+
+@pytest.mark.slow
+def test_logged_exception_without_a_trace_opens_its_log_record(chromium):
+    records = [log(severity=17, body="lost", attributes=raised("OSError: no", OWN + LIBRARY))]
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        received.history.write([], [*records, log(body="other")], worker())
+        with chromium.page(received.url) as page:
+            page.wait("document.querySelector('#trouble-list button')")
+            assert "logged OSError: no" in page.text("#trouble-list")
+            page.do("document.querySelector('#trouble-list button').click()")
+            page.wait("document.querySelector('#event-list').innerText.includes('lost')")
+            page.wait("document.querySelectorAll('#event-list > details').length === 1")
+            page.do("document.querySelector('#event-list summary').click()")
+            page.wait("document.querySelector('#event-list .library')")
+            assert "cursor.py" not in page.text("#event-list")
+            page.do("document.querySelector('#event-list .library summary').click()")
+            assert "dbapi/cursor.py:880 in execute" in page.text("#event-list")
+            assert page.errors == []
+
+
 @pytest.mark.parametrize("parent", [None, "a running request"])
 def test_a_query_alone_counts_only_on_a_page_without_requests(
     tmp_path: Path, parent: str | None

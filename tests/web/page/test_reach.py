@@ -68,7 +68,7 @@ def test_the_failed_one_of_5001_spans_is_on_the_first_screen(page: Page) -> None
     labels = page.do("[...document.querySelectorAll('#waterfall .label')].map((e) => e.innerText)")
     assert labels == ["put prices", "4000 × price.put", "price.put", "999 × price.put"]
     page.do("document.querySelectorAll('#waterfall .span')[1].open = true")
-    page.wait("document.querySelectorAll('#waterfall details details').length === 99")
+    page.wait("document.querySelectorAll('#waterfall .span .span').length === 99")
     assert "3901 more are not shown" in page.text("#waterfall")
 
 

@@ -67,6 +67,13 @@ def test_a_field_with_countless_values_is_no_choice(tmp_path: Path) -> None:
     assert [each["name"] for each in history.choices()] == ["country"]
 
 
+def test_celery_attributes_are_not_offered_as_filters(tmp_path):
+    history = History(tmp_path / "page.sqlite")
+    job = span("a", kind="consumer", attributes={"celery.reply_to": "x", "shop.tenant": "kranz"})
+    history.write([("t", job)], [], worker())
+    assert [each["name"] for each in history.choices()] == ["shop.tenant"]
+
+
 def test_a_page_names_further_fields(tmp_path: Path) -> None:
     live_page(Page(folder=tmp_path, fields=["http.route", "row", "absent"]))
     history, _ = _recorders[tmp_path.resolve()]

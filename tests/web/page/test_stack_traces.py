@@ -8,8 +8,14 @@ from typing import Any
 
 import pytest
 
+from heliograph.web.panels import application_packages as applications
 from heliograph.web.panels.display_data import failed_code
-from heliograph.web.panels.stack_traces import collapse_library_frames, failed_line_first
+from heliograph.web.panels.stack_traces import (
+    collapse_library_frames,
+    failed_line_first,
+    sole_group_member,
+    without_folded_frames,
+)
 from tests.web.page.samples import NOW, log, span
 
 TRACE = """\
@@ -35,9 +41,12 @@ def test_neighbouring_frames_of_libraries_are_one_line() -> None:
     assert collapse_library_frames(TRACE).splitlines() == [
         "Traceback (most recent call last):",
         "  (2 frames of uvicorn, starlette)",
+        "    · uvicorn/protocols/http.py:425 in run",
+        "    · starlette/routing.py:7 in handle",
         '  File "/srv/shop/main.py", line 12, in order',
         "    return json.loads(text)",
         "  (1 frame of Python)",
+        "    · json/decoder.py:3 in decode",
         "json.decoder.JSONDecodeError: Expecting value",
         "",
         "The above exception was the direct cause of the following exception:",
@@ -52,7 +61,7 @@ def test_neighbouring_frames_of_libraries_are_one_line() -> None:
 def test_without_frames_of_the_application_the_last_one_stays() -> None:
     trace = TRACE.partition("\n\n")[0].replace("/srv", "/venv/site-packages")
 
-    assert collapse_library_frames(trace).splitlines() == [
+    assert without_folded_frames(collapse_library_frames(trace)).splitlines() == [
         "Traceback (most recent call last):",
         "  (3 frames of uvicorn, starlette, shop)",
         '  File "/usr/lib/python3.11/json/decoder.py", line 3, in decode',
@@ -88,8 +97,11 @@ def test_the_failed_line_comes_first_and_causes_follow() -> None:
         ("cause", "Caused by json.decoder.JSONDecodeError: Expecting value"),
         ("place", 'File "/srv/shop/main.py", line 12, in order'),
         ("code", "return json.loads(text)"),
-        ("library", "(2 frames of uvicorn, starlette)"),
         ("library", "(1 frame of Python)"),
+        ("folded", "json/decoder.py:3 in decode"),
+        ("library", "(2 frames of uvicorn, starlette)"),
+        ("folded", "starlette/routing.py:7 in handle"),
+        ("folded", "uvicorn/protocols/http.py:425 in run"),
     ]
 
 
@@ -112,6 +124,78 @@ def test_of_an_exception_group_the_failed_task_comes_first() -> None:
         "ExceptionGroup: tasks (1 sub-exception)",
         'raise ExceptionGroup("tasks", [task()])',
     ]
+
+
+def test_folded_frames_have_their_own_limit():
+    frames = "".join(f'  File "/site-packages/orm/a.py", line {n}, in f\n' for n in range(500))
+
+    lines = collapse_library_frames(f'  File "/srv/a.py", line 1, in g\n{frames}E').splitlines()
+
+    assert lines[:3] == [
+        '  File "/srv/a.py", line 1, in g',
+        "  (500 frames of orm)",
+        "    · orm/a.py:400 in f",
+    ]
+    assert len(lines) == 103
+
+
+def caught(error, cause=None):
+    try:
+        raise error from cause
+    except Exception as raised:  # noqa: BLE001 - it is returned
+        return raised
+
+
+def group(*members, cause=None):
+    return caught(ExceptionGroup("tasks", members), cause)
+
+
+@pytest.mark.parametrize(
+    ("error", "member"),
+    [
+        (group(caught(KeyError("rye"))), ("KeyError", "'rye'")),
+        (group(group(group(TimeoutError()))), ("TimeoutError", "")),
+        (group(caught(OSError("a: b\nc"), caught(KeyError()))), ("OSError", "a: b")),
+        (group(OSError("new"), cause=group(KeyError("old"))), ("OSError", "new")),
+        (group(group(KeyError(), OSError())), ("ExceptionGroup", "tasks (2 sub-exceptions)")),
+        (group(KeyError(), group(OSError())), None),
+        (caught(OSError("outer"), group(KeyError())), None),
+    ],
+)
+def test_exception_group_is_named_after_its_only_member(error, member):
+    assert sole_group_member("".join(traceback.format_exception(error))) == member
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        ("gunicorn -k uvicorn.workers.UvicornWorker -b localhost:8000 shop.main:app", {"shop"}),
+        ("python -m gunicorn shop.wsgi", {"shop"}),
+        ("celery --app=shop.tasks worker", {"shop"}),
+        ("python -m shop", {"shop"}),
+        ("python manage.py runserver", set()),
+    ],
+)
+def test_command_names_the_application_package(command, expected, monkeypatch):
+    monkeypatch.setattr(applications, "packages", set())
+    applications.register_command(command.split())
+    assert applications.packages == expected
+
+
+@pytest.mark.medium
+def test_packages_of_the_same_distribution_are_application_code(tmp_path, monkeypatch):
+    metadata = tmp_path / "site-packages" / "mysite-1.dist-info"
+    metadata.mkdir(parents=True)
+    metadata.with_name("mysite").mkdir()
+    (metadata / "METADATA").write_text("Name: mysite\nVersion: 1\n")
+    (metadata / "top_level.txt").write_text("mysite\nblog\n")
+    monkeypatch.syspath_prepend(metadata.parent)
+    monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
+
+    collapsed = collapse_library_frames(TRACE.replace("/srv/shop", "/venv/site-packages/blog"))
+
+    assert '  File "/venv/site-packages/blog/main.py", line 12, in order' in collapsed
+    assert "(2 frames of uvicorn, starlette)" in collapsed
 
 
 def test_the_lines_of_other_languages_keep_their_order() -> None:

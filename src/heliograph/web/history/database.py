@@ -100,8 +100,24 @@ CREATE TABLE IF NOT EXISTS verdict (
 CREATE INDEX IF NOT EXISTS verdict_calls ON verdict (weight) WHERE weight < 0;
 CREATE TRIGGER IF NOT EXISTS forget_verdict AFTER DELETE ON trace
     BEGIN DELETE FROM verdict WHERE trace = old.id; END;
+CREATE TABLE IF NOT EXISTS background (
+    trace TEXT PRIMARY KEY, service TEXT NOT NULL, websocket INTEGER NOT NULL
+) WITHOUT ROWID;
+CREATE TRIGGER IF NOT EXISTS forget_background AFTER DELETE ON trace
+    BEGIN DELETE FROM background WHERE trace = old.id; END;
+CREATE TABLE IF NOT EXISTS serving (service TEXT PRIMARY KEY, changed INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS logged_exception (
+    log INTEGER PRIMARY KEY, changed INTEGER NOT NULL, trace TEXT, failure TEXT NOT NULL,
+    reason TEXT NOT NULL, place TEXT NOT NULL, at INTEGER NOT NULL
+);
+CREATE INDEX IF NOT EXISTS logged_exception_changed ON logged_exception (changed);
+CREATE INDEX IF NOT EXISTS logged_exception_trace ON logged_exception (trace);
+CREATE TRIGGER IF NOT EXISTS forget_logged_exception AFTER DELETE ON log WHEN old.severity >= 17
+    BEGIN DELETE FROM logged_exception WHERE log = old.id; END;
 """
-_HAS_LATEST_SCHEMA: Final = "SELECT count(*) FROM sqlite_master WHERE name = 'verdict'"
+_HAS_LATEST_SCHEMA: Final = (
+    "SELECT count(*) = 2 FROM sqlite_master WHERE name IN ('verdict', 'logged_exception')"
+)
 
 
 @contextmanager

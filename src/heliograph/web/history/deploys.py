@@ -16,7 +16,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.web.history.failure_overview import is_unmatched_route, without_numbers
-from heliograph.web.history.request_fields import is_request
+from heliograph.web.history.outcomes import counts_as_request
 
 if TYPE_CHECKING:
     import sqlite3
@@ -69,14 +69,15 @@ def count_requests(
     """Add the requests in `traces`, which must already be stored, to their deploy's counts."""
     counted: dict[tuple[str, str], tuple[Counter[str], str]] = {}
     for trace_id, spans in traces.items():
-        if not any(map(is_request, spans)):
+        requests = [each for each in spans if counts_as_request(connection, each)]
+        if not requests:
             continue
         description, failure, cause = connection.execute(
             "SELECT about, failure, reason FROM trace LEFT JOIN cause ON cause.trace = id"
             " WHERE id = ?",
             (trace_id,),
         ).fetchone()
-        for each in filter(is_request, spans):
+        for each in requests:
             if not is_unmatched_route(each["name"], description):
                 failed = each["status"] == "error"
                 reason = cause or without_numbers(failure) or "failed" if failed else ""

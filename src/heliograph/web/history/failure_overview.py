@@ -7,17 +7,17 @@ import re
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.outcomes import FAILED, IS_REQUEST
+from heliograph.web.history.outcomes import FAILED, IS_REQUEST, IS_WEBSOCKET
 from heliograph.web.history.request_fields import is_request
 from heliograph.web.panels.stack_traces import failure_location, has_own_frames
 
 if TYPE_CHECKING:
     import sqlite3
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping
 
 _MS_PER_HOUR: Final = 3_600_000
 _MS_PER_MINUTE: Final = 60_000
-# Only the most recent failed or slow traces are grouped.
+# Only the most recent failed or slow traces are grouped, and as many logged exceptions.
 _MAX_TRACES: Final = 3000
 _MAX_ROWS: Final = 20
 _STACKTRACE: Final = "exception.stacktrace"
@@ -29,9 +29,16 @@ _OUTCOME_SLOW, _OUTCOME_HANDLED, _OUTCOME_FAILED = range(3)
 _OUTCOME: Final = f"(errors > 0) + {FAILED}"
 _SELECT_RETAINED: Final = f"""
 SELECT id, name, failure, {_OUTCOME}, end - start, start / 1000000, reason, place
-FROM (SELECT * FROM trace WHERE kept AND changed > ?
+FROM (SELECT * FROM trace WHERE kept AND changed > ? AND (errors > 0 OR NOT {IS_WEBSOCKET})
     ORDER BY changed DESC LIMIT {_MAX_TRACES}) AS latest
 LEFT JOIN cause ON cause.trace = id ORDER BY start DESC, changed DESC"""
+# The join with `log` applies the request filters.
+_SELECT_LOGGED: Final = f"""
+SELECT logged.trace, coalesce(trace.name, ''), coalesce(trace.failure, ''), logged.failure,
+    logged.reason, logged.place, logged.at
+FROM logged_exception AS logged CROSS JOIN log ON log.id = logged.log
+LEFT JOIN trace ON trace.id = logged.trace
+WHERE logged.changed > ? ORDER BY logged.changed DESC, logged.log DESC LIMIT {_MAX_TRACES}"""
 
 
 def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str] | None:
@@ -47,7 +54,7 @@ def cause_of(spans: Iterable[Mapping[str, Any]], failure: str) -> tuple[str, str
         if failure.startswith(f"{event['attributes'].get('exception.type')}: ")
     ]
     own = (raised for raised, _ in exceptions if has_own_frames(str(raised.get(_STACKTRACE))))
-    # An application that is installed as a package looks like a library.
+    # Without application frames, the innermost library frame of the request's exception is used.
     on_request_span = (raised for raised, of_request in exceptions if of_request)
     return next(filter(None, map(cause_in, chain(own, on_request_span))), None)
 
@@ -100,8 +107,9 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
     """Count traces per minute, and group the failed and slow ones.
 
     Each row of `minutes` holds the minute since the Unix epoch, the trace count and the failure
-    count. `troubles` lists the groups, failures first and then by frequency, each with its latest
-    trace and its number of routes. `handled` marks errors inside requests that succeeded.
+    count. `troubles` lists the groups, failures first and then logged exceptions, each with its
+    latest trace and its number of routes. `handled` marks errors that didn't fail a request, and
+    `logged` those of them that only a log record reports, which may have no trace.
     """
     minutes = connection.execute(
         f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"
@@ -121,6 +129,7 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
                 "place": location or "",
                 "failed": outcome == _OUTCOME_FAILED,
                 "handled": outcome == _OUTCOME_HANDLED,
+                "logged": False,
                 "count": 0,
                 "at": at,
                 "took": 0,
@@ -130,8 +139,53 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
         known["routes"] = len(names[known["trace"]])
         known["count"] += 1
         known["took"] = max(known["took"], duration)
-    ordered = sorted(problem_groups.values(), key=lambda each: (not each["failed"], -each["count"]))
-    return {"minutes": minutes, "troubles": ordered[:_MAX_ROWS]}
+    groups = [*problem_groups.values()]
+    groups += _group_logged_exceptions(connection, now - _MS_PER_HOUR, groups)
+    groups.sort(key=lambda each: (not each["failed"], not each["logged"], -each["count"]))
+    return {"minutes": minutes, "troubles": groups[:_MAX_ROWS]}
+
+
+def _group_logged_exceptions(
+    connection: sqlite3.Connection, since: int, listed: Collection[Mapping[str, Any]]
+) -> list[dict[str, Any]]:
+    """Group recent logged exceptions in the format of the overview's `troubles`.
+
+    Frameworks and servers also log the exception that failed a request. It is recognized by its
+    trace or, if the record has none, by the type and location of a group in `listed`.
+    """
+    known = {(_class_name(each["failure"]), each["place"]) for each in listed}
+    groups: dict[str, dict[str, Any]] = {}
+    names: dict[str, set[str]] = {}
+    for trace_id, name, of_trace, failure, reason, place, at in connection.execute(
+        _SELECT_LOGGED, (since,)
+    ):
+        kind = _class_name(failure)
+        if kind == _class_name(of_trace) or (not name and (kind, place) in known):
+            continue
+        group = groups.setdefault(
+            reason,
+            {
+                "trace": trace_id if name else "",
+                "name": name,
+                "failure": failure,
+                "place": place,
+                "failed": False,
+                "handled": True,
+                "logged": True,
+                "count": 0,
+                "at": at,
+                "took": 0,
+            },
+        )
+        names.setdefault(reason, set()).add(name)
+        group["routes"] = len(names[reason] - {""})
+        group["count"] += 1
+    return list(groups.values())
+
+
+def _class_name(failure: str) -> str:
+    """Return an exception's class without its module, which log records may omit."""
+    return failure.partition(":")[0].rpartition(".")[2]
 
 
 def is_unmatched_route(name: str, description: str) -> bool:
@@ -140,7 +194,8 @@ def is_unmatched_route(name: str, description: str) -> bool:
     A 307 without a route also counts. Starlette sends it when a URL, such as that of the live
     page, lacks its trailing slash.
     """
-    path, _, status = description.rpartition(" ")
+    target, _, status = description.rpartition(" ")
+    path = target.partition("?")[0]
     method, _, route = name.partition(" ")
     return method.isupper() and (status, route) in {("404", ""), ("404", path), ("307", "")}
 

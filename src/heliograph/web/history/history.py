@@ -28,12 +28,17 @@ from heliograph.web.history.failure_overview import (
     requests_with_same_failure,
     routes,
 )
+from heliograph.web.history.logged_exceptions import (
+    ERROR_SEVERITY,
+    LOGGED_FAILURE,
+    describe_logged_exception,
+    put_logs,
+)
 from heliograph.web.history.mounted_routes import MountedRoutes
 from heliograph.web.history.outcomes import (
     FAILED,
-    STATUS,
-    describe_request,
-    mark_aborted_request,
+    IS_LISTED,
+    correct_status,
     put_outcomes,
 )
 from heliograph.web.history.packing import (
@@ -47,10 +52,11 @@ from heliograph.web.history.packing import (
 from heliograph.web.history.pruning import prune
 from heliograph.web.history.request_fields import apply_filter, choices, fields_of, is_request
 from heliograph.web.history.search import search
+from heliograph.web.history.summaries import format_exception, summarize
 from heliograph.web.panels import display_data as shapes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable
     from pathlib import Path
 
     from heliograph.web.history.worker import Worker
@@ -91,7 +97,6 @@ ON CONFLICT (id) DO UPDATE SET
 _PUT_CAUSE: Final = (
     "INSERT OR REPLACE INTO cause SELECT id, ?, ? FROM trace WHERE id = ? AND failure = ?"
 )
-_ERROR_SEVERITY: Final = 17  # OpenTelemetry's lowest severity number for errors
 # Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
 # excluded, so that they are only loaded into memory if someone opens them.
 _SELECT_LARGE_TRACES: Final = (
@@ -105,12 +110,13 @@ ON CONFLICT (key) DO UPDATE SET changed = excluded.changed, data = excluded.data
 _PUT_SAMPLE: Final = "INSERT OR REPLACE INTO sample SELECT id, ?, ? FROM series WHERE key = ?"
 _WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
 _SUMMARY_COLUMNS: Final = (
-    "id, changed, start, end, name, sender, errors, retries, count, kept, about, failure, fields"
+    "id, changed, start, end, name, sender, errors, retries, count, kept, about, failure, fields, "
+    "logged"
 )
 _SELECT_SUMMARIES: Final = f"""
 SELECT {_SUMMARY_COLUMNS}, errors > 0 AND NOT {FAILED} FROM (SELECT *, (
     SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id
-) AS fields FROM trace)"""
+) AS fields, {LOGGED_FAILURE} AS logged FROM trace)"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,7 +205,7 @@ class History:
         redact = self._secrets.cleaned
         by_trace: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in spans:
-            prepared = mark_aborted_request(self._routes.named(redact(span)), self.slow)
+            prepared = correct_status(self._routes.named(redact(span)), self.slow)
             by_trace.setdefault(trace_id, []).append(prepared)
         packed = [(trace_id, pack_spans(found)) for trace_id, found in by_trace.items()]
         fields = [
@@ -207,13 +213,16 @@ class History:
             for trace_id, found in by_trace.items()
             for field in fields_of(found, self._fields).items()
         ]
-        summaries = [_summarize(*each) for each in by_trace.items()]
+        summaries = [summarize(*each) for each in by_trace.items()]
         causes = [
             (*cause, each["id"], each["failure"])
             for each in summaries
             if each["failure"] and (cause := cause_of(by_trace[each["id"]], each["failure"]))
         ]
-        lines = [(each["severity"], each["trace"], pack_log(each)) for each in map(redact, logs)]
+        lines = [
+            (each["severity"], each["trace"], pack_log(each), describe_logged_exception(each))
+            for each in map(redact, logs)
+        ]
         snapshots = [(redact(each.data), each.value) for each in numbers]
         now = time.time_ns() // 1_000_000
         with connected(self.file, self.pages) as connection, _WriteTransaction(connection):
@@ -225,10 +234,7 @@ class History:
             put_outcomes(connection, by_trace, changed)
             connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", packed)
             connection.executemany("INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", fields)
-            connection.executemany(
-                f"INSERT INTO log (changed, severity, trace, data) VALUES ({changed}, ?, ?, ?)",
-                lines,
-            )
+            put_logs(connection, lines, changed)
             for data, value in snapshots:
                 key = shapes.series_key(data)
                 connection.execute(_PUT_SERIES, (key, changed, data["name"], as_json(data)))
@@ -249,7 +255,7 @@ class History:
             # This comes last so that a deploy's counts don't depend on when a log record arrives.
             with_errors = {each["id"] for each in summaries if each["errors"]}
             with_errors.update(
-                trace for severity, trace, _ in lines if trace and severity >= _ERROR_SEVERITY
+                trace for severity, trace, _, _ in lines if trace and severity >= ERROR_SEVERITY
             )
             for trace_id in with_errors:
                 _adopt_logged_cause(connection, trace_id)
@@ -306,7 +312,9 @@ class History:
             apply_filter(connection, only)
             connection.execute("BEGIN")  # read from a consistent snapshot
             ((number, run),) = connection.execute("SELECT number, run FROM state")
-            traces = connection.execute(f"{listed} {newest}", (since, most["traces"]))
+            traces = connection.execute(
+                f"{listed} AND {IS_LISTED} {newest}", (since, most["traces"])
+            )
             kept = connection.execute(f"{listed} AND kept {newest}", (since, most["kept"]))
             logs = connection.execute(f"{logged} {newest}", (since, most["logs"]))
             series = connection.execute(
@@ -334,17 +342,18 @@ class History:
                 "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT 500", (trace_id,)
             ).fetchall()
             listed = connection.execute(
-                "SELECT name, about, failure FROM trace WHERE id = ?", (trace_id,)
+                f"SELECT name, about, failure, {LOGGED_FAILURE} FROM trace WHERE id = ?",
+                (trace_id,),
             ).fetchone()
         if displayed is None:
             return None
+        name, about, failure, logged = listed or (displayed["name"], "", "", None)
         return {
             **displayed,
-            **dict(
-                zip(
-                    ("name", "about", "failure"), listed or (displayed["name"], "", ""), strict=True
-                )
-            ),
+            "name": name,
+            "about": about,
+            "failure": failure,
+            "logged": logged,
             # Log records arrive in batches, one logger at a time, so they may be out of order.
             "logs": sorted((unpack_log(data) for (data,) in logs), key=lambda each: each["at"]),
         }
@@ -468,10 +477,10 @@ def _adopt_logged_cause(connection: sqlite3.Connection, trace_id: str) -> None:
         "SELECT data FROM log WHERE trace = :id AND severity >= :error"
         " AND EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND failed AND weight >= 0)"
         " AND NOT EXISTS (SELECT 1 FROM cause WHERE trace = :id) ORDER BY id DESC LIMIT 10",
-        {"id": trace_id, "error": _ERROR_SEVERITY},
+        {"id": trace_id, "error": ERROR_SEVERITY},
     ).fetchall()
     for raised in (unpack_log(data)["attributes"] for (data,) in logs):
-        if (failure := _format_exception(raised)) and (cause := cause_in(raised)):
+        if (failure := format_exception(raised)) and (cause := cause_in(raised)):
             connection.execute("UPDATE trace SET failure = ? WHERE id = ?", (failure, trace_id))
             connection.execute(_PUT_CAUSE, (*cause, trace_id, failure))
             return
@@ -491,53 +500,6 @@ def _load_for_display(connection: sqlite3.Connection, trace_id: str) -> dict[str
     ).fetchall()
     spans = {span["id"]: span for (data,) in parts for span in outline_spans(data)}
     return shapes.trace(trace_id, spans.values(), expand_outline) if spans else None
-
-
-def _summarize(trace_id: str, spans: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """Build a trace's summary row from the spans in one batch."""
-    known = {each["id"] for each in spans}
-    roots = [each for each in spans if each["parent"] not in known] or spans
-    first = min(roots, key=lambda each: (each["parent"] is not None, each["start"]))
-    raised = _last_exception(first) if is_request(first) and first["status"] == "error" else ""
-    return {
-        "id": trace_id,
-        "start": min(each["start"] for each in spans),
-        "end": max(each["start"] + each["took"] for each in spans),
-        "rooted": first["parent"] is None,
-        "name": first["name"],
-        "sender": first["from"],
-        "errors": sum(each["status"] == "error" for each in spans),
-        "retries": sum(each["retry"] for each in spans),
-        "count": len(spans),
-        "about": describe_request(first["attributes"]),
-        # Prefer the longest text, because some spans may report only the exception's class.
-        "failure": max(
-            (each for each in map(_describe_failure, spans) if each.startswith(raised)), key=len
-        ),
-        "raised": bool(raised),
-    }
-
-
-def _format_exception(attributes: Mapping[str, Any]) -> str:
-    """Return "type: message" from an event's or log record's attributes, or an empty string."""
-    if "exception.type" not in attributes:
-        return ""
-    return f"{attributes['exception.type']}: {attributes.get('exception.message', '')}"[:200]
-
-
-def _last_exception(span: Mapping[str, Any]) -> str:
-    """Return a span's last exception. Earlier ones may have been recorded and handled."""
-    found = (_format_exception(each["attributes"]) for each in reversed(span["events"]))
-    return next(filter(None, found), "")
-
-
-def _describe_failure(span: Mapping[str, Any]) -> str:
-    """Return a one-line description of a span's error."""
-    if (raised := _last_exception(span)) or span["status"] != "error":
-        return raised
-    attributes = span["attributes"]
-    reasons = (span["message"], *(attributes.get(key) for key in ("error.type", *STATUS)))
-    return str(next(filter(None, reasons), ""))[:200]
 
 
 def _summary_from_row(row: tuple[Any, ...]) -> dict[str, Any]:

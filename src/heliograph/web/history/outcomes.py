@@ -9,34 +9,46 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph.web.history.request_fields import is_request
+from heliograph.web.history.request_fields import ENTRY_SPAN_KINDS, is_request
+from heliograph.web.panels.calls import METHOD_ATTRIBUTES
 
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Mapping, Sequence
 
-FAILED: Final = (
-    "CASE WHEN errors > 0 THEN "
-    "coalesce((SELECT failed FROM verdict WHERE trace = id AND weight >= 0), 1) ELSE 0 END"
-)
+# If a trace contains several requests, the one with the highest weight determines its outcome. A
+# failed job outweighs the request that enqueued it, because the job is not listed separately.
+_WEIGHT_REDIS_COMMAND, _WEIGHT_STANDALONE_CALL = -2, -1
+_WEIGHT_NON_ROOT, _WEIGHT_ROOT, _WEIGHT_FAILED_JOB = range(3)
+
+FAILED: Final = f"""CASE WHEN errors > 0 THEN coalesce((SELECT failed FROM verdict
+    WHERE trace = id AND weight >= 0), id NOT IN (SELECT trace FROM verdict
+    WHERE trace = id AND rooted AND weight = {_WEIGHT_REDIS_COMMAND})) ELSE 0 END"""
 """SQL: whether the request in a `trace` row failed. Until the request ends, any error counts."""
-IS_REQUEST: Final = (
-    "(id NOT IN (SELECT trace FROM verdict WHERE weight < 0)"
-    " OR NOT EXISTS (SELECT 1 FROM verdict WHERE weight >= 0))"
-)
+_NO_REQUESTS: Final = "NOT EXISTS (SELECT 1 FROM verdict WHERE weight >= 0)"
+_NOT_A_CALL: Final = f"""id NOT IN (SELECT trace FROM verdict
+    WHERE weight < 0 AND (weight = {_WEIGHT_REDIS_COMMAND} OR NOT {_NO_REQUESTS}))"""
+IS_REQUEST: Final = f"""({_NOT_A_CALL} AND id NOT IN (SELECT trace FROM background
+    WHERE websocket OR service IN (SELECT service FROM serving)))"""
 """SQL: whether a `trace` row counts as a request.
 
 A standalone query or HTTP call, such as a migration or the first part of an unfinished request,
-does not count unless the database contains no requests at all, as with a script.
+does not count unless the database contains no requests at all, as with a script. Any other root
+span, such as one in a process pool, only counts if its service handles no requests or jobs.
+Websockets and the Redis commands with which a worker polls its broker never count.
 """
-_METHOD_ATTRIBUTES: Final = ("http.request.method", "http.method")
+IS_LISTED: Final = f"(NOT rooted OR {_NO_REQUESTS} OR {_NOT_A_CALL})"
+"""SQL: whether a `trace` row is listed. Standalone calls would crowd out the requests."""
+IS_WEBSOCKET: Final = "EXISTS (SELECT 1 FROM background WHERE trace = id AND websocket)"
+"""SQL: whether a `trace` row is a websocket connection, whose duration is not a latency."""
+CANCELLED: Final = "cancelled"
+"""The status of a span that was interrupted, usually because the client disconnected."""
+_CANCELLATIONS: Final = frozenset({"CancelledError", "ClientDisconnect", "GeneratorExit"})
 STATUS: Final = ("http.response.status_code", "http.status_code")
-_CLIENT_CALL_ATTRIBUTES: Final = ("db.system.name", "db.system", *_METHOD_ATTRIBUTES)
-_PATH_AND_STATUS_ATTRIBUTES: Final = (("url.path", "http.target"), STATUS)
+_DATABASE_ATTRIBUTES: Final = ("db.system.name", "db.system")
+_CLIENT_CALL_ATTRIBUTES: Final = (*_DATABASE_ATTRIBUTES, *METHOD_ATTRIBUTES)
+_MAX_TARGET_LENGTH: Final = 196
 _UNNAMED: Final = (None, None, None)
-# If a trace contains several requests, the one with the highest weight determines its outcome. A
-# failed job outweighs the request that enqueued it, because the job is not listed separately.
-_WEIGHT_STANDALONE_CALL, _WEIGHT_NON_ROOT, _WEIGHT_ROOT, _WEIGHT_FAILED_JOB = range(-1, 3)
 # Behind an instrumented caller, all requests have the same weight. A request that starts during a
 # request to another service is a downstream call and is ignored. Among the rest, the first failed
 # request wins, or else the first request.
@@ -69,6 +81,7 @@ def put_outcomes(
 
     The traces must already be stored under the change number `changed`.
     """
+    _put_background(connection, traces, changed)
     connection.executemany(
         _PUT_OUTCOME,
         (
@@ -80,25 +93,79 @@ def put_outcomes(
     connection.execute(_NAME_BY_FAILED, (changed,))
 
 
+def _put_background(
+    connection: sqlite3.Connection, traces: Mapping[str, Sequence[Mapping[str, Any]]], changed: int
+) -> None:
+    """Record the traces that contain no request or job, and the services that handle any."""
+    served: list[tuple[str]] = []
+    services: set[str] = set()
+    for trace_id, spans in traces.items():
+        roots = [*filter(is_request, spans)]
+        if entries := [*filter(_is_entry, roots)]:
+            served.append((trace_id,))
+            services.update(map(_service_of, entries))
+        elif roots and not _is_client_call(roots[0]):
+            connection.execute(
+                "INSERT OR IGNORE INTO background SELECT :id, :service, :websocket"
+                " WHERE NOT EXISTS (SELECT 1 FROM verdict WHERE trace = :id AND weight >= 0)",
+                {
+                    "id": trace_id,
+                    "service": _service_of(roots[0]),
+                    "websocket": _is_websocket(roots[0]),
+                },
+            )
+    connection.executemany("DELETE FROM background WHERE trace = ?", served)
+    connection.executemany(
+        "INSERT OR REPLACE INTO serving VALUES (?, ?)", [(each, changed) for each in services]
+    )
+
+
+def counts_as_request(connection: sqlite3.Connection, span: Mapping[str, Any]) -> bool:
+    """Return whether a span that has just been stored counts as a request, like `IS_REQUEST`."""
+    if _is_entry(span):
+        return True
+    if span["parent"] is not None or _is_websocket(span) or _is_redis_command(span):
+        return False
+    serving = connection.execute("SELECT 1 FROM serving WHERE service = ?", (_service_of(span),))
+    return serving.fetchone() is None
+
+
+def _service_of(span: Mapping[str, Any]) -> str:
+    return str(span["from"].partition(":")[0])
+
+
+def _is_entry(span: Mapping[str, Any]) -> bool:
+    return span["kind"] in ENTRY_SPAN_KINDS and not _is_websocket(span)
+
+
+def _is_websocket(span: Mapping[str, Any]) -> bool:
+    attributes = span["attributes"]
+    return attributes.get("url.scheme", attributes.get("http.scheme")) in ("ws", "wss")
+
+
+def _is_redis_command(span: Mapping[str, Any]) -> bool:
+    return any(span["attributes"].get(key) == "redis" for key in _DATABASE_ATTRIBUTES)
+
+
 def _outcome_row(request: Mapping[str, Any]) -> tuple[object, ...]:
     failed, sender = request["status"] == "error", request["from"]
     identity = (
         (request["name"], describe_request(request["attributes"]), sender) if failed else _UNNAMED
     )
-    service = sender.partition(":")[0]
+    service = _service_of(request)
     return _get_weight(request), failed, request["start"], request["took"], service, *identity
 
 
 def describe_request(attributes: Mapping[str, Any]) -> str:
-    """Return a request's path and status, under the old or the stable HTTP semantic conventions."""
-    if "http.url" in attributes:  # Django's instrumentation reports the path only in the URL
-        path = str(attributes["http.url"]).partition("://")[2].partition("/")[2].partition("?")[0]
-        attributes = {"http.target": f"/{path}", **attributes}
-    present = (
-        next((attributes[key] for key in keys if key in attributes), "")
-        for keys in _PATH_AND_STATUS_ATTRIBUTES
-    )
-    return " ".join(str(each) for each in present if each != "")[:200]
+    """Return a request's path, query and status, under the old or the stable HTTP conventions."""
+    # Some instrumentations report the path or the query only in the URL.
+    url_path, _, url_query = str(attributes.get("http.url", "")).partition("?")
+    url_path = url_path and f"/{url_path.partition('://')[2].partition('/')[2]}"
+    target = str(attributes.get("url.path", attributes.get("http.target", url_path)))
+    if (query := attributes.get("url.query", url_query)) and "?" not in target:
+        target = f"{target}?{query}"
+    status = next((attributes[key] for key in STATUS if key in attributes), "")
+    return f"{target[:_MAX_TARGET_LENGTH]} {status}".strip()[:200]
 
 
 def _is_client_call(span: Mapping[str, Any]) -> bool:
@@ -109,24 +176,40 @@ def _is_client_call(span: Mapping[str, Any]) -> bool:
 
 def _get_weight(request: Mapping[str, Any]) -> int:
     if _is_client_call(request):
-        return _WEIGHT_STANDALONE_CALL
+        return _WEIGHT_REDIS_COMMAND if _is_redis_command(request) else _WEIGHT_STANDALONE_CALL
     if request["kind"] == "consumer" and request["status"] == "error":
         return _WEIGHT_FAILED_JOB
     return _WEIGHT_ROOT if request["parent"] is None else _WEIGHT_NON_ROOT
 
 
-def mark_aborted_request(span: dict[str, Any], slow: float) -> dict[str, Any]:
-    """Return the span, marked as failed if it is a slow HTTP request that has no status code.
+def correct_status(span: dict[str, Any], slow: float) -> dict[str, Any]:
+    """Return the span with the status that the page displays.
 
-    gunicorn aborts a timed-out request with `SystemExit`, which OpenTelemetry doesn't treat as an
-    error.
+    Cancellation is not an error, because it is how a stream ends when its client disconnects. If
+    it was caused by a timeout, an outer span reports that.
+
+    A slow HTTP request that has no status code has failed. gunicorn aborts a timed-out request
+    with `SystemExit`, which OpenTelemetry doesn't treat as an error.
     """
+    if span["status"] == "error" and _was_cancelled(span):
+        span = {**span, "status": CANCELLED}
     present = span["attributes"].keys()
     if (
-        (span["kind"], span["status"]) == ("server", "unset")
+        span["kind"] == "server"
+        and span["status"] in {"unset", CANCELLED}
         and span["took"] >= slow * 1e9
-        and not present.isdisjoint(_METHOD_ATTRIBUTES)
+        and not present.isdisjoint(METHOD_ATTRIBUTES)
         and present.isdisjoint(STATUS)
+        and not _is_websocket(span)
     ):
         return {**span, "status": "error", "message": "The request ended without a response"}
     return span
+
+
+def _was_cancelled(span: Mapping[str, Any]) -> bool:
+    attributes = span["attributes"]
+    if any(str(attributes.get(key)).startswith("5") for key in STATUS):
+        return False
+    raised = (each["attributes"].get("exception.type") for each in reversed(span["events"]))
+    kind = next(filter(None, raised), None) or attributes.get("error.type")
+    return str(kind).rpartition(".")[2] in _CANCELLATIONS

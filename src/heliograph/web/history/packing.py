@@ -13,6 +13,8 @@ import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from heliograph.web.panels.calls import describe_call
+
 _SPAN_HEADER: Final = ("id", "parent", "from", "start", "took", "retry", "links")
 _SPAN_CONTENT: Final = ("name", "kind", "status", "message", "attributes")
 _SPAN_FIELDS: Final = _SPAN_HEADER + _SPAN_CONTENT
@@ -61,6 +63,7 @@ def outline_spans(data: bytes) -> Iterator[dict[str, Any]]:
             "status": content[2],
             "about": header_text,
             "told": content_text,
+            **describe_call(content[1], content[4]),
         }
 
 

@@ -39,6 +39,7 @@ def prune(connection: sqlite3.Connection, now: int, pages: int) -> None:
     connection.execute("DELETE FROM sample WHERE at < ?", (now - RETENTION_MS,))
     connection.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM sample)")
     connection.execute("DELETE FROM worker WHERE seen < ?", (now - RETENTION_MS,))
+    connection.execute("DELETE FROM serving WHERE changed < ?", (now - FAILURE_RETENTION_MS,))
     prune_deploys(connection, now)
     while _used_pages(connection) > _MAX_FILL_RATIO * pages:
         ((old, total),) = connection.execute(

@@ -16,9 +16,11 @@ if TYPE_CHECKING:
 
 SERVICE: Final = "service"
 PROCESS: Final = "process"
-_ENTRY_SPAN_KINDS: Final = frozenset({"server", "consumer"})
+ENTRY_SPAN_KINDS: Final = frozenset({"server", "consumer"})
 # Semantic convention namespaces that identify the user. The others describe the transport.
 _USER_NAMESPACES: Final = frozenset({"user", "enduser", "session"})
+# Namespaces that instrumentations use in addition to the semantic conventions.
+_LIBRARY_NAMESPACES: Final = frozenset({"asgi", "celery", "dramatiq", "fastapi", "remoulade", "rq"})
 _MAX_FIELDS_PER_REQUEST: Final = 8
 _MAX_VALUE_LENGTH: Final = 80
 # A field with more distinct values, such as an order ID, is not offered as a filter.
@@ -27,7 +29,7 @@ _MAX_FILTER_CARDINALITY: Final = 200
 
 def is_request(span: Mapping[str, Any]) -> bool:
     """Return whether a span is an entry point of the service: a request, message or job."""
-    return span["parent"] is None or span["kind"] in _ENTRY_SPAN_KINDS
+    return span["parent"] is None or span["kind"] in ENTRY_SPAN_KINDS
 
 
 def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -> dict[str, str]:
@@ -50,7 +52,9 @@ def fields_of(spans: Sequence[Mapping[str, Any]], named: Collection[str] = ()) -
 
 def _is_application_field(name: str) -> bool:
     first, dot, _ = name.partition(".")
-    return not dot or first in _USER_NAMESPACES or first not in semconv.load().namespaces
+    if not dot or first in _USER_NAMESPACES:
+        return True
+    return first not in _LIBRARY_NAMESPACES and first not in semconv.load().namespaces
 
 
 def choices(connection: sqlite3.Connection) -> list[dict[str, Any]]:

@@ -80,8 +80,10 @@ def page_routes(
         result = history.trace(request.query.get("id", ""))
         if result is None:
             return _text_response(_EXPIRED_MESSAGE, 404)
+        if result["errors"] or result["logged"]:
+            result["code"] = failed_code(result)
         if result["errors"]:
-            result |= {"common": history.in_common(result["id"]), "code": failed_code(result)}
+            result["common"] = history.in_common(result["id"])
             result["equal"] = history.among_equal(result["id"], _parse_filters(request))
         return _json_response(result)
 

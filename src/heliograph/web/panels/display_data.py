@@ -8,10 +8,18 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.plain import Limits, pairs, plain, rendered
+from heliograph.web.panels.calls import (
+    MAX_STATEMENT_LENGTH,
+    STATEMENT_ATTRIBUTES,
+    describe_call,
+    shorten_statement,
+    summarize_queries,
+)
 from heliograph.web.panels.stack_traces import (
     collapse_library_frames,
     failed_line_first,
     has_own_frames,
+    sole_group_member,
 )
 
 if TYPE_CHECKING:
@@ -21,6 +29,7 @@ if TYPE_CHECKING:
 
 # These limits are chosen to fit on the page.
 _LIMITS: Final = Limits(depth=3, items=24, text=400, nodes=64)
+_STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH)
 _MAX_SPANS: Final = 200
 _MAX_SPAN_EVENTS: Final = 8
 _MAX_EXACT_JS_INTEGER: Final = 2**53
@@ -78,10 +87,10 @@ def trace(
 
     Args:
         trace_id: The ID of the trace.
-        spans: Its spans, which may be summaries.
+        spans: Its spans, which may be summaries that include the result of `describe_call`.
         whole: Loads the complete span for a summary. Only called for the spans that are displayed.
     """
-    ordered = sorted(spans, key=lambda each: (each["start"], -each["took"]))
+    ordered = sorted(map(_with_call, spans), key=lambda each: (each["start"], -each["took"]))
     trace_start = ordered[0]["start"]
     known = {each["id"] for each in ordered}
     first = next((each for each in ordered if each["parent"] not in known), ordered[0])
@@ -94,15 +103,22 @@ def trace(
         "errors": sum(each["status"] == "error" for each in ordered),
         "retries": sum(each["retry"] for each in ordered),
         "count": len(ordered),
+        "queries": summarize_queries(ordered),
         "spans": [
             {
                 **each,
                 "start": each["start"] - trace_start,
                 "events": [{**event, "at": event["at"] - trace_start} for event in each["events"]],
             }
-            for each in _select_spans(ordered, whole)
+            for each in _select_spans(ordered, lambda summary: _with_call(whole(summary)))
         ],
     }
+
+
+def _with_call(found: Mapping[str, Any]) -> Mapping[str, Any]:
+    if "attributes" not in found:
+        return found
+    return {**found, **describe_call(found["kind"], found["attributes"])}
 
 
 def _select_spans(
@@ -111,8 +127,9 @@ def _select_spans(
 ) -> Sequence[Mapping[str, Any]]:
     """Select up to `_MAX_SPANS` spans: failed ones and their ancestors, then the earliest.
 
-    Runs of siblings with the same name are truncated first. The last selected span of such a run
-    gets a `more` entry with the count and total duration of the omitted ones.
+    Runs of similar siblings are truncated first: calls with the same pattern, or else consecutive
+    spans with the same name. The last selected span of such a run gets a `more` entry with the
+    count and total duration of the omitted ones, and the time from its start until they end.
     """
     if len(ordered) <= _MAX_SPANS:
         return [load_full_span(each) for each in ordered]
@@ -125,14 +142,18 @@ def _select_spans(
             ancestor = by_id.get(ancestor["parent"])
     runs: list[list[Mapping[str, Any]]] = []
     latest: dict[str | None, list[Mapping[str, Any]]] = {}
+    calls: dict[tuple[str | None, str], list[Mapping[str, Any]]] = {}
     rank: dict[str, int] = {}
     for each in ordered:
         if each["id"] in chosen:
             latest.pop(each["parent"], None)
             continue
-        run = latest.get(each["parent"])
-        if run is None or run[0]["name"] != each["name"]:
+        if "pattern" in each:
+            latest.pop(each["parent"], None)
+            run = calls.setdefault((each["parent"], each["pattern"]), [])
+        elif not (run := latest.get(each["parent"], [])) or run[0]["name"] != each["name"]:
             run = latest[each["parent"]] = []
+        if not run:
             runs.append(run)
         # A span never ranks ahead of its parent, so it is never selected without it.
         rank[each["id"]] = max(len(run), rank.get(each["parent"], 0))
@@ -142,12 +163,13 @@ def _select_spans(
     for run in runs:
         shown_count = sum(each["id"] in chosen for each in run)
         if 0 < shown_count < len(run):
+            last, omitted = run[shown_count - 1], run[shown_count:]
             collapsed = {
-                "count": len(run) - shown_count,
-                "took": sum(each["took"] for each in run[shown_count:]),
+                "count": len(omitted),
+                "took": sum(each["took"] for each in omitted),
+                "until": max(each["start"] + each["took"] for each in omitted) - last["start"],
             }
-            last = run[shown_count - 1]["id"]
-            found[last] = {**found[last], "more": collapsed}
+            found[last["id"]] = {**found[last["id"]], "more": collapsed}
     return list(found.values())
 
 
@@ -159,7 +181,7 @@ def failed_code(found: Mapping[str, Any]) -> list[tuple[str, str]]:
     """
     spans = sorted(found["spans"], key=lambda each: each["status"] == "error")
     records = [*found["logs"], *(event for each in spans for event in each["events"])]
-    failure = found.get("failure", "")
+    failure = found.get("failure") or found.get("logged") or ""
     stacks = [
         (failure.startswith(f"{raised.get('exception.type')}: "), stack)
         for raised in (each["attributes"] for each in reversed(records))
@@ -217,9 +239,16 @@ def finite(value: float | None) -> float | None:
 def attributes(found: Mapping[str, Any]) -> dict[str, Plain]:
     """Convert attributes to plain data, truncating their number and length."""
     converted = {key: _json_safe(value) for key, value in pairs(found, _LIMITS).items()}
+    for key in STATEMENT_ATTRIBUTES:
+        if isinstance(statement := found.get(key), str):
+            converted[key] = plain(shorten_statement(statement), _STATEMENT_LIMITS)
     trace = found.get(_STACKTRACE)
     if isinstance(trace, str):
         converted[_STACKTRACE] = collapse_library_frames(trace)
+        if member := sole_group_member(trace):
+            converted["exception.type"], converted["exception.message"] = (
+                plain(each, _LIMITS) for each in member
+            )
     return converted
 
 

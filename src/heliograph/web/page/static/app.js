@@ -53,7 +53,7 @@ const filters = filtersPanel(ask, () => {
 
 const plan = drawing(store, [
   { panel: { draw: drawHead }, topics: ["head"], pause: 0 },
-  { panel: overviewPanel(store, { inTrace: showTrace }), topics: ["overview"], pause: 1000 },
+  { panel: overviewPanel(store, { inTrace: showTrace, inLogs: searchLogs }), topics: ["overview"], pause: 1000 },
   { panel: filters, topics: ["overview"], pause: 1000 },
   { panel: changes, topics: ["overview"], pause: 1000 },
   { panel: routes, topics: ["overview"], pause: 1000 },
@@ -71,6 +71,12 @@ function showTrace(id) {
   traces.choose(id);
   at("traces").scrollIntoView({ block: "start" });
   at("waterfall").scrollIntoView({ block: "nearest" }); // on a phone, it is below the list
+}
+
+function searchLogs(text) {
+  at("search-text").value = text;
+  goTo("#events");
+  at("search").requestSubmit();
 }
 
 function drawHead() {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Overview panels for the last hour: requests per minute, grouped errors, changes since a deploy, and route statistics.
 
-import { arrange, at, h, prose, s, say, walkable } from "./dom.js";
-import { clock, duration, number, plural } from "./format.js";
+import { arrange, at, h, prose, routeName, s, say, walkable } from "./dom.js";
+import { clock, duration, number, plural, withoutModule } from "./format.js";
 import { throttle } from "./poll.js";
 
 const CHART_MINUTES = 60;
@@ -14,7 +14,7 @@ const CHART_HEIGHT = 60;
  */
 function traceLinks(id, inTrace) {
   const list = at(id);
-  list.addEventListener("click", ({ target }) => target.closest("button") && inTrace(target.closest("button").value));
+  list.addEventListener("click", ({ target }) => target.closest("button") && inTrace(target.closest("button").value, target.closest("button").dataset));
   walkable(list, "button");
   return (lines) => {
     const before = [...list.children];
@@ -59,20 +59,27 @@ function checklist(observed) {
   return [SOURCE_MESSAGES[observed], "✓ This page's own requests are excluded.", `→ Send a request to the service, such as \`curl ${location.origin}/\``];
 }
 
-/** `inTrace(id)` shows a trace. */
-export function overviewPanel(store, { inTrace }) {
-  const list = traceLinks("trouble-list", inTrace);
+function describeTrouble({ failure, failed, handled, logged, took }) {
+  const error = /^[45]\d\d$/.test(failure) ? `HTTP ${failure}` : withoutModule(failure);
+  if (failed) return h("b", {}, error || "failed");
+  if (logged) return `logged ${error}`;
+  return handled ? `succeeded despite ${error || "an error"}` : `slow, up to ${duration(took)}`;
+}
+
+/** `inTrace(id)` shows a trace, and `inLogs(text)` searches the logs for an exception that has no trace. */
+export function overviewPanel(store, { inTrace, inLogs }) {
+  const list = traceLinks("trouble-list", (id, { exception }) => (id ? inTrace(id) : inLogs(`exception.type=${exception}`)));
 
   function line(trouble) {
     const others = trouble.routes > 1 ? ` and ${plural(trouble.routes - 1, "more route")}` : "";
     const slow = !trouble.failed && !trouble.handled;
     return h(
       "button",
-      { type: "button", value: trouble.trace },
+      { type: "button", value: trouble.trace, "data-exception": trouble.failure.split(":")[0] },
       h("span", { class: "count" }, `${number(trouble.count)}×`),
-      h("span", { class: "what" }, slow ? `slow, up to ${duration(trouble.took)}` : trouble.failed ? h("b", {}, trouble.failure || "failed") : `succeeded despite ${trouble.failure || "an error"}`),
+      h("span", { class: "what" }, describeTrouble(trouble)),
       h("span", { class: "at" }, clock(trouble.at).slice(0, 8)),
-      h("span", { class: "more" }, [!slow && trouble.place, trouble.name + others].filter(Boolean).join(" · ")),
+      h("span", { class: "more" }, [!slow && trouble.place, trouble.name ? trouble.name + others : "outside a request"].filter(Boolean).join(" · ")),
     );
   }
 
@@ -84,7 +91,7 @@ export function overviewPanel(store, { inTrace }) {
       const all = plural(number(sum(1)), "request");
       const filtered = location.search.includes("only.");
       const none = filtered ? "No requests match these filters" : "Waiting for a request";
-      at("checklist").hidden = filtered || minutes.length > 0;
+      at("checklist").hidden = filtered || minutes.length + troubles.length > 0;
       // Rendered only once, so that redraws don't clear the user's text selection.
       if (!at("checklist").children.length) at("checklist").append(...checklist(observed).map((each) => h("li", {}, prose(each))));
       const hasErrors = sum(2) > 0 || troubles.some((each) => each.failed || each.handled);
@@ -110,7 +117,7 @@ export function changesPanel(ask, { inTrace }) {
   function line(change) {
     const [kind, text, amount] = words[change.kind](change);
     const chip = h("span", { class: `chip ${{ slower: "warn", gone: "quiet" }[change.kind] ?? "bad"}` }, kind);
-    const name = h("span", { class: "what" }, change.name);
+    const name = routeName(change.name);
     return h("button", { type: "button", value: change.trace }, chip, name, h("span", { class: "number" }, amount), h("span", { class: "more" }, text));
   }
 
@@ -139,7 +146,7 @@ export function routesPanel(ask, { inTrace }) {
     return h(
       "button",
       { type: "button", title: "Show the slowest request", value: route.slowest },
-      h("span", { class: "what" }, route.name),
+      routeName(route.name),
       h("span", { class: "number" }, number(route.count)),
       h("span", { class: "number" }, route.failed ? h("b", {}, number(route.failed)) : "0"),
       h("span", { class: "number" }, duration(route.under)),

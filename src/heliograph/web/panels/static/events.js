@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The log panel: log events, newest first, filtered by name and severity.
 
+import { attributeTable, STACK } from "./attributes.js";
 import { arrange, at, h, isInteracting, ElementCache, say, walkable } from "./dom.js";
 import { clock, plain, plural, severity, short } from "./format.js";
 
@@ -15,13 +16,20 @@ export function parts(text) {
   return text.toLowerCase().split(/\s+/).filter((part) => part && part !== "-");
 }
 
+/** Returns the attributes that a row shows: the exception first, and no source location or stack trace. */
+function rowAttributes({ attributes }) {
+  const isException = ([key]) => Number(key.startsWith("exception."));
+  return Object.entries(attributes)
+    .filter(([key]) => key !== STACK && !key.startsWith("code."))
+    .sort((a, b) => isException(b) - isException(a));
+}
+
 function about(log, catalog, inTrace) {
-  const all = Object.entries(log.attributes);
   return h(
     "div",
     { class: "about" },
     log.body === null ? null : h("p", {}, plain(log.body)),
-    h("dl", { class: "attributes" }, all.map(([key, value]) => [h("dt", {}, key), h("dd", {}, plain(value))])),
+    attributeTable(log.attributes),
     h("p", { class: "quiet" }, `from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
     log.trace && inTrace ? h("button", { type: "button", onclick: () => inTrace(log.trace) }, "Show trace") : null,
     catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name) }, "Show in catalog") : null,
@@ -41,7 +49,7 @@ export function eventsPanel(store, { catalog, inTrace = null, found = () => null
 
   const rows = new ElementCache((key, log) => {
     const word = severity(log.severity);
-    const words = Object.entries(log.attributes).map(([field, value]) => [h("i", {}, `${field}=`), `${plain(value)}  `]);
+    const words = rowAttributes(log).map(([field, value]) => [h("i", {}, `${field}=`), `${plain(value)}  `]);
     const row = h(
       "details",
       { class: `event ${word}` },

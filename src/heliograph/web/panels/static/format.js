@@ -68,6 +68,11 @@ export function short(name) {
   return part.length > 10 ? `${part.slice(0, 9)}…` : part;
 }
 
+/** Removes the module from the exception class at the start of a failure, which leaves more space for its message. */
+export function withoutModule(failure) {
+  return failure.replace(/^(?:[a-z_]\w*\.)+(?=[A-Z][\w.]*(?::|$))/, "");
+}
+
 const SEVERITIES = ["", "trace", "debug", "info", "warn", "error", "fatal"];
 
 /** Returns the name of an OpenTelemetry severity number (1 to 24). */

@@ -27,7 +27,9 @@ function summarize(all) {
     if (min === max) return measured(min, all[0].unit);
     return `${measured(min, all[0].unit)} to ${measured(max, all[0].unit)}`;
   }
-  return plural(all.reduce((sum, each) => sum + (each.count ?? 0), 0), "time");
+  const times = plural(all.reduce((sum, each) => sum + (each.count ?? 0), 0), "time");
+  const p95s = all.map((each) => each.p95).filter((value) => typeof value === "number");
+  return p95s.length ? `${times}  p95 up to ${measured(Math.max(...p95s), all[0].unit)}` : times;
 }
 
 class Series {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sharing a trace: copies a permalink, or a Markdown summary for a ticket, to the clipboard.
 
+import { STACK, withoutFoldedFrames } from "./attributes.js";
 import { h, say } from "./dom.js";
 import { duration, plain, severity } from "./format.js";
 
@@ -29,16 +30,14 @@ function copy(text) {
   before.focus({ preventScroll: true });
 }
 
-const STACK = "exception.stacktrace";
-
 /** Formats attributes one per line. A stack trace that several spans or log events share is only included once. */
 function attributeLines(attributes, known) {
   return Object.entries(attributes).flatMap(([key, value]) => {
     if (key !== STACK) return [`${key}: ${plain(value)}`];
-    const own = value.replaceAll(/^ *\(\d+ frames? of .*\n/gm, ""); // library frames differ between spans
+    const own = withoutFoldedFrames(plain(value), true); // library frames differ between spans
     if (known.has(own)) return [];
     known.add(own);
-    return value.split("\n");
+    return withoutFoldedFrames(plain(value)).split("\n");
   });
 }
 
@@ -59,8 +58,8 @@ function spanLines({ span, depth }, logs, known) {
 function toMarkdown(trace, groups) {
   const known = new Set();
   const lines = groups
-    .flatMap(({ rows: [row], count }) =>
-      count > 1 ? [`${"  ".repeat(row.depth)}${count} × ${row.span.name}`] : spanLines(row, trace.logs ?? [], known),
+    .flatMap(({ rows: [row], label, count }) =>
+      count > 1 ? [`${"  ".repeat(row.depth)}${count} × ${label}`] : spanLines(row, trace.logs ?? [], known),
     )
     .join("\n");
   const fence = "`".repeat(1 + Math.max(2, ...(lines.match(/`+/g) ?? []).map((run) => run.length)));

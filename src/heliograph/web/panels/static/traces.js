@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // The trace list, and the waterfall view of the selected trace.
 
-import { arrange, at, h, isInteracting, ElementCache, say, walkable } from "./dom.js";
-import { clock, duration, number, plain, plural, severity } from "./format.js";
+import { attributeTable, failedCode } from "./attributes.js";
+import { arrange, at, h, isInteracting, ElementCache, routeName, say, walkable } from "./dom.js";
+import { clock, duration, number, plain, plural, severity, withoutModule } from "./format.js";
 import { link, linked, sharing } from "./sharing.js";
 
 const AXIS_INTERVALS = 4;
 // Runs of at least this many similar spans are collapsed into one row.
 const MIN_COLLAPSED_RUN = 4;
-// With more rows before a failed span, or more visible stack trace lines, the failed span would be below the fold.
+// With more rows before a failed span, it would be below the fold.
 const MAX_ROWS_BEFORE_FAILURE = 5;
-const VISIBLE_STACK_LINES = 4;
 
 /** Orders spans depth-first and adds their depth. A span whose parent is missing is treated as a root. */
 function rows(spans) {
@@ -40,50 +40,83 @@ function rows(spans) {
   return found;
 }
 
-function attributeTable(attributes) {
-  const all = Object.entries(attributes);
-  if (!all.length) return h("p", { class: "quiet" }, "no attributes");
-  return h("dl", { class: "attributes" }, all.map(([key, value]) => [h("dt", {}, key), h("dd", {}, plain(value))]));
-}
-
 function marks(trace) {
   const counted = (count, one, many) => (count === 1 ? one : `${count} ${many}`);
   return [
     trace.errors ? h("span", { class: "chip bad" }, counted(trace.errors, "error", "errors")) : null,
+    trace.logged && !trace.errors ? h("span", { class: "chip warn" }, "logged") : null,
     trace.retries ? h("span", { class: "chip warn" }, counted(trace.retries, "retry", "retries")) : null,
   ];
 }
 
-/** Groups consecutive successful leaf spans that have the same name and no log events. */
+/**
+ * Groups similar successful leaf spans that have no log events. Siblings are similar if they are queries or calls with the
+ * same pattern, which a loop may interleave with others, or else if they are consecutive and have the same name.
+ */
 function groupSimilarSpans(rows, logs) {
   const isDistinct = ({ span, depth }, next) => span.status === "error" || logs.has(span.id) || next?.depth > depth;
-  const groups = [];
-  rows.forEach((row, index) => {
-    const key = isDistinct(row, rows[index + 1]) ? null : `${row.depth} ${row.span.name}`;
-    if (key !== null && groups.at(-1)?.key === key) groups.at(-1).rows.push(row);
-    else groups.push({ key, rows: [row] });
+  let previous = null;
+  let run = 0;
+  const keys = rows.map((row, index) => {
+    const { parent, pattern, name } = row.span;
+    const similar = isDistinct(row, rows[index + 1]) ? null : `${parent} ${pattern ?? name}`;
+    if (similar === null || similar !== previous) run += 1;
+    previous = similar;
+    return similar !== null && pattern ? similar : run;
   });
-  return groups.flatMap(({ rows }) => {
-    if (rows.length < MIN_COLLAPSED_RUN) return rows.map((row) => ({ rows: [row], count: 1, took: row.span.took }));
+  const similarRows = Map.groupBy(rows, (_, index) => keys[index]);
+  const groups = new Map();
+  for (const [key, similar] of similarRows) {
     // The server truncates long runs, and reports the omitted spans in `more`.
-    const sum = (each) => rows.reduce((total, { span }) => total + each(span), 0);
-    return [{ rows, count: sum((span) => 1 + (span.more?.count ?? 0)), took: sum((span) => span.took + (span.more?.took ?? 0)) }];
+    const sum = (each) => similar.reduce((total, { span }) => total + each(span), 0);
+    const count = sum((span) => 1 + (span.more?.count ?? 0));
+    if (count < MIN_COLLAPSED_RUN) continue;
+    const [{ span: first }] = similar;
+    const label = similar.every(({ span }) => span.label === first.label) ? (first.label ?? first.name) : first.pattern;
+    groups.set(key, { rows: similar, label, count, took: sum((span) => span.took + (span.more?.took ?? 0)) });
+  }
+  return rows.flatMap((row, index) => {
+    const group = groups.get(keys[index]) ?? { rows: [row], count: 1 };
+    return group.rows[0] === row ? [group] : [];
   });
 }
 
+/** Creates a bar for a time range within the `whole` duration of the trace. */
+function timeBar(start, took, whole, kind = "bar") {
+  const left = Math.min(100, Math.max(0, (100 * start) / whole));
+  const bar = h("span", { class: kind });
+  bar.style.left = `${left}%`;
+  bar.style.width = `${Math.min(100 - left, Math.max(0.4, (100 * took) / whole))}%`;
+  return bar;
+}
+
 /** Creates a collapsed row. `inside()` creates its content when it is first expanded. */
-function foldedRow(label, depth, took, inside) {
+function foldedRow(label, depth, took, inside, bars = []) {
   const name = h("span", { class: "label" }, label);
   name.style.paddingInlineStart = `${Math.min(depth, 12) * 14}px`;
   const open = (event) => event.target === made && made.lastChild.childElementCount === 0 && made.lastChild.append(...inside());
-  const summary = h("summary", {}, name, h("span", { class: "chips" }), h("span", { class: "track" }), h("span", { class: "took" }, took));
+  const summary = h("summary", {}, name, h("span", { class: "chips" }), h("span", { class: "track" }, bars), h("span", { class: "took" }, took));
   const made = h("details", { class: "span", ontoggle: open }, summary, h("div", {}));
   return made;
 }
 
-function similarSpansRow({ rows, count, took }, whole) {
+function similarSpansRow({ rows, label, count, took }, whole) {
   const rest = count > rows.length ? [h("p", { class: "quiet" }, `${number(count - rows.length)} more are not shown`)] : [];
-  return foldedRow(`${number(count)} × ${rows[0].span.name}`, rows[0].depth, duration(took), () => [...rows.map((row) => spanRow(row, whole)), ...rest]);
+  const bars = rows.map(({ span }) => [span.more?.until ? timeBar(span.start, span.more.until, whole, "bar omitted") : null, timeBar(span.start, span.took, whole)]);
+  const inside = () => [...rows.map((row) => spanRow(row, whole)), ...rest];
+  return foldedRow([h("b", {}, `${number(count)} ×`), ` ${label}`], rows[0].depth, duration(took), inside, bars);
+}
+
+/** Summarizes a trace's queries. The most frequent one is shown if it repeats enough to suggest an N+1 problem. */
+function querySummary({ count, took, identical, label }) {
+  const repeats = identical >= MIN_COLLAPSED_RUN;
+  const words = `${plural(number(count), "query", "queries")} in ${duration(took)}${identical > 1 ? `, ${number(identical)} of them identical` : ""}`;
+  return h("p", { class: "queries" }, h("b", { class: repeats && "repeated" }, words), repeats ? [" ", h("code", { title: label }, label)] : null);
+}
+
+/** Returns the error to show next to a request's path and status. A bare status would only repeat them. */
+function failureOf({ about, failure, logged }) {
+  return (about?.endsWith(` ${failure}`) ? "" : failure) || logged || "";
 }
 
 /** Returns the IDs of failed spans and their ancestors. */
@@ -117,20 +150,8 @@ function renderRows(lines) {
   return [found, pending.map((line) => line.make())];
 }
 
-/** Renders a stack trace, given as `[kind, text]` pairs with the failing line first. */
-function failedCode(lines) {
-  const made = lines.map(([kind, text]) => h("p", { class: kind }, text));
-  const rest = made.length > VISIBLE_STACK_LINES + 1 ? made.splice(VISIBLE_STACK_LINES) : [];
-  return h("div", { class: "stack" }, made, rest.length ? h("details", {}, h("summary", {}, `${rest.length} more lines`), rest) : null);
-}
-
 function spanRow({ span, depth }, whole) {
-  const left = Math.min(100, Math.max(0, (100 * span.start) / whole));
-  const width = Math.min(100 - left, Math.max(0.4, (100 * span.took) / whole));
-  const bar = h("span", { class: "bar" });
-  bar.style.left = `${left}%`;
-  bar.style.width = `${width}%`;
-  const name = h("span", { class: "label" }, span.name);
+  const name = h("span", { class: "label", title: span.label }, span.label ?? span.name);
   name.style.paddingInlineStart = `${Math.min(depth, 12) * 14}px`;
   const failed = span.status === "error";
   return h(
@@ -146,14 +167,14 @@ function spanRow({ span, depth }, whole) {
         failed ? h("span", { class: "chip bad" }, "error") : null,
         span.retry ? h("span", { class: "chip warn" }, "retry") : null,
       ),
-      h("span", { class: "track" }, bar),
+      h("span", { class: "track" }, timeBar(span.start, span.took, whole)),
       h("span", { class: "took" }, duration(span.took)),
     ),
     h(
       "div",
       { class: "about" },
       failed && span.message ? h("p", { class: "message" }, span.message) : null,
-      h("p", { class: "quiet" }, `${span.kind}, from ${span.from}, starts at ${duration(span.start)}`),
+      h("p", { class: "quiet" }, `${span.label ? `${span.name}, ` : ""}${span.kind}${span.status === "cancelled" ? ", cancelled" : ""}, from ${span.from}, starts at ${duration(span.start)}`),
       attributeTable(span.attributes),
       span.events.map((each) =>
         h("div", {}, h("p", {}, h("b", {}, each.name), ` at ${duration(each.at)}`), attributeTable(each.attributes)),
@@ -223,7 +244,8 @@ function drawWaterfall(trace, go) {
       h("p", { class: "quiet" }, `${plural(trace.count, "span")}, ${duration(trace.took)}, from ${trace.from}, ${clock(trace.at)}`),
       h("code", {}, trace.id),
       trace.about ? h("p", {}, trace.about) : null,
-      trace.failure ? h("p", { class: "message" }, trace.failure) : null,
+      failureOf(trace) ? h("p", { class: "message" }, failureOf(trace)) : null,
+      trace.queries ? querySummary(trace.queries) : null,
       trace.common?.length ? h("div", { class: "common" }, trace.common.map(common)) : null,
       sharing(trace, groups),
       occurrenceLinks(trace.equal, go),
@@ -256,10 +278,10 @@ export function tracesPanel(store, { load, found }) {
       "button",
       { type: "button", "data-id": trace.id, onclick: () => choose(trace.id, true) },
       h("span", { class: "at" }, clock(trace.at)),
-      h("span", { class: "what" }, trace.name),
+      routeName(trace.name),
       h("span", { class: "chips" }, marks(trace)),
       h("span", { class: "took" }, duration(trace.took)),
-      trace.about || trace.failure ? h("span", { class: "more" }, trace.about, " ", h("b", {}, trace.failure)) : null,
+      trace.about || failureOf(trace) ? h("span", { class: "more" }, trace.about, " ", h("b", {}, withoutModule(failureOf(trace)))) : null,
     ),
   );
 
@@ -308,9 +330,9 @@ export function tracesPanel(store, { load, found }) {
 
   function matchesFilters(trace) {
     if (kind.value === "kept" && !trace.kept) return false;
-    if (kind.value === "errors" && !trace.errors) return false;
+    if (kind.value === "errors" && !trace.errors && !trace.logged) return false;
     if (kind.value === "retries" && !trace.retries) return false;
-    const said = [trace.from, trace.about, trace.failure, trace.fields, trace.name];
+    const said = [trace.from, trace.about, trace.failure, trace.logged, trace.fields, trace.name];
     const text = said.join("\n").toLowerCase();
     return name.value.toLowerCase().split(/\s+/).every((word) => text.includes(word));
   }
@@ -331,7 +353,7 @@ export function tracesPanel(store, { load, found }) {
     // Pause list updates while the user is pointing at it or navigating it.
     if (forced || !isInteracting(list) || !shown.length) {
       shown = matching;
-      arrange(list, shown.map((trace) => entries.get(`${trace.id} ${trace.count}`, trace)));
+      arrange(list, shown.map((trace) => entries.get(`${trace.id} ${trace.count} ${trace.logged}`, trace)));
       entries.sweep();
     }
     const fresh = matching.length && shown.length && matching[0].id !== shown[0].id;

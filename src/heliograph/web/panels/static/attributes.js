@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// The attribute table of a span or log event, and stack traces whose library frames can be expanded.
+
+import { h } from "./dom.js";
+import { plain } from "./format.js";
+
+export const STACK = "exception.stacktrace";
+// A line such as "(2 frames of flask)", and the locations of those frames.
+const FOLDED_FRAMES = /^([ |]*\(\d+ frames? of .*)\n?((?:[ |]*· .*\n?)*)/gm;
+const VISIBLE_STACK_LINES = 4;
+
+/** Removes the locations of library frames from a stack trace, and with `entirely` also the lines that count them. */
+export function withoutFoldedFrames(stack, entirely = false) {
+  return stack.replaceAll(FOLDED_FRAMES, entirely ? "" : "$1\n");
+}
+
+function foldedFrames(label, frames) {
+  return frames.length ? h("details", { class: "library" }, h("summary", {}, label), frames) : h("p", { class: "library" }, label);
+}
+
+function stackTrace(stack) {
+  // Splitting yields the text before a fold, followed by the fold's two groups.
+  return stack.split(FOLDED_FRAMES).map((part, index, all) => [part, foldedFrames(part, all[index + 1] ?? ""), null][index % 3]);
+}
+
+export function attributeTable(attributes) {
+  const all = Object.entries(attributes);
+  if (!all.length) return h("p", { class: "quiet" }, "no attributes");
+  const row = ([key, value]) => [h("dt", {}, key), h("dd", {}, key === STACK ? stackTrace(plain(value)) : plain(value))];
+  return h("dl", { class: "attributes" }, all.map(row));
+}
+
+/** Renders a stack trace, given as `[kind, text]` pairs with the failing line first. */
+export function failedCode(lines) {
+  const groups = [];
+  for (const [kind, text] of lines) {
+    if (kind === "folded") groups.at(-1).frames.push(h("p", { class: "code" }, text));
+    else groups.push({ kind, text, frames: [] });
+  }
+  const made = groups.map(({ kind, text, frames }) => (kind === "library" ? foldedFrames(text, frames) : h("p", { class: kind }, text)));
+  // More visible lines would push the failed span below the fold.
+  const rest = made.length > VISIBLE_STACK_LINES + 1 ? made.splice(VISIBLE_STACK_LINES) : [];
+  return h("div", { class: "stack" }, made, rest.length ? h("details", {}, h("summary", {}, `${rest.length} more lines`), rest) : null);
+}
