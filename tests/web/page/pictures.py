@@ -47,6 +47,10 @@ PAYING = """\
   File "/srv/shop/payments.py", line 27, in pay
     raise PaymentRefused(answer.reason)
 """
+STATEMENTS = [
+    "SELECT * FROM orders WHERE id = $1",
+    *["SELECT name, price FROM articles WHERE id = $1"] * 12,
+]
 
 
 def request(number: int, at: int, sender: str) -> tuple[list[Any], list[Any]]:
@@ -66,6 +70,10 @@ def request(number: int, at: int, sender: str) -> tuple[list[Any], list[Any]]:
     attributes = {
         "http.target": path, "http.response.status_code": status_code, "shop.tenant": tenant
     }  # fmt: skip
+    call = {
+        "http.request.method": "POST" if paid else "GET",
+        "url.full": "https://bank.example/charges" if paid else "http://stock.internal/levels",
+    }
     common: dict[str, Any] = {"sender": sender}
     status = "error" if failed else "unset"
     spans = [
@@ -74,14 +82,17 @@ def request(number: int, at: int, sender: str) -> tuple[list[Any], list[Any]]:
             attributes=attributes, events=[(at, "exception", raised)] * failed, **common,
         ),
         span(
-            ids[1], ids[0], name="SELECT orders", kind="client", start=at + took // 10,
-            end=at + took // 3, attributes={"db.system.name": "postgresql"}, **common,
-        ),
-        span(
-            ids[2], ids[0], name="POST bank" if paid else "GET stock", kind="client", status=status,
-            start=at + took // 2, end=at + took * 9 // 10, **common,
+            ids[2], ids[0], name="POST" if paid else "GET", kind="client", status=status,
+            start=at + took * 2 // 3, end=at + took * 9 // 10, attributes=call, **common,
         ),
     ]  # fmt: skip
+    for index, statement in enumerate(STATEMENTS):
+        start = at + took * (index + 1) // 24
+        query = span(
+            f"{ids[1][:14]}{index:02}", ids[0], name="SELECT", kind="client", start=start,
+            end=start + took // 36, attributes={"db.query.text": statement}, **common,
+        )  # fmt: skip
+        spans.append(query)
     said = log(
         time=at + took * 9 // 10,
         severity=17 if failed else 9,
@@ -123,7 +134,7 @@ def main(folder: Path) -> None:
     ):
         fill(page.history)
         browser = Browser(Path(program), Path(profile))
-        wide = browser.page(page.url, height=760)
+        wide = browser.page(page.url, width=1440, height=900)
         wide.wait("document.querySelector('#waterfall .span.failed')")
         keep(wide.picture(), folder / "live-page.png")
         narrow = browser.page(page.url, width=390, height=760)
