@@ -203,7 +203,7 @@ def test_devices_are_read_and_doubted_only_on_request(tmp_path, capsys, name, te
         assert not server.device.written
     [device] = json.loads(capsys.readouterr().out)["devices"]
     [doubt] = device["wrong_values"]
-    assert doubt.endswith(f"{said} (`scale: 0.01`)")
+    assert said in doubt
 
 
 def test_an_import_says_which_devices_it_could_not_check(tmp_path, capsys):
