@@ -136,10 +136,10 @@ class Stream:
             overrun, self._overrun = self._overrun, 0
             return Missed(overrun, overrun)
         holes = self._holes(self._first)
-        remaining = sum(map(len, holes))
+        remaining = _count(holes)
         if not remaining:  # start a round; most holes close without a request
             self._target, self._stalled_ticks = self.head.sequence, 0
-            self._remaining = sum(map(len, self._holes(self._first)))
+            self._remaining = _count(self._holes(self._first))
             return None
         if remaining != self._remaining:
             self._remaining, self._stalled_ticks = remaining, 0
@@ -148,7 +148,7 @@ class Stream:
         if self._stalled_ticks >= patience:
             recent = self._holes(max(self._first, self._before_start + 1))
             self._reported = self._target
-            return Missed(remaining, sum(map(len, recent)))
+            return Missed(remaining, _count(recent))
         first = holes[0].start
         # More messages may precede the first expected one, and only their timestamps can tell.
         since = self._started if first == self._first else _NEVER
@@ -163,3 +163,7 @@ class Stream:
             for start, stop in zip(edges[::2], edges[1::2], strict=True)
         )
         return [each for each in holes if each]
+
+
+def _count(holes: list[range]) -> int:
+    return sum(each.stop - each.start for each in holes)  # `len` can overflow on 32-bit platforms

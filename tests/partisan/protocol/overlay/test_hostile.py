@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from heliograph.partisan.protocol.broadcast_handlers import MessageCache
 from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
@@ -20,7 +21,6 @@ from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
 from heliograph.partisan.wire import Atom, messages
 from heliograph.partisan.wire.messages import Disconnection, Message
-from tests.partisan.protocol.message_cache import MessageCache
 from tests.partisan.protocol.overlay.pool import spec
 
 ME = spec(0)
