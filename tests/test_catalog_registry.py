@@ -503,6 +503,25 @@ def test_two_catalogs_can_use_each_others_events(site):
     )
 
 
+def test_metric_cannot_use_an_event_of_another_version_of_its_catalog(site):
+    site.add_library("installed")
+    site.write("new.yaml", APPLICATION.replace("catalog: kiosk", "catalog: larder"))
+
+    with pytest.raises(CatalogError, match=r"unknown event 'larder\.query\.stop'"):
+        load("new.yaml")
+
+
+def test_exporter_does_not_warn_about_a_library_that_catalogs_omits(site, far, caplog):
+    site.add_library("installed")
+
+    with otel.configure(far.http, catalogs="heliograph"):
+        query()
+        heliograph.execute("till.opened", {})
+
+    assert "till.opened" in caplog.text
+    assert "larder" not in caplog.text
+
+
 def test_bound_field_cannot_expose_another_catalogs_sensitive_key(site):
     site.add_library("installed")
     site.write("kiosk.yaml", APPLICATION.replace("context: local", "context: local, key: login"))
