@@ -4,14 +4,27 @@
 from __future__ import annotations
 
 import multiprocessing
-from contextlib import AsyncExitStack
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack, suppress
+from pathlib import Path
 
 import anyio
 import pytest
+from websockets.exceptions import WebSocketException
+from websockets.sync.client import connect
 
 from heliograph.partisan import FullMesh, ListenError, Node, NodeClosedError
 from tests.partisan.node.clusters import all_up, make, until
+from tests.ports import free_port
 from tests.timeouts import WAIT_TIMEOUT_S
+
+GUIDE = Path(__file__).parents[3] / "docs" / "clustering" / "quickstart.md"
 
 
 @pytest.mark.medium
@@ -88,3 +101,77 @@ def test_forked_child_can_neither_use_nor_keep_the_name(tmp_path):
         assert successor.name == node.name
     here.send("exit")
     child.join(WAIT_TIMEOUT_S)
+
+
+# Reports the worker's PID. It briefly blocks the worker, so that others accept connections too.
+WRAPPER = """
+import os, time
+import chat
+
+async def app(scope, receive, send):
+    async def send_with_pid(message):
+        if message["type"] == "websocket.accept":
+            time.sleep(0.01)
+            message = {**message, "headers": [(b"pid", str(os.getpid()).encode())]}
+        await send(message)
+
+    await chat.app(scope, receive, send_with_pid)
+"""
+
+
+def connect_to_each_worker(stack, port, *, excluded):
+    """Return one websocket for each of four workers, by PID."""
+    sockets = {}
+
+    def try_connect(_):
+        with suppress(OSError, WebSocketException), ExitStack() as attempt:
+            url = f"ws://127.0.0.1:{port}/chat"
+            socket = attempt.enter_context(
+                connect(url, open_timeout=WAIT_TIMEOUT_S, max_queue=None)
+            )
+            pid = int(socket.response.headers["pid"])
+            if pid not in excluded and sockets.setdefault(pid, socket) is socket:
+                stack.push(attempt.pop_all())
+
+    deadline = time.monotonic() + 4 * WAIT_TIMEOUT_S
+    with ThreadPoolExecutor(4) as pool:
+        while len(sockets) < 4:
+            assert time.monotonic() < deadline, f"only reached the workers {[*sockets]}"
+            [*pool.map(try_connect, range(4))]
+            time.sleep(0.1)
+    return sockets
+
+
+def assert_fans_out(sockets, phase):
+    sent = []
+    for pid, socket in sockets.items():
+        for number in range(25):
+            sent.append(f"{phase} {pid} {number}")
+            socket.send(sent[-1])
+    for socket in sockets.values():
+        assert sorted(socket.recv(WAIT_TIMEOUT_S) for _ in sent) == sorted(sent)
+
+
+@pytest.mark.slow
+def test_websocket_guide_survives_a_killed_worker_and_a_reload(tmp_path):
+    (program,) = re.findall(r"(?ms)^```python\n# chat\.py\n(.*?)^```", GUIDE.read_text("utf-8"))
+    (tmp_path / "chat.py").write_text(program, "utf-8")
+    (tmp_path / "wrapper.py").write_text(WRAPPER, "utf-8")
+    port = free_port()
+    command = [sys.executable, "-m", "gunicorn", "wrapper:app", f"--bind=127.0.0.1:{port}"]
+    command += ["--workers=4", "--worker-class=uvicorn.workers.UvicornWorker", "--timeout=0"]
+    environment = {**os.environ, "HELIOGRAPH_CLUSTER_SECRET": "sixteen-byte-key"}
+    with subprocess.Popen(command, cwd=tmp_path, env=environment) as server, ExitStack() as stack:
+        stack.callback(server.terminate)
+        sockets = connect_to_each_worker(stack, port, excluded=())
+        assert_fans_out(sockets, "started")
+
+        killed, _ = sockets.popitem()
+        os.kill(killed, signal.SIGKILL)
+        assert_fans_out(sockets, "killed")
+        sockets = connect_to_each_worker(stack, port, excluded={killed})
+        assert_fans_out(sockets, "replaced")
+
+        server.send_signal(signal.SIGHUP)
+        sockets = connect_to_each_worker(stack, port, excluded={*sockets})
+        assert_fans_out(sockets, "reloaded")
