@@ -23,9 +23,6 @@ from heliograph._util.forks.sockets import close_in_children
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.errors import ListenError, NodeClosedError, PartisanError
 
-if sys.platform != "win32":
-    import fcntl
-
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
@@ -37,6 +34,7 @@ _SCAN_INTERVAL_S: Final = 0.5
 _JOIN_TIMEOUT_S: Final = 2.0
 """The timeout of each attempt, and thus the longest that a frozen worker delays a new one."""
 _MAX_ADDRESS_BYTES: Final = 256
+_CLAIM_FLAGS: Final = os.O_RDWR | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0)
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
@@ -70,7 +68,7 @@ class Workers:
     def __init__(self, node: WorkerNode, name: str, directory: Path | str) -> None:
         if not os.fspath(directory):
             raise ValueError("workers is empty: specify a directory, such as /run/shop")
-        if sys.platform == "win32":
+        if os.name == "nt":
             raise ListenError("workers needs POSIX file locks, which Windows lacks")
         self._node = node
         self._directory = Path(directory).absolute()
@@ -102,9 +100,9 @@ class Workers:
         while True:
             number += 1
             name = self._name_of(number)
-            file = os.open(self._directory / name, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
+            file = os.open(self._directory / name, _CLAIM_FLAGS, 0o600)
             try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                _lock(file, exclusive=True)
                 os.ftruncate(file, 0)
             except OSError as error:
                 os.close(file)
@@ -177,11 +175,19 @@ class Workers:
             self._joining.discard((name, address))
 
 
+def _lock(file: int, *, exclusive: bool) -> None:
+    """Lock a file, or raise `BlockingIOError` if it is locked already."""
+    if sys.platform != "win32":
+        import fcntl
+
+        fcntl.flock(file, (fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH) | fcntl.LOCK_NB)
+
+
 def _read_address(path: Path) -> str | None:
     """Return a worker's address, an empty string if it isn't listening, or None if it exited."""
     with path.open("rb", buffering=0) as file:
         try:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            _lock(file.fileno(), exclusive=False)
         except BlockingIOError:
             return file.read(_MAX_ADDRESS_BYTES).decode(errors="replace").strip()
     return None
