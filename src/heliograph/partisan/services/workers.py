@@ -75,12 +75,13 @@ class Workers:
         self._prefix, _, self._host = name.partition("@")
         try:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            self.name, self._file = self._claim_name()
+            claimed, self._file = self._claim_name()
         except OSError as error:
             raise ListenError(
                 f"{name} cannot use {directory} for its workers: {reason_of(error)}; choose a"
                 " local directory that all workers can write to"
             ) from error
+        self.name: str = claimed
         self._close_file = weakref.finalize(self, os.close, self._file)
         self._pid = os.getpid()
         self._joining: set[tuple[str, str]] = set()
