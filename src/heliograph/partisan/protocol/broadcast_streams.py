@@ -150,7 +150,7 @@ class Stream:
             self._reported = self._target
             return Missed(remaining, _count(recent))
         first = holes[0].start
-        # More messages may precede the first expected one, and only their timestamps can tell.
+        # More messages may precede the first expected one, and only timestamps identify them.
         since = self._started if first == self._first else _NEVER
         return RepairRequest(self.head.incarnation, self.head.began, first, holes[-1][-1], since)
 
