@@ -444,6 +444,25 @@ async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None
 
 
 @in_loop
+async def test_failed_slow_group_is_retried_before_its_next_interval() -> None:
+    clock, client = Time(), Client()
+    polling = Polling(clock=clock)
+    group = polling.add(boiler(client), ["flow"], every=3600)
+    client.failure = DeviceError("no response")
+
+    async with polling:
+        await clock.advance(45)
+        assert client.reads == 2  # after 0 and 30 seconds
+        client.failure = None
+        await clock.advance(20)
+        assert (client.reads, group.failure) == (3, None)
+        await clock.advance(3530)
+        assert client.reads == 3
+        await clock.advance(10)
+        assert client.reads == 4  # back on the original schedule
+
+
+@in_loop
 async def test_a_device_that_has_answered_is_not_taken_for_dead_at_once() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
