@@ -136,3 +136,26 @@ def test_declared_setting_is_not_compared_with_measurements():
 
     assert doubts(meter().mappings, values)
     assert doubts(meter(current={"kind": "setting"}).mappings, values) == []
+
+
+def test_swapped_words_are_named_even_if_a_shifted_address_hides_another_error():
+    rows = [
+        ("voltage_l2", 3, "int32", 0.1, "V", 229.8),
+        ("voltage_l3", 5, "int32", 0.1, "V", 232.4),
+        ("current_l1", 7, "int32", 0.01, "A", 5.21),
+        ("current_l3", 11, "int32", 0.01, "A", 6.02),
+        ("frequency", 18, "int16", 0.1, "Hz", 500.2),  # its scale is wrong, too
+        ("active_power_l1", 32, "int32", 1, "W", 1170),
+    ]
+    keys = ("name", "address", "codec", "scale", "unit")
+    mappings = [{"type": "input_register", **dict(zip(keys, row, strict=False))} for row in rows]
+    right, wrong = (
+        Schema.from_mappings("meter", mappings, word_order=order).mappings
+        for order in ("big", "little")
+    )
+    values = {name: wrong[name].decode(right[name].encode(value)) for name, *_, value in rows}
+
+    first, *_ = doubts(wrong, values)
+
+    assert first.change.startswith("an address one higher or swapped words")
+    assert first.options.startswith("`address` +1 or `word_order: big`")

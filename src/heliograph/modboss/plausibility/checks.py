@@ -426,6 +426,16 @@ class Plausibility:
             if (verdict := self._evaluate(volts)).is_as_good_as(after):
                 return best, volts, verdict
         texts = [best.text]
+        # A shifted address hides the values that it makes unknown, along with their violations. It
+        # can therefore outrank swapped words that correct every other value just as well.
+        if best.offset:
+            texts += [
+                change.text
+                for _, change, _, outcome in found
+                if change.swap_words
+                and not change.swap_bytes
+                and outcome.problems.keys() & values.keys() <= after.problems.keys()
+            ]
         # The adjacent address often holds the next phase, which fits equally well. Grid frequency
         # has no such neighbor, so it rules out a shifted address.
         hertz = {
@@ -550,7 +560,8 @@ class Plausibility:
             return Doubt(name, read[name] / factor, reason, unit)
         then = read[name] * change.factor if then is None else then
         # The text may list several changes that fit equally well.
-        changes = [each for each in ORDERS if each.text in change.text.split(" or ")] or [change]
+        texts = change.text.split(" or ")
+        changes = [each for text in texts for each in ORDERS if each.text == text] or [change]
         options = " or ".join(
             filter(None, (each.options(self._mappings[name]) for each in changes))
         )
