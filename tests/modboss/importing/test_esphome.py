@@ -200,3 +200,12 @@ def test_unused_keys_of_a_value_are_reported():
 def test_classes_become_quantity_and_kind(component, keys, classes):
     (mapping,) = of(REGISTER + keys, component).mappings
     assert (mapping.get("quantity"), mapping["kind"]) == classes
+
+
+def test_name_is_kept_for_display_but_an_id_is_not():
+    item = "platform: modbus_controller, register_type: holding"
+    text = f"{TOP}sensor: [{{{item}, address: 1, name: PM2.5}}, {{{item}, address: 2, id: a_b}}]"
+
+    (device,) = read(text, Path("pump.yaml"))
+
+    assert [each.get("display_name") for each in device.mappings] == ["PM2.5", None]

@@ -298,3 +298,18 @@ def test_class_without_an_equivalent_is_reported_and_the_value_kept():
     assert device.left_out == [
         "line 9: Value: device_class is timestamp: device files have no such `quantity`"
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "display_name"),
+    [
+        ("Daily yield", None),
+        ("we517_l1_voltage", "we517_l1_voltage"),
+        ("Energy (excl. standby)", "Energy (excl. standby)"),
+        ("pH value", "pH value"),
+    ],
+)
+def test_name_that_discovery_would_change_becomes_the_display_name(name, display_name):
+    (device,) = devices(f"{HUB}    sensors: [{{name: {name}, address: 1}}]\n")
+
+    assert Schema.from_mappings("x", device.mappings).mappings[name].display_name == display_name

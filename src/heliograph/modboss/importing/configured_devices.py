@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 from heliograph.modboss.errors import SchemaError
 from heliograph.modboss.importing.cells import ucum
 from heliograph.modboss.importing.proposed_device_file import device_file
+from heliograph.modboss.profiles.classification import default_display_name
 from heliograph.modboss.schemas.schema import Schema
 from heliograph.modboss.transports import full_url
 
@@ -91,6 +92,8 @@ class Collected:
     intervals: dict[str, float] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
+    has_display_names: bool = False
+    """Whether the other tool shows the values' names to users, so that they must not change."""
     _missing: dict[str, str] = field(default_factory=dict)
     _unused_keys: dict[str, list[int]] = field(default_factory=dict)
     """The lines on which each unused key occurs."""
@@ -111,6 +114,8 @@ class Collected:
         )
         name = next(each for each in numbered if each not in self._names)
         mapping = {**mapping, "name": name}
+        if self.has_display_names and default_display_name(name) != name:
+            mapping["display_name"] = name
         parts = [each for each in self.mappings if each["name"] in mapping.get("add", ())]
         try:
             built = Schema.from_mappings("device", [*parts, mapping], **self.options).mappings[name]

@@ -118,6 +118,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
         if component in {"number", "select", "switch"}:
             mapping["kind"] = "setting"
         mapping |= class_options(item, name, device.made)
+        device.made.has_display_names = bool(item.get("name"))  # an `id` is internal
         interval = None if device.every is None else device.every * (skipped_updates + 1)
         device.made.take(item.line, mapping, interval)
         device.made.report_unused(item, _IRRELEVANT_ITEM_KEYS)

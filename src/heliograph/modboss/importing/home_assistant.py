@@ -185,7 +185,7 @@ class _Hub:
         return [*self._units.values()]
 
     def _device_for_unit(self, unit: int | str) -> Collected:
-        return self._units.setdefault(unit, Collected(""))
+        return self._units.setdefault(unit, Collected("", has_display_names=True))
 
     def _read(self, entity: YamlMapping, reader: Callable[[YamlMapping, Collected], None]) -> None:
         key = "slave" if entity.get("slave") is not None else "device_address"

@@ -190,6 +190,12 @@ def _guess_meaning(name: str) -> Meaning | None:
     return found if found.place and not is_qualified(found.part or "") else None
 
 
+def default_display_name(name: str) -> str:
+    """Convert a name such as `voltage_l1` to "Voltage L1", for a value without a `display_name`."""
+    text = re.sub(r"\bl([123])\b", r"L\1", re.sub(r"[_.]", " ", name))
+    return text[:1].upper() + text[1:]
+
+
 def to_snake_case(name: str) -> str:
     """Convert a name such as `PowerFactorL1` or `Power factor L1` to `power_factor_l1`."""
     return re.sub(r"[\W_]+|(?<=[a-z])(?=[A-Z])", "_", name).strip("_").lower()

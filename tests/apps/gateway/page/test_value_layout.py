@@ -69,3 +69,9 @@ def test_labels_omit_the_device_name_that_most_values_start_with():
 
 def test_labels_keep_a_prefix_that_is_not_the_device_name():
     assert layout("meter", {"voltage_l1": {}, "voltage_l2": {}}).attributes("voltage_l1") == {}
+
+
+def test_imported_display_names_omit_the_device_name_too():
+    values = {name: {"display_name": name} for name in ("we517_power", "we517_voltage")}
+
+    assert layout("we517", values).attributes("we517_power") == {"label": "power"}

@@ -13,6 +13,7 @@ from importlib.metadata import version
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.apps.gateway.mqtt.entities import entities, series_of
+from heliograph.modboss.profiles.classification import default_display_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -154,8 +155,7 @@ def _title(name: str, mapping: modboss.Mapping | None) -> str:
     """Return the display name, or convert a name such as `voltage_l1` to "Voltage L1"."""
     if mapping is not None and mapping.display_name:
         return mapping.display_name + re.sub(r"[_.]", " ", name.removeprefix(mapping.name))
-    text = re.sub(r"\bl([123])\b", r"L\1", re.sub(r"[_.]", " ", name))
-    return text[:1].upper() + text[1:]
+    return default_display_name(name)
 
 
 def _device_info(device: DeviceConfig, known: DeviceValues) -> dict[str, str]:

@@ -36,7 +36,7 @@ class ValueLayout:
         self._candidates: dict[str, list[str]] = {each: [] for each in _LEADING_QUANTITIES}
         for name, mapping in mappings.items():
             quantity, kind = classify(name, mapping, mapping.unit)
-            label = mapping.display_name or prefix.sub("", name)
+            label = prefix.sub("", mapping.display_name or name)
             self._attributes[name] = {"label": label} if label != name else {}
             if kind in {"total", "total_increasing"}:
                 self._attributes[name]["total"] = True
