@@ -220,6 +220,8 @@ def test_values_are_set_there_and_missed_hours_filled_in(
     home.live(energy, hours[0], 100_000, 101_000)  # it was off for four hours
     home.live(energy, hours[5], 140_000, 141_000)
     missed = MissedHours(home.url, home.token, tmp_path / "hours", lambda: now)
+    now = {"heliograph_pump_energy": Total(101, "")}  # before the user added the unit
+    missed.record_hour(hours[1])
     for number, hour in enumerate(hours[2:6], 1):
         now = {"heliograph_pump_energy": Total(101_000 + 9750 * number, "Wh")}
         missed.record_hour(hour)

@@ -261,6 +261,7 @@ def test_counters_are_noted_while_the_broker_is_away(tmp_path: Path) -> None:
     rows = {
         "energy": {"address": 0, "codec": "uint16", "unit": "kWh"},
         "energy_left": {"address": 1, "codec": "uint16", "unit": "W.h"},
+        "starts": {"address": 2, "codec": "uint16", "kind": "total_increasing"},
     }
     (tmp_path / "pump.yaml").write_text(json.dumps({"holding_registers": rows}))
     device = {"address": "tcp://127.0.0.1:9", "schema": "pump.yaml"}
@@ -269,7 +270,7 @@ def test_counters_are_noted_while_the_broker_is_away(tmp_path: Path) -> None:
     file.write_text(json.dumps({"devices": {"pump": device}, "mqtt": mqtt}))
     config, known = load(file), DeviceValues()
     units = {"energy": "kWh", "energy_left": "W.h"}
-    known.take(DeviceReading("pump", 1, {"energy": 7, "energy_left": 9}, units))
+    known.take(DeviceReading("pump", 1, {"energy": 7, "energy_left": 9, "starts": 3}, units))
     mappings = config.devices["pump"].schema.mappings
     discovery = Discovery(
         config.mqtt,
@@ -280,7 +281,10 @@ def test_counters_are_noted_while_the_broker_is_away(tmp_path: Path) -> None:
         lambda _: mappings,
     )
 
-    assert discovery.totals() == {"heliograph_pump_energy": Total(7, "kWh")}
+    assert discovery.totals() == {
+        "heliograph_pump_energy": Total(7, "kWh"),
+        "heliograph_pump_starts": Total(3, ""),
+    }
 
 
 CASES = {
@@ -309,6 +313,8 @@ CASES = {
     ),
     "x: {codec: uint32, unit: kvar.h, quantity: reactive_energy}": (None, "total", "kvarh"),
     "x: {codec: uint32, unit: kWh, kind: setting}": ("energy", None, "kWh"),
+    "x: {codec: uint32, unit: Cel, kind: total}": (None, "total", "°C"),
+    "x: {codec: uint32, unit: W, quantity: power, kind: total}": ("power", "total", "W"),
     "x: {codec: uint32, unit: mS}": (None, "measurement", "mS"),
 }
 

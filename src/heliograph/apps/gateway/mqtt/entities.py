@@ -77,6 +77,9 @@ _CONVERSIONS: Final = {
     ("voltage", "kV"): _Unit("V", 0, 1000),
 }
 """Conversions that preserve a declared `quantity` whose unit Home Assistant doesn't accept."""
+_SUMMED_KINDS: Final = frozenset({"total", "total_increasing"})
+_SUMMABLE_QUANTITIES: Final = METERED_QUANTITIES | {"distance", "duration", "weight"}
+"""The guessed device classes that Home Assistant allows to have a running sum."""
 _DEFAULT_MINIMUM: Final = -(2**31)
 _DEFAULT_MAXIMUM: Final = 2**32
 """The range of a number that neither the gateway file nor the device file limits."""
@@ -224,6 +227,9 @@ def _sensor_entity(
     state_class = None if quantity in METERED_QUANTITIES else "measurement"
     if kind not in {"setting", "diagnostic"}:
         state_class = kind
+    is_guessed = mapping is None or mapping.quantity is None
+    if is_guessed and kind in _SUMMED_KINDS and quantity not in _SUMMABLE_QUANTITIES:
+        quantity = None  # Home Assistant would log a warning about the combination
     expression = "x" if factor == 1 else f"(x * {factor!r}) | round({decimals})"
     return {
         "p": "sensor",
@@ -263,4 +269,4 @@ def _number_entity(
 
 def has_running_sum(part: dict[str, Any]) -> bool:
     """Return whether Home Assistant keeps a running sum for an entity."""
-    return part.get("state_class") in {"total", "total_increasing"}
+    return part.get("state_class") in _SUMMED_KINDS

@@ -186,7 +186,9 @@ class MissedHours:
             if each.get("state") is not None and each.get("sum") is not None
         ]
         recorded = {
-            hour: each.value * _UNIT_FACTORS[each.unit] / factor for hour, each in hours.items()
+            hour: each.value * _UNIT_FACTORS[each.unit] / factor
+            for hour, each in hours.items()
+            if each.unit in _UNIT_FACTORS  # the counter may have had no unit at that time
         }
         found = backfill_rows(rows, recorded)
         if not found:
