@@ -225,8 +225,9 @@ def test_values_are_set_there_and_missed_hours_filled_in(
     for number, hour in enumerate(hours[2:6], 1):
         now = {"heliograph_pump_energy": Total(101_000 + 9750 * number, "Wh")}
         missed.record_hour(hour)
-    assert [asyncio.run(missed.fill()) for _ in range(2)] == [4, 0]
-    home.live(energy, hours[6], 142_000, 143_000)
+    assert asyncio.run(missed.fill()) == 4
+    home.live(energy, hours[6], 142_000, 143_000)  # also waits until the import has been stored
+    assert asyncio.run(missed.fill()) == 0
 
     answer = home.ask(
         "recorder/statistics_during_period",
