@@ -231,6 +231,12 @@ def test_websocket_is_neither_a_request_nor_slow(write):
     assert history.routes() == []
 
 
+def test_websocket_that_its_client_closes_is_not_a_failure(write):
+    closed = failing("starlette.websockets.WebSocketDisconnect: (1000, '')", OWN)
+    history = write(request(attributes={"http.scheme": "ws", "http.status_code": 200}, **closed))
+    assert failures(history) == 0
+
+
 def test_root_span_only_counts_in_a_service_without_requests(tmp_path):
     history = History(tmp_path / "page.sqlite")
     roots = [("pool", span("resize")), ("script", span("backup", sender="cron:2"))]

@@ -43,7 +43,9 @@ IS_WEBSOCKET: Final = "EXISTS (SELECT 1 FROM background WHERE trace = id AND web
 """SQL: whether a `trace` row is a websocket connection, whose duration is not a latency."""
 CANCELLED: Final = "cancelled"
 """The status of a span that was interrupted, usually because the client disconnected."""
-_CANCELLATIONS: Final = frozenset({"CancelledError", "ClientDisconnect", "GeneratorExit"})
+_CANCELLATIONS: Final = frozenset(
+    {"CancelledError", "ClientDisconnect", "GeneratorExit", "WebSocketDisconnect"}
+)
 STATUS: Final = ("http.response.status_code", "http.status_code")
 _DATABASE_ATTRIBUTES: Final = ("db.system.name", "db.system")
 _CLIENT_CALL_ATTRIBUTES: Final = (*_DATABASE_ATTRIBUTES, *METHOD_ATTRIBUTES)
