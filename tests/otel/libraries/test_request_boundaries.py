@@ -194,7 +194,7 @@ def test_span_covers_exactly_its_request(setup):
         check_nothing_is_inherited(shop, 203)
 
         abandoned = shop.abandon("/stream/endless", "endless row")
-        assert not exceptions_of(abandoned)
+        assert (abandoned.status, exceptions_of(abandoned)) == ("unset", set())
         if setup == "django-uvicorn":  # only Django cancels a view
             abandoned = shop.abandon("/wait", "waiting")
             assert (abandoned.status, status_of(abandoned)) == ("unset", 499)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a request's span says of its outcome, and each statement to a database, is said once."""
+"""A request's span reports its real outcome, and each database statement has one span."""
 
 from __future__ import annotations
 
@@ -163,6 +163,79 @@ def test_a_call_that_is_cancelled_has_its_span(run):
     calls = [each for each in spans if each.kind == "client"]
     assert [each.status for each in calls] == ["error", "error"]
     assert calls[0].status_message.startswith("CancelledError")
+
+
+STREAMS = """
+import asyncio
+import os
+from contextlib import suppress
+
+from opentelemetry import trace
+from opentelemetry.sdk.trace import SpanProcessor
+import heliograph
+from heliograph import otel, web
+
+os.environ["OTEL_SEMCONV_STABILITY_OPT_IN"] = "http"  # selects FastAPI's built-in telemetry
+bridge = otel.configure(service_name="till", everything=True)
+
+from fastapi import FastAPI
+from fastapi.responses import StreamingResponse
+
+app = FastAPI()
+
+
+async def events(is_broken):
+    heliograph.bind(tenant="miller")
+    yield "data: first"
+    if is_broken:
+        raise ConnectionError("the broker is unreachable")
+    await asyncio.Event().wait()
+
+
+app.get("/closed")(lambda: StreamingResponse(events(False)))
+app.get("/broken")(lambda: StreamingResponse(events(True)))
+
+
+async def request(path, spec_version):
+    disconnected = asyncio.Event()
+
+    async def receive():
+        await disconnected.wait()
+        return {"type": "http.disconnect"}
+
+    async def send(message):
+        if path == "/closed" and message["type"] == "http.response.body":
+            disconnected.set()
+            if spec_version == "2.4":  # since this version, `send` reports the disconnect
+                raise OSError
+
+    scope = {"type": "http", "method": "GET", "path": path, "headers": [], "query_string": b""}
+    with suppress(Exception):
+        await app(scope | {"asgi": {"spec_version": spec_version}}, receive, send)
+
+
+for _ in range(2):
+    for arguments in (("/closed", "2.3"), ("/closed", "2.4"), ("/broken", "2.3")):
+        asyncio.run(request(*arguments))
+    trace.get_tracer_provider().add_span_processor(SpanProcessor())  # switches to SDK spans
+
+scrape = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics"}
+lines = b"".join(web.wsgi()(scrape, lambda *_: None)).decode().splitlines()
+counts = [each for each in lines if each.startswith("http_server_request_duration_seconds_count")]
+found = {("/broken" in each, "error_type" in each, float(each.split()[-1])) for each in counts}
+assert found == {(False, False, 4), (True, True, 2)}, counts
+bridge.shutdown(60)
+"""
+
+
+@pytest.mark.thorough
+def test_fastapi_stream_only_fails_if_its_body_raises(run):
+    spans, _ = run(STREAMS)
+
+    outcomes = [(each.name, each.status, each.attributes.get("error.type")) for each in spans]
+    closed, broken = ("GET /closed", "unset", None), ("GET /broken", "error", "ConnectionError")
+    assert sorted(outcomes) == [broken] * 2 + [closed] * 4
+    assert [each.attributes.get("tenant") for each in spans] == ["miller"] * 6
 
 
 @pytest.mark.parametrize(

@@ -4,29 +4,40 @@
 *   A 4xx response is not a server error. Frameworks produce one by raising an exception, such as
     Django's `Http404`, which marks the span as failed.
 *   A gRPC handler that raises has failed, but its span reports the OK status code.
+*   A client that closes a streamed response is not a server error, but FastAPI's built-in
+    telemetry reports one, in both the span and the duration metric.
 """
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.trace import Status, StatusCode
 
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
+from heliograph.catalog.model import ERROR_TYPE
 from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from heliograph.metrics.series.values_without_events import Record
 
 _GRPC_STATUS: Final = "rpc.grpc.status_code"
 _GRPC_UNKNOWN: Final = 2
 """The status code that a client receives when the handler raises."""
+_DISCONNECT_ERRORS: Final = frozenset({"CancelledError", "ClientDisconnect"})
+"""The exceptions with which a server or Starlette stops a stream whose client has disconnected."""
 
 
 def correct_outcome(span: Any) -> None:
     """Correct the status of a request's span before it ends."""
     status, attributes = span.status, span.attributes
-    if status.status_code is StatusCode.ERROR:
+    if status.status_code is StatusCode.ERROR and _is_fastapi_disconnect(span):
+        with guarded("Clearing the error status of closed streams"):
+            span._status = Status()
+            del span._attributes[ERROR_TYPE]
+    elif status.status_code is StatusCode.ERROR:
         code = attributes.get("http.response.status_code") or attributes.get("http.status_code")
         raised = _last_exception(span)
         # Any other description was set by the application, whose decision is respected.
@@ -39,6 +50,34 @@ def correct_outcome(span: Any) -> None:
         text = f"{raised.get(EXCEPTION_TYPE)}: {raised.get(EXCEPTION_MESSAGE)}"
         span.set_status(Status(StatusCode.ERROR, text))
         span.set_attribute(_GRPC_STATUS, _GRPC_UNKNOWN)
+
+
+def without_disconnect_errors(record: Record) -> Record:
+    """Wrap the recording function of an HTTP server metric so that closed streams succeed."""
+
+    def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
+        if isinstance(attributes, Mapping) and _is_closed_stream(attributes):
+            attributes = {key: value for key, value in attributes.items() if key != ERROR_TYPE}
+        record(amount, attributes, context)
+
+    return record_request
+
+
+def _is_fastapi_disconnect(span: Any) -> bool:
+    # Other instrumentations may end a span after a real `ConnectionError` has been handled.
+    return span.instrumentation_scope.name == "fastapi" and _is_closed_stream(span.attributes)
+
+
+def _is_closed_stream(attributes: Mapping[str, Any]) -> bool:
+    """Return whether the only error of a request that is ending now is its client's disconnect."""
+    error_type, code = attributes.get(ERROR_TYPE), attributes.get("http.response.status_code")
+    if not (isinstance(error_type, str) and isinstance(code, int) and code < 500):
+        return False
+    # FastAPI reports a disconnect as a `ConnectionError` that was never raised. If the body itself
+    # raises one, the request ends while that exception is being handled.
+    if error_type == "ConnectionError":
+        return sys.exception() is None
+    return error_type.rpartition(".")[2] in _DISCONNECT_ERRORS
 
 
 def _last_exception(span: Any) -> Mapping[str, Any] | None:

@@ -48,6 +48,7 @@ from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.series.values_without_events import VALUE, as_number, scalars
 from heliograph.otel.libraries.duplicate_exporters import is_second
 from heliograph.otel.libraries.own_pages import HTTP_SERVER_METRIC_PREFIX, without_own_pages
+from heliograph.otel.libraries.request_outcomes import without_disconnect_errors
 from heliograph.otel.process.hooks import guarded
 from heliograph.otel.recording.attributes import coerce_name
 
@@ -323,6 +324,8 @@ class SharedInstruments:
                 record = without_own_pages(definition.name, record)
                 if definition.scope.name == "opentelemetry.instrumentation.django":
                     record = _without_raw_target(record)
+                elif definition.scope.name == "fastapi":
+                    record = without_disconnect_errors(record)
             setattr(instrument, method, record)
             return
         self._pollers.append(_ObservablePoller(instrument, self._aggregate, definition, record))
