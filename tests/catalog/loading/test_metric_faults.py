@@ -29,8 +29,8 @@ def faults(text: str) -> str:
         ),
         pytest.param(
             "instrument: counter, event: nothing",
-            "shop.yaml:25:50: unknown event 'nothing' in metrics.shop.m.event; declare it, or "
-            "install the library that does",
+            "shop.yaml:25:50: unknown event 'nothing' in metrics.shop.m.event; declare it, "
+            "install the library that does, or add its package to fields.from",
             id="an event like no other",
         ),
         pytest.param(

@@ -304,9 +304,10 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
         )
         yield "attribute-unqualified", name, message, where
     elif namespace in conventions.namespaces:
+        fix = f"name it '{document.name}.{field.key}'"
         message = (
             f"attribute {name!r} extends the namespace {namespace}.* of the semantic conventions, "
-            f"which do not define it; name it '{document.name}.{field.key}'"
+            f"which do not define it; {'rename the catalog' if namespace == document.name else fix}"
         )
         yield "attribute-namespace", name, message, where
     elif namespace != document.name and document.events:  # shared-field catalogs are exempt
