@@ -193,16 +193,43 @@ def test_load_without_names_selects_by_pattern(source):
 def test_handler_file_selects_by_pattern(source, site, listed, capsys):
     handler = '{id: show, events: "larder.*.stop", handler: "heliograph.handlers:console_line"}'
     site.write("handlers.yaml", f"{listed}handlers: [{handler}]\n")
+    site.monkeypatch.setattr("heliograph.handlers.console._handlers._cache", {})
 
     with attach_from_config("handlers.yaml"):
         query()
 
-    assert "larder.query.stop" in capsys.readouterr().err
+    output = capsys.readouterr().err
+    assert "larder.query.stop" in output
+    assert SECRET not in output
 
 
-def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog):
+def test_handler_takes_no_severity_from_a_catalog_that_it_was_not_given(site, caplog):
     caplog.set_level("INFO")
-    catalog, console = load(), io.StringIO()
+    event = "events: {larder.tick: {brief: X, severity: debug, metadata: [login]}}\nspans:"
+    site.write("larder.yaml", LIBRARY.replace("NAME", "larder").replace("spans:", event))
+    site.monkeypatch.setenv("HELIOGRAPH_CATALOGS", "larder.yaml")
+
+    LogLine()("larder.tick", {}, {"login": SECRET})
+
+    assert [(each.levelname, each.message) for each in caplog.records] == [("INFO", "larder.tick")]
+
+
+@pytest.mark.parametrize("source", ["installed", "project"], indirect=True)
+def test_handler_works_if_catalogs_cannot_be_parsed(source, site, caplog):
+    site.monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
+    console = io.StringIO()
+
+    Console(console)("kiosk.sold", {}, {"till": "north"})
+
+    assert "till=north" in console.getvalue()
+    assert ("Can't redact the sensitive fields of" in caplog.text) is (source == "installed")
+
+
+@pytest.mark.parametrize("given", ["all", "another", "none"])
+def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog, given):
+    caplog.set_level("INFO")
+    catalog = load() if given == "all" else {"another": "hw", "none": None}[given]
+    console = io.StringIO()
     with JsonLines("events.jsonl", catalog=catalog) as lines:
         handlers = [Console(console, catalog=catalog), LogLine(catalog=catalog), lines]
         for number, handler in enumerate(handlers):
@@ -280,6 +307,24 @@ def test_check_validates_a_metric_against_the_other_catalog(source, site):
     assert "tag 'login' is sensitive" in command("check", "kiosk.yaml").stdout
     site.write("kiosk.yaml", APPLICATION.replace("query.stop", "qeury.stop"))
     assert "did you mean 'larder.query.stop'" in command("check", "kiosk.yaml").stdout
+
+
+def test_check_rejects_a_modules_high_cardinality_field_as_a_tag(site):
+    text = LIBRARY.replace("sensitivity: sensitive", "cardinality: high").replace("NAME", "larder")
+    site.write("site/larder/__init__.py", standalone.render(load_text(text)))
+    site.write("kiosk.yaml", APPLICATION.replace("system]", "login]"))
+
+    result = command("check", "kiosk.yaml")
+
+    assert result.exit_code != 0
+    assert "cardinality" in result.stdout
+
+
+def test_check_suggests_renaming_a_catalog_that_is_named_after_a_standard_namespace(site):
+    site.add_library("installed")
+    site.write("app.yaml", APPLICATION.replace("kiosk", "app"))
+
+    assert "do not define it; rename the catalog" in command("check", "app.yaml").stdout
 
 
 @pytest.mark.thorough

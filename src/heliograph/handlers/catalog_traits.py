@@ -3,10 +3,13 @@
 
 from __future__ import annotations
 
+import logging
 import os
+import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -25,6 +28,7 @@ _Name: TypeAlias = "str | os.PathLike[str]"
 CatalogLike: TypeAlias = "Catalog | Document | _Name | Iterable[_Name]"
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
+_log: Final = logging.getLogger("heliograph.catalog")
 _DEFAULT_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
 
 
@@ -69,12 +73,26 @@ class _Declarations:
     url_keys: dict[str, str] = field(default_factory=dict)
     """The attribute name of each field key that holds a URL or a route."""
     reports: Mapping[str, str] = field(default_factory=dict)
+    described: frozenset[str] = frozenset()
+    """The events whose severity and units apply. The other `specs` are only used for redaction."""
 
     @classmethod
-    def of(cls, documents: Sequence[Document], module_count: int = 0) -> _Declarations:
+    def of(
+        cls,
+        given: Sequence[Document],
+        discovered: Sequence[Document],
+        embedded: Sequence[Mapping[str, Any]] = (),
+    ) -> _Declarations:
         from heliograph.catalog.exported import REPORTS, sensitive_keys
+        from heliograph.catalog.find import with_standalone
         from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
+        from heliograph.catalog.shared_attributes import propagate_sensitivity
 
+        modules = with_standalone((), embedded) if embedded else []
+        described = frozenset(name for each in (*given, *modules) for name in each.events)
+        names = {each.name for each in given}
+        others = [each for each in discovered if each.name not in names]
+        documents = propagate_sensitivity([*given, *others, *modules])
         # If two catalogs declare an event, the first one wins.
         specs = {name: spec for each in reversed(documents) for name, spec in each.events.items()}
         url_keys = {
@@ -83,37 +101,35 @@ class _Declarations:
             for each in document.fields.values()
             if each.attribute in URL_ATTRIBUTES or each.attribute == HTTP_ROUTE
         }
-        traits = {} if FAILURE in specs else {FAILURE: _HANDLER_FAILURE_TRAITS}
-        return cls(module_count, specs, traits, sensitive_keys(documents), url_keys, REPORTS)
+        traits = {} if FAILURE in described else {FAILURE: _HANDLER_FAILURE_TRAITS}
+        sensitive = sensitive_keys(documents)
+        return cls(len(embedded), specs, traits, sensitive, url_keys, REPORTS, described)
 
 
 class Declared:
     """Looks up event traits in a catalog, and falls back to what the event's name implies.
 
-    The catalogs of standalone modules always apply, even if a module is imported later.
+    The catalogs of standalone modules always apply, even if a module is imported later. With
+    `discover`, whatever the installed and the application's catalogs mark as sensitive is redacted.
     """
 
-    __slots__ = ("_documents", "_latest")
+    __slots__ = ("_discovered", "_documents", "_latest")
 
-    def __init__(self, catalog: CatalogLike | None = None) -> None:
+    def __init__(self, catalog: CatalogLike | None = None, *, discover: bool = True) -> None:
         self._documents: Sequence[Document] = ()
-        self._latest = _Declarations()
+        self._discovered = _discover_catalogs() if discover else ()
         if catalog is not None:
             from heliograph.catalog.model import Document
 
             loaded = _load_catalog(catalog)
             self._documents = [loaded] if isinstance(loaded, Document) else loaded.documents
-            self._latest = _Declarations.of(self._documents)
+        self._latest = _Declarations.of(self._documents, self._discovered)
 
     def _current(self) -> _Declarations:
         # A standalone module declares its catalog before it emits its first event.
         if (latest := self._latest).module_count != len(declared_catalogs.declared):
-            from heliograph.catalog.find import with_standalone
-            from heliograph.catalog.shared_attributes import propagate_sensitivity
-
             embedded = [*declared_catalogs.declared.values()]
-            documents = propagate_sensitivity([*self._documents, *with_standalone((), embedded)])
-            latest = self._latest = _Declarations.of(documents, len(embedded))
+            latest = self._latest = _Declarations.of(self._documents, self._discovered, embedded)
         return latest
 
     def prepare_metadata(
@@ -158,9 +174,17 @@ def _lookup(known: _Declarations, event: str) -> Traits:
     spec = known.specs.get(event)
     if spec is None:
         # Not cached, because the number of undeclared names is unbounded.
-        return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
-    traits = known.traits[event] = _build_traits(spec)
+        return _infer_traits(event)
+    traits = _build_traits(spec)
+    if event not in known.described:
+        inferred = _infer_traits(event)
+        traits = replace(traits, severity=inferred.severity, units=inferred.units)
+    known.traits[event] = traits
     return traits
+
+
+def _infer_traits(event: str) -> Traits:
+    return _UNDECLARED_SPAN_EVENTS.get(event.rpartition(".")[2], _UNDECLARED)
 
 
 def _build_traits(spec: EventSpec) -> Traits:
@@ -178,6 +202,29 @@ def _build_traits(spec: EventSpec) -> Traits:
         messages=not spec.class_only,
         units=units,
     )
+
+
+def _discover_catalogs() -> Sequence[Document]:
+    """Return the application's own and the installed catalogs, or none if PyYAML is missing."""
+    from heliograph.catalog.registry import listed_in_environment
+
+    directory = ""
+    with suppress(OSError):  # the working directory was deleted
+        directory = os.getcwd()  # noqa: PTH109 - only a cache key
+    return _load_known(directory, *listed_in_environment(), *sys.path)
+
+
+@lru_cache(1)
+def _load_known(*_search_paths: str) -> Sequence[Document]:
+    """Load the known catalogs once for all handlers. The arguments are only the cache key."""
+    from heliograph.catalog.find import OWN, installed, load_known
+
+    try:
+        return load_known().documents
+    except ImportError as failure:
+        if names := [name for name, each in installed().items() if each.origin != OWN]:
+            _log.warning("Can't redact the sensitive fields of %s: %s", ", ".join(names), failure)
+        return ()
 
 
 def _load_catalog(catalog: CatalogLike) -> Catalog | Document:

@@ -112,7 +112,7 @@ def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog
     (folder / "pyproject.toml").write_text(TABLE)
 
     assert set(sold()) == {"heliograph.catalog.violation"}
-    assert "own catalogs are not exported" in caplog.text
+    assert "Ignoring the project's own catalogs" in caplog.text
     assert "own.yaml" in caplog.text
 
 
