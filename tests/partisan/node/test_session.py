@@ -259,16 +259,22 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 node = await made.add(name, manager=HyParView(PAIRS), protocol=slow)
                 if name != "a":
                     await node.sync_join("a@127.0.0.1", made.nodes[0].listen_addrs[0])
-            a, b, _ = made.nodes
+            a, b, c = made.nodes
             await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
+            # A node can't prune a neighbor before its own connection to it is open.
+            await until(lambda: all(len(n._core.trees.plumtree.neighbors) == 2 for n in (a, b, c)))
             where = {"node": b.name}
             async with polling(b):
                 await seen("partisan.membership.view", {"count": 2}, {**where, "view": "active"})
                 await seen("partisan.plumtree_broadcast.all_members", {"count": 3}, where)
                 await seen("partisan.plumtree_broadcast.neweagers", {"count": 2}, where)
-                # After the flood the way between b and c is lazy, at whichever end is later.
-                await made.reaches_all(a, b"flood")
-                await until(lambda: b._core.trees.plumtree.lazy(a._core.name))
+            # The flood prunes one link of the triangle. Which one depends on the order of arrival,
+            # so continue with a receiver that is at one end of it.
+            await made.reaches_all(a, b"flood")
+            await until(lambda: any(each._core.trees.plumtree.lazy(a.name) for each in (b, c)))
+            b = b if b._core.trees.plumtree.lazy(a.name) else c
+            where = {"node": b.name}
+            async with polling(b):
                 of_a = {**where, "root": a.name}
                 await seen("partisan.plumtree_broadcast.lazy_sets", {"count": 1}, of_a)
                 await seen("partisan.plumtree_broadcast.neweagers", {"count": 1}, of_a)
