@@ -40,6 +40,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.modboss.serving import OwnClient
 from tests.timeouts import WAIT_TIMEOUT_S
 
@@ -197,6 +198,7 @@ def test_a_refusal_tells_its_code_in_the_event_of_the_request(
     assert "exception_code" not in read.metadata
 
 
+@short_timeout
 def test_transient_errors_are_retried_but_rejections_are_not(
     make: Make, virtual: VirtualDevice, server: VirtualServer
 ) -> None:

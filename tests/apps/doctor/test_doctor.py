@@ -32,6 +32,7 @@ from heliograph.partisan.addresses import parse_address
 from heliograph.store import Keep, Store
 from tests.apps.gateway.fleet import Fleet
 from tests.cli.conftest import Call, call, call_json, folder
+from tests.markers import short_timeout
 from tests.ports import free_port
 from tests.timeouts import WAIT_TIMEOUT_S
 
@@ -122,6 +123,7 @@ class TestDevices:
         assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
         assert "device file" in found.mend
 
+    @short_timeout
     @pytest.mark.medium
     def test_slow_device_is_checked_with_its_own_timeout(self, look: Look) -> None:
         meter = VirtualDevice(profile("eastron/sdm120").schema, {"voltage": 230, "frequency": 500})
@@ -159,6 +161,7 @@ class TestDevices:
         assert "illegal data address" in row.replace("_", " ")
         assert ("0 errors; 1 device not fully checked" in result.stderr) == (status == "absent")
 
+    @short_timeout
     @pytest.mark.medium
     def test_unresponsive_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
         virtual, url = boiler
@@ -201,6 +204,7 @@ class TestDevices:
 
         assert (found.status, found.text) == ("absent", "not checked, because no value is readable")
 
+    @short_timeout
     @pytest.mark.thorough
     def test_devices_of_a_running_gateway_are_not_read(self, tmp_path: Path) -> None:
         with Fleet(tmp_path, devices=1) as fleet:
@@ -338,6 +342,7 @@ class TestCluster:
         assert (found.status, found.text) == ("failed", "g3@127.0.0.1 listens there")
         assert found.mend == "correct its name or its address in cluster.seeds"
 
+    @short_timeout
     @pytest.mark.medium
     def test_a_peer_that_says_nothing(self, look: Look) -> None:
         with closing(socket.create_server(("127.0.0.1", 0))) as peer:

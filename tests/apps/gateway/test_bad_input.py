@@ -22,6 +22,7 @@ from heliograph.modboss.virtual import Cut, Fault, Garbage, WrongCount
 from tests.apps.gateway.fleet import PATIENCE, Fleet, Process
 from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_fleet import NAMES, get
+from tests.markers import short_timeout
 from tests.ports import free_port
 from tests.timeouts import WAIT_TIMEOUT_S
 
@@ -196,6 +197,7 @@ def test_a_service_of_systemd_keeps_its_files_where_it_may_write(
     assert config.cluster.state == etc / "members"
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", [Garbage(), WrongCount(1), Cut()], ids=str)
 def test_a_device_that_answers_nonsense(fleet: Fleet, fault: Fault) -> None:

@@ -25,6 +25,7 @@ from heliograph.modboss import Link, Schema, Tcp
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.apps.gateway.inside import running
+from tests.markers import short_timeout
 from tests.ports import free_port
 from tests.timeouts import WAIT_TIMEOUT_S
 
@@ -333,6 +334,7 @@ def test_a_register_that_was_refused_is_tried_again(
     asyncio.run(main())
 
 
+@short_timeout
 @pytest.mark.slow
 def test_a_register_that_the_device_was_silent_about_is_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -476,6 +478,7 @@ def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
     assert line.problem is None
 
 
+@short_timeout
 @pytest.mark.slow
 def test_a_line_that_is_too_slow_for_its_readings_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Link, LinkError, ReplyTimeoutError, RtuOverTcp, Tcp, Unit
+from tests.markers import short_timeout
 from tests.modboss.links.slow import Slow, slow
 from tests.modboss.links.test_modbus_client import answering, rtu
 from tests.modboss.serving import LONG, SHORT, in_loop, listening
@@ -27,6 +28,7 @@ WRITES: dict[int, Callable[[Unit], Awaitable[None]]] = {
 KNOWN = (1, 3, *WRITES)
 
 
+@short_timeout
 @pytest.mark.medium
 @pytest.mark.parametrize("way", LINES)
 @pytest.mark.parametrize("function", WRITES)
@@ -57,6 +59,7 @@ async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
     assert functions == [1, 5, 6, 15, 16, 22, 3, 3], "one read shows whether the line echoes"
 
 
+@short_timeout
 @in_loop
 async def test_an_echo_that_comes_late_is_still_one() -> None:
     sent: list[bytes] = []
@@ -72,6 +75,7 @@ async def test_an_echo_that_comes_late_is_still_one() -> None:
     assert [request[1] for request in sent] == [3, 6]
 
 
+@short_timeout
 @pytest.mark.parametrize(
     "damaged", [lambda r: [b"\x00", r], lambda r: [r[:-1] + b"\xff"]], ids=["more", "other"]
 )
@@ -86,6 +90,7 @@ async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> Non
                 await link.unit().write("holding_register", 1, 60)
 
 
+@short_timeout
 @in_loop
 async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
     confirming = Slow("rtu+tcp")
@@ -130,6 +135,7 @@ async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None
     assert [at for at, coil in enumerate(coils) if coil] == [0, 2, 19, 20]
 
 
+@short_timeout
 @in_loop
 async def test_a_serial_server_reached_as_a_device_is_named() -> None:
     async with answering(lambda r: [r]) as port, Link(Tcp("127.0.0.1", port, SHORT)) as link:

@@ -24,6 +24,7 @@ from heliograph.modboss import (
     holding_register,
 )
 from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
+from tests.markers import short_timeout
 from tests.modboss.links.slow import LOST, WAYS, Slow, slow
 from tests.modboss.serving import in_loop, listening
 
@@ -51,6 +52,7 @@ async def right(read: Callable[[], Awaitable[Any]], wanted: Any) -> None:
     raise AssertionError("nothing answers any more")
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("late", [1.3, 2.6], ids=["soon", "after the next time-out"])
@@ -70,6 +72,7 @@ async def test_values_are_correct_after_late_response(
         await right(line.read, RIGHT)
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("mute", [False, True], ids=["refuses", "ignores"])
@@ -90,6 +93,7 @@ async def test_no_value_is_ever_another_ones(
         await right(lambda: unit.read("holding_register", 7, 1), [7])
 
 
+@short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
 @in_loop
 async def test_a_new_connection_does_not_make_a_late_answer_right(
@@ -105,6 +109,7 @@ async def test_a_new_connection_does_not_make_a_late_answer_right(
         await right(lambda: unit.read("holding_register", 9, 1), [9])
 
 
+@short_timeout
 @pytest.mark.parametrize("way", ["rtu", "ascii", "rtu+tcp"])
 @in_loop
 async def test_the_next_program_on_the_line_gets_no_late_answer(
@@ -119,6 +124,7 @@ async def test_the_next_program_on_the_line_gets_no_late_answer(
             await right(lambda: link.unit(timeout=PATIENCE).read("holding_register", 9, 1), [9])
 
 
+@short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, number 0"])
 @in_loop
 async def test_polling_goes_on_with_right_values(way: str, certificates: dict[str, Path]) -> None:
@@ -136,6 +142,7 @@ async def test_polling_goes_on_with_right_values(way: str, certificates: dict[st
                     break
 
 
+@short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
 @in_loop
 async def test_other_units_of_a_line_need_no_check(way: str, certificates: dict[str, Path]) -> None:
@@ -149,6 +156,7 @@ async def test_other_units_of_a_line_need_no_check(way: str, certificates: dict[
     assert {pdu[0] for unit, pdu in device.asked if unit == 6} == {3}
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @in_loop
@@ -168,6 +176,7 @@ async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(
         await right(lambda: unit.read("holding_register", 1, 1), [200])
 
 
+@short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp"])
 @in_loop
 async def test_a_lost_answer_costs_no_request_but_the_next_one(
@@ -183,6 +192,7 @@ async def test_a_lost_answer_costs_no_request_but_the_next_one(
     assert [pdu[0] for _, pdu in device.asked] == [3, 3, 6]
 
 
+@short_timeout
 @in_loop
 async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() -> None:
     device = Slow("rtu", LOST, knows=(1, 5), mute=True)
@@ -193,6 +203,7 @@ async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() ->
         await right(lambda: link.unit().write("coil", 1, 1), None)
 
 
+@short_timeout
 @in_loop
 async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_connection() -> (
     None

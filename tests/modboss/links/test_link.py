@@ -32,6 +32,7 @@ from heliograph.modboss.virtual import (
 )
 from heliograph.modboss.virtual.server import Over
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.modboss.serving import SHORT, in_loop, make, served, soon
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -82,6 +83,7 @@ async def test_units_share_a_link(over: Over, certificates: dict[str, Path]) -> 
     assert found == [[1], [7], [200]] * 5
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
 @in_loop
@@ -105,6 +107,7 @@ async def test_silence_is_a_timeout_and_the_next_request_succeeds(
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
 
 
+@short_timeout
 @pytest.mark.parametrize("over", OVER)
 @in_loop
 async def test_a_cancelled_request_leaves_the_link_usable(
@@ -158,6 +161,7 @@ async def test_a_connection_that_ends_fails_its_request_at_once(
     assert ends in ([end, "closed"], ["ended", "closed"] if over == "tls" else [end, "closed"])
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
 @in_loop
@@ -185,6 +189,7 @@ async def test_a_corrupt_answer_is_told_from_none(
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
 @in_loop
@@ -204,6 +209,7 @@ async def test_an_answer_of_another_device_is_not_taken(
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
 
 
+@short_timeout
 @pytest.mark.parametrize("over", NUMBERED)
 @in_loop
 async def test_an_answer_with_another_number_is_not_taken(
@@ -222,6 +228,7 @@ async def test_an_answer_with_another_number_is_not_taken(
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"])
 @in_loop
@@ -239,6 +246,7 @@ async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path])
         assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
 
 
+@short_timeout
 @pytest.mark.parametrize("over", ["rtu", "ascii"])
 @in_loop
 async def test_on_a_line_everybody_is_written_to_and_nobody_answers(

@@ -33,6 +33,7 @@ from heliograph.modboss.virtual import (
     VirtualServer,
 )
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.modboss.serving import LONG, SHORT, OwnClient, in_loop, listening, make, served, soon
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -174,6 +175,7 @@ async def test_a_port_that_another_program_has_is_no_connection() -> None:
                 await second.connect()
 
 
+@short_timeout
 @in_loop
 async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
     server = VirtualServer(make(), over="rtu")
@@ -213,6 +215,7 @@ async def mute() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
         yield Tls("127.0.0.1", port, timeout=LONG), came
 
 
+@short_timeout
 @in_loop
 async def test_connecting_takes_no_longer_than_its_time() -> None:
     async with mute() as (transport, _), Link(replace(transport, timeout=0.05)) as link:
@@ -267,6 +270,7 @@ def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> N
     assert 'pip install "heliograph[modbus]"' in done.stderr
 
 
+@short_timeout
 @in_loop
 async def test_a_wedged_connection_is_made_anew(certificates: dict[str, Path]) -> None:
     with capture("modboss.link.disconnected") as events:
@@ -328,6 +332,7 @@ def test_a_link_belongs_to_one_loop_at_a_time(certificates: dict[str, Path]) -> 
 # -- One at a time ---------------------------------------------------------------------------------
 
 
+@short_timeout
 @in_loop
 async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Path]) -> None:
     device = make()
@@ -359,6 +364,7 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
     }
 
 
+@short_timeout
 @in_loop
 async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Path]) -> None:
     device = make()

@@ -40,6 +40,7 @@ from heliograph.modboss.virtual import (
     WrongTransaction,
 )
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.modboss.links.slow import Slow, slow
 from tests.modboss.serving import LONG, in_loop, listening, make
 
@@ -193,6 +194,7 @@ async def test_a_device_is_released_for_others(close_after: float) -> None:
     raise AssertionError("it was never released")
 
 
+@short_timeout
 @in_loop
 async def test_a_connection_in_use_is_not_closed() -> None:
     loop: Any = asyncio.get_running_loop()
@@ -225,6 +227,7 @@ def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> N
 # -- Units with needs of their own, on one connection ----------------------------------------------
 
 
+@short_timeout
 @in_loop
 async def test_timeout_is_per_unit() -> None:
     units = [VirtualDevice(raw={"holding_register": {1: n}}, unit=n) for n in (1, 2)]
@@ -320,6 +323,7 @@ async def test_units_get_time_to_carry_out_a_broadcast(way: str) -> None:
 # -- Virtual devices with these manners ------------------------------------------------------------
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "manner",

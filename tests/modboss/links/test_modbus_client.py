@@ -27,6 +27,7 @@ from heliograph.modboss import (
     Transport,
 )
 from heliograph.modboss.links.modbus_client import ModbusClient
+from tests.markers import short_timeout
 from tests.modboss.serving import LONG, in_loop, listening, soon
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -76,6 +77,7 @@ def good_rtu(request: bytes) -> list[bytes]:
     return [rtu(bytes([request[1], 2 * count]) + b"\x00\x07" * count)]
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "error", "complaint"),
@@ -174,6 +176,7 @@ async def test_too_many_values_are_for_the_operation_to_judge() -> None:
         assert await link.unit().read("holding_register", 0, 2) == [1, 2, 3]
 
 
+@short_timeout
 @in_loop
 async def test_response_of_other_size_is_skipped_without_transaction_id() -> None:
     more = rtu(b"\x03\x06\x00\x01\x00\x02\x00\x03")

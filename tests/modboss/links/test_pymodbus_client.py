@@ -31,6 +31,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.modboss.serving import LONG, in_loop
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -134,6 +135,7 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
     assert found == [[20, 2]] * 50
 
 
+@short_timeout
 def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
     server.inject(Silence(), addresses=0)
     server.inject(Refuse(6), addresses=10, times=1)

@@ -48,6 +48,7 @@ from heliograph.modboss.virtual import (
     WrongUnit,
 )
 from heliograph.modboss.virtual.server import Over
+from tests.markers import short_timeout
 
 OVER: tuple[Over, ...] = get_args(Over)
 # How long a client waits for what comes, on a busy machine too, and for what never comes.
@@ -173,6 +174,7 @@ def test_function_codes_work_over_all_transports(over: Over, contexts: Any) -> N
 UNANSWERED: tuple[Fault, ...] = (Silence(), WrongUnit(), Cut(), Garbage(), Close(), Reset())
 
 
+@short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
 def test_every_fault_is_seen_over_every_transport_and_then_all_is_well(
@@ -208,6 +210,7 @@ def test_every_fault_is_seen_over_every_transport_and_then_all_is_well(
     asyncio.run(main())
 
 
+@short_timeout
 @pytest.mark.parametrize("over", OVER)
 def test_several_units_share_a_server(over: Over, contexts: Any) -> None:
     async def main() -> None:
@@ -239,6 +242,7 @@ def test_a_broadcast_on_a_serial_line_is_for_all_and_nobody_answers(contexts: An
     asyncio.run(main())
 
 
+@short_timeout
 def test_a_write_whose_answer_is_lost_has_happened_unless_the_device_is_deaf(
     contexts: Any,
 ) -> None:
@@ -286,6 +290,7 @@ def test_a_reset_is_one() -> None:
     asyncio.run(main())
 
 
+@short_timeout
 def test_requests_that_come_at_once_are_answered_in_turn() -> None:
     async def main() -> None:
         device = make()
@@ -438,6 +443,7 @@ def test_a_write_has_no_count_to_be_wrong(contexts: Any) -> None:
     asyncio.run(main())
 
 
+@short_timeout
 def test_connections_are_dropped_on_demand(contexts: Any) -> None:
     async def main() -> None:
         async with serving(make(), over="tcp", contexts=contexts) as (server, client):

@@ -8,6 +8,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from heliograph.otel.libraries.request_outcomes import correct_outcome
+from tests.markers import short_timeout
 
 PROGRAM = """
 import sqlite3
@@ -156,6 +157,7 @@ bridge.shutdown(60)
 """
 
 
+@short_timeout
 @pytest.mark.thorough
 def test_a_call_that_is_cancelled_has_its_span(run):
     spans, _ = run(CANCELLED)

@@ -13,6 +13,7 @@ import pytest
 
 from heliograph.partisan import Inbox, Limits, Node
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import SLOW_PINGS, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.ports import free_port
@@ -60,6 +61,7 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
     assert [each for each in taken if type(each) is int] == [*range(50)]
 
 
+@short_timeout
 def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
     async def main() -> None:
         address = f"127.0.0.1:{free_port()}"
@@ -90,6 +92,7 @@ def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
     run(main)
 
 
+@short_timeout
 def test_leave_returns_the_unacknowledged_count(
     run: Run, telemetry_events: Captured, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -15,6 +15,7 @@ from heliograph.partisan.protocol.broadcast_handlers import Heartbeats
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.services import broadcasts
 from heliograph.partisan.wire import encode
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import QUICK, cluster, make, until
 from tests.timeouts import WAIT_TIMEOUT_S
 
@@ -26,6 +27,7 @@ async def take(inbox, count):
     return [await inbox.receive(timeout=WAIT_TIMEOUT_S) for _ in range(count)]
 
 
+@short_timeout
 def test_each_subscriber_gets_its_own_copy(run):
     async def main():
         async with cluster("a", "b", protocol=FAST) as (a, b):
@@ -47,6 +49,7 @@ def test_each_subscriber_gets_its_own_copy(run):
     run(main)
 
 
+@short_timeout
 def test_subscription_without_replay_only_gets_new_messages(run):
     async def main():
         async with make("a", protocol=FAST) as a:
@@ -62,6 +65,7 @@ def test_subscription_without_replay_only_gets_new_messages(run):
     run(main)
 
 
+@short_timeout
 def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplog):
     small = replace(FAST, broadcast=replace(FAST.broadcast, memory=4))
 

@@ -25,6 +25,7 @@ from heliograph.partisan import (
 from heliograph.partisan.wire.refs import RemoteRef
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import cluster
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying
@@ -99,6 +100,7 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
 
 
+@short_timeout
 def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         ended: list[bool] = []
@@ -262,6 +264,7 @@ def test_no_function_ends_the_node(run_asyncio: Run, function: Any, told: str) -
     run_asyncio(main)
 
 
+@short_timeout
 def test_exits_and_deadlines_of_a_function_are_told_on_every_loop(run: Run) -> None:
     async def too_slow() -> None:
         with anyio.fail_after(0.01):

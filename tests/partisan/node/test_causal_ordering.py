@@ -14,6 +14,7 @@ from heliograph.partisan.protocol.causal import CausalConfig
 from heliograph.partisan.wire.messages import Causal
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import MILLISECOND, QUICK, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying
@@ -70,6 +71,7 @@ def unfounded(node: Node, number: int) -> Any:
     return Causal(Atom("talk"), name, Atom("sink"), order, clock, number).term()
 
 
+@short_timeout
 @pytest.mark.medium
 def test_patience_ends(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:

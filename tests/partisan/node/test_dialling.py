@@ -19,6 +19,7 @@ from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import Atom, ListenAddr, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import make, until
 from tests.partisan.node.conftest import Run
 
@@ -184,6 +185,7 @@ Doing = Callable[[Listening], Coroutine[Any, Any, None]]
 NODES = pytest.mark.parametrize("do", [give_up, leave])
 
 
+@short_timeout
 @NODES
 def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
     async def main() -> None:
@@ -194,6 +196,7 @@ def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
     run(main)
 
 
+@short_timeout
 @NODES
 def test_silent_peer_receives_a_hello_before_the_close(run: Run, do: Doing) -> None:
     async def main() -> None:
@@ -270,6 +273,7 @@ def test_expired_deadline_prevents_dialing(run: Run) -> None:
     run(main)
 
 
+@short_timeout
 def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
     run: Run, telemetry_events: Captured
 ) -> None:
@@ -285,6 +289,7 @@ def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
     telemetry_events.assert_event("partisan.socket.connect", None, {"peer": PEER})
 
 
+@short_timeout
 def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> None:
     async def main() -> None:
         async with listening(greets=False) as peer:

@@ -17,10 +17,12 @@ from heliograph.partisan import (
 )
 from heliograph.partisan.services import messaging
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import make, until
 from tests.partisan.node.conftest import Run
 
 
+@short_timeout
 @pytest.mark.parametrize("manager", [FullMesh, HyParView])
 def test_a_reply_that_nothing_waits_for_says_so(
     run: Run, manager: type[Manager], telemetry_events: Captured
@@ -81,6 +83,7 @@ def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> Non
     run(main)
 
 
+@short_timeout
 def test_also_of_a_program_to_itself(run: Run) -> None:
     async def main() -> None:
         async with make("a") as node:

@@ -19,6 +19,7 @@ from heliograph.partisan import (
     ScampV2,
 )
 from heliograph.partisan.local.membership_changes import Change, Watchers
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import SLOW_PINGS, Proxy, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 
@@ -83,6 +84,7 @@ def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     run(main)
 
 
+@short_timeout
 def test_several_may_wait_and_a_wait_may_be_given_up(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):

@@ -55,6 +55,7 @@ from heliograph.partisan.wire.messages import (
     ShuffleReply,
 )
 from heliograph.testing import Captured
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import MILLISECOND, SLOW_PINGS, make, until
 from tests.partisan.node.conftest import Run
 from tests.ports import free_port
@@ -144,6 +145,7 @@ def connected(node: Node) -> bool:
 
 
 class TestBroadcasting:
+    @short_timeout
     @pytest.mark.slow
     @pytest.mark.parametrize("manager", MANAGERS.values(), ids=MANAGERS)
     def test_broadcast_reaches_every_other_node_once(
@@ -177,6 +179,7 @@ class TestBroadcasting:
 
 
 class TestHyParView:
+    @short_timeout
     @pytest.mark.thorough
     def test_views_are_small_and_symmetric(self, run: Run) -> None:
         async def main() -> None:
@@ -195,6 +198,7 @@ class TestHyParView:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.thorough
     def test_a_node_that_fails_is_replaced_and_the_living_are_reached(self, run: Run) -> None:
         async def main() -> None:
@@ -209,6 +213,7 @@ class TestHyParView:
 
         run(main)
 
+    @short_timeout
     def test_a_neighbor_that_stops_is_said_to_have_failed(self, run: Run) -> None:
         async def main() -> None:
             # With a third node it might be evicted before it is missed.
@@ -226,6 +231,7 @@ class TestHyParView:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.medium
     def test_a_node_that_leaves_is_gone_and_says_so(self, run: Run) -> None:
         async def main() -> None:
@@ -258,6 +264,7 @@ class TestHyParView:
 
 
 class TestJoining:
+    @short_timeout
     def test_nodes_with_other_managers_are_told_apart(self, run: Run) -> None:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a, make("b") as b:
@@ -302,6 +309,7 @@ class TestJoining:
 
         run(main)
 
+    @short_timeout
     def test_a_node_that_starts_late_is_waited_for(self, run: Run) -> None:
         async def main() -> None:
             async with AsyncExitStack() as stack:
@@ -319,6 +327,7 @@ class TestJoining:
 
 
 class TestOtherManagers:
+    @short_timeout
     @pytest.mark.medium
     def test_a_star_has_servers_in_its_middle(self, run: Run) -> None:
         async def main() -> None:
@@ -339,6 +348,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.medium
     def test_a_list_is_kept_to_and_those_who_come_back_are_found(self, run: Run) -> None:
         async def main() -> None:
@@ -372,6 +382,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @short_timeout
     def test_connection_during_startup_is_harmless(self, run: Run) -> None:
         port = free_port()
         address = f"127.0.0.1:{port}"
@@ -398,6 +409,7 @@ class TestOtherManagers:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.medium
     def test_an_overlay_of_ones_own_is_the_example(self, run: Run) -> None:
         ring = runpy.run_path(str(EXAMPLES / "ring.py"))["Ring"]
@@ -426,6 +438,7 @@ class TestOtherManagers:
 
 
 class TestRelaying:
+    @short_timeout
     @pytest.mark.thorough
     def test_transitive_messages_go_along_the_tree(self, run: Run) -> None:
         async def main() -> None:
@@ -453,6 +466,7 @@ class TestRelaying:
 
         run(main)
 
+    @short_timeout
     def test_transitive_send_without_a_relay_raises(self, run: Run) -> None:
         async def main() -> None:
             async with make("a", manager=HyParView(SMALL)) as a:
@@ -461,6 +475,7 @@ class TestRelaying:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.medium
     def test_the_configuration_limits_the_hops_of_a_message(self, run: Run) -> None:
         async def main() -> None:
@@ -485,6 +500,7 @@ class TestRelaying:
 
 
 class TestEviction:
+    @short_timeout
     def test_down_because_there_was_no_room(self, run: Run, telemetry_events: Captured) -> None:
         tiny = HyParViewConfig(active=1, passive=8)
 
@@ -571,6 +587,7 @@ class TestHostility:
 
         run(main)
 
+    @short_timeout
     @pytest.mark.medium
     def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:

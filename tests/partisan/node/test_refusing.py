@@ -9,6 +9,7 @@ import anyio
 import pytest
 
 from heliograph.partisan import Inbox, InboxClosedError
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import SLOW_PINGS, cluster, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_arriving import take
@@ -30,6 +31,7 @@ async def rest_of(inbox: Inbox) -> list[Any]:
     return [message async for message in inbox]
 
 
+@short_timeout
 @pytest.mark.thorough
 def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
     async def main() -> None:
@@ -86,6 +88,7 @@ def test_a_worker_that_closes_and_ends_loses_nothing(run: Run) -> None:
     run(main)
 
 
+@short_timeout
 @pytest.mark.slow
 def test_closing_node_acknowledges_nothing(run: Run) -> None:
     async def main() -> None:

@@ -31,6 +31,7 @@ from heliograph.partisan.wire.messages import Shuffle
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured, capture
 from heliograph.testing.strict_checks import RunObserver
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import (
     MILLISECOND,
     QUICK,
@@ -220,6 +221,7 @@ async def disk(folder: Path) -> None:
         await until(lambda: keeper.unsaved is not None)
 
 
+@short_timeout
 @pytest.mark.slow
 def test_events_are_emitted_by_their_causes(
     run: Run, strict: RunObserver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -15,6 +15,7 @@ from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.wire import NodeSpec
 from heliograph.testing import capture
+from tests.markers import short_timeout
 from tests.partisan.node.clusters import MILLISECOND, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_overlays import SMALL, SPREADING, Group, neighbors
@@ -74,6 +75,7 @@ async def six(
         yield made
 
 
+@short_timeout
 @pytest.mark.thorough
 def test_links_follow_what_a_user_says_they_cost(run: Run) -> None:
     async def main() -> None:
@@ -100,6 +102,7 @@ def test_links_follow_what_a_user_says_they_cost(run: Run) -> None:
     run(main)
 
 
+@short_timeout
 @pytest.mark.slow
 def test_links_that_are_measured_to_be_slow_are_swapped_for_quick_ones(run_asyncio: Run) -> None:
     async def main() -> None:

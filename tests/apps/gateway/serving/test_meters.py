@@ -14,6 +14,7 @@ from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
 from tests.apps.gateway.inside import PATIENCE, running
+from tests.markers import short_timeout
 from tests.ports import free_port
 
 VALUES = {
@@ -61,6 +62,7 @@ def serve(tmp_path, source, values, *kinds, unit=30, **more):
     return run
 
 
+@short_timeout
 @pytest.mark.medium
 def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"
@@ -80,6 +82,7 @@ def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
     serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
 
+@short_timeout
 @pytest.mark.medium
 def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
     async def test(_, eastron, gavazzi):
@@ -97,6 +100,7 @@ def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
     serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
 
+@short_timeout
 @pytest.mark.medium
 def test_single_phase_device_is_served_as_phase_one(tmp_path):
     async def test(_, port):
@@ -108,6 +112,7 @@ def test_single_phase_device_is_served_as_phase_one(tmp_path):
     serve(tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, fresh=30)(test)
 
 
+@short_timeout
 @pytest.mark.medium
 def test_an_old_value_is_not_given_out(tmp_path):
     async def test(device, port):

@@ -18,6 +18,7 @@ from heliograph.apps.collect import Receiver
 from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.apps.gateway.inside import running
+from tests.markers import short_timeout
 from tests.ports import free_port
 
 DEVICE_FILE = """\
@@ -78,6 +79,7 @@ async def connected(port):
         client.close()
 
 
+@short_timeout
 def test_many_clients_cost_the_device_one_request(tmp_path, plant):
     async def main():
         async with serving(tmp_path, plant) as (port, _):
@@ -112,6 +114,7 @@ def test_cached_response_is_never_older_than_fresh(tmp_path, plant):
     asyncio.run(main())
 
 
+@short_timeout
 def test_refusals_and_silence_of_the_device_reach_the_client(tmp_path, plant):
     async def main():
         options = {"more": {"timeout": 0.3}}
