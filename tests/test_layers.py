@@ -38,6 +38,8 @@ ALLOWED = {
     "testing": {"pytest"},
     "web": {"opentelemetry"},
 }
+# These modules only import a framework once the application's own copy has been instrumented.
+FRAMEWORKS = {"heliograph.otel.libraries.request_boundaries": {"django", "flask", "werkzeug"}}
 
 
 @pytest.fixture(scope="module")
@@ -57,9 +59,10 @@ def test_packages_import_only_the_dependencies_of_their_extra(graph: grimp.Impor
         if graph.is_module_squashed(module):
             continue
         part = module.removeprefix("heliograph").lstrip(".").partition(".")[0]
+        allowed = {"heliograph", *ALLOWED.get(part, ()), *FRAMEWORKS.get(module, ())}
         for imported in sorted(graph.find_modules_directly_imported_by(module)):
             root = imported.partition(".")[0]
-            if root not in {"heliograph", *sys.stdlib_module_names, *ALLOWED.get(part, ())}:
+            if root not in allowed and root not in sys.stdlib_module_names:
                 strays.append(f"{module} imports {imported}")
 
     assert strays == []
