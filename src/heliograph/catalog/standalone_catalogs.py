@@ -38,7 +38,7 @@ def imported_catalogs() -> dict[str, Embedded]:
     for module in sys.modules.copy().values():
         # Accessing an attribute of a subclass could trigger a lazy import.
         if type(module) is ModuleType and _is_catalog(data := vars(module).get(_VARIABLE)):
-            found.setdefault(data["catalog"], data)  # type: ignore[index, arg-type]
+            found.setdefault(data["catalog"], data)  # type: ignore[index, arg-type]  # validated above
     return found
 
 

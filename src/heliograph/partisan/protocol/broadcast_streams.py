@@ -17,7 +17,8 @@ from heliograph.partisan.protocol.broadcast_ids import EVICTED, RepairRequest
 if TYPE_CHECKING:
     from heliograph.partisan.protocol.broadcast_ids import Stamp
 
-_NEVER: Final = 2**63 - 1
+_UNREACHABLE_LIMIT: Final = 2**63 - 1
+"""Greater than any sequence number or timestamp."""
 _MAX_RANGES: Final = 4_096
 """Maximum number of separate ranges of received messages. Beyond it, the oldest hole is a gap."""
 
@@ -70,7 +71,8 @@ class Stream:
         self.evicted: tuple[Stamp, int] | None = None
         self._started = started
         self._bounds: list[int] = []  # the start and exclusive end of each received range
-        self._first = 1 if stamp.began >= started else _NEVER  # the first expected message
+        # The sequence number of the first expected message.
+        self._first = 1 if stamp.began >= started else _UNREACHABLE_LIMIT
         self._before_start = 0  # the last message known to precede this node's start
         self._reported = 0  # messages up to this one are no longer expected
         self._overrun = 0  # expected messages that were given up because of `_MAX_RANGES`
@@ -151,7 +153,7 @@ class Stream:
             return Missed(remaining, _count(recent))
         first = holes[0].start
         # More messages may precede the first expected one, and only timestamps identify them.
-        since = self._started if first == self._first else _NEVER
+        since = self._started if first == self._first else _UNREACHABLE_LIMIT
         return RepairRequest(self.head.incarnation, self.head.began, first, holes[-1][-1], since)
 
     def _holes(self, first: int) -> list[range]:
