@@ -118,7 +118,7 @@ newest: ## test against the newest allowed versions of the dependencies
 
 ##@ Measurements
 
-bench: $(DEV) $(VENV)/.rivals ## run the benchmarks and update their page; ARGS="--only core"
+bench: $(DEV) $(VENV)/.baselines ## run the benchmarks and update their page; ARGS="--only core"
 	@$(BIN)/python -m scripts.generate catalog-cache
 	$(BIN)/python -m benchmarks --results docs/contributing/benchmarks.json $(ARGS)
 
@@ -136,7 +136,7 @@ soak: $(DEV) ## run several gateways with injected faults for half an hour; ARGS
 outage: $(DEV) ## run a gateway through outages, kills and a full disk; ARGS="--minutes 2"
 	$(BIN)/python -m benchmarks.gateway.outage $(ARGS)
 
-sharing: $(DEV) $(VENV)/.rivals ## compare the gateway with modbus-proxy, for 25 clients of one device
+sharing: $(DEV) $(VENV)/.baselines ## compare the gateway with modbus-proxy, for 25 clients of one device
 	$(BIN)/python -m benchmarks.gateway.sharing $(ARGS)
 
 ##@ Maintenance
@@ -173,8 +173,8 @@ $(VENV)/.demo: $(BASE)
 	@$(PIP) install $(PINS) --no-build-isolation -e '.[gateway]'
 	@touch $@
 
-$(VENV)/.rivals: $(DEV)
-	@$(PIP) install $(PINS) --group rivals
+$(VENV)/.baselines: $(DEV)
+	@$(PIP) install $(PINS) --group baselines
 	@touch $@
 
 # This environment extends .venv through a .pth file.

@@ -72,12 +72,12 @@ def measured(name: str, effort: Effort) -> tuple[dict[str, Any], list[Row]]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print; 1 if a part fails, or `--check` is given and a bar is missed."""
+    """Measure and print; 1 if a part fails, or `--check` is given and a threshold is missed."""
     known = parts()
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     parser.add_argument("--only", action="append", choices=known, help="this part; may be repeated")
     parser.add_argument("--json", action="store_true", help="print JSON in place of tables")
-    parser.add_argument("--check", action="store_true", help="exit with 1 if a bar is missed")
+    parser.add_argument("--check", action="store_true", help="exit with 1 if a threshold is missed")
     parser.add_argument(
         "--results", type=Path, help="of all parts: write this file, and the page of it beside it"
     )

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """How everything here is measured, and how it is shown.
 
-A case compares something of ours with rivals: a floor written by hand, another library. All sides
+A case compares something of ours with baselines: a floor written by hand, another library. All sides
 run in turns, in rounds, so that whatever else the machine does hits them alike; each round gives
 one ratio, and the median of the rounds' ratios is the case's. A side is a function of the number of
 repetitions with its own loop, `for _ in repeat(None, times)`, so that the loop's share is the same
@@ -23,9 +23,9 @@ from statistics import median, quantiles
 from time import perf_counter_ns
 
 __all__ = [
+    "Baseline",
     "Case",
     "Effort",
-    "Rival",
     "Row",
     "Side",
     "amounts",
@@ -41,12 +41,12 @@ Side = Callable[[int], object]
 
 
 @dataclass(frozen=True)
-class Rival:
-    """What a case is compared with, and the bar: at most so many times what this takes."""
+class Baseline:
+    """What a case is compared with, and the threshold: at most so many times what this takes."""
 
     name: str
     side: Side
-    bar: float
+    threshold: float
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class Case:
 
     name: str
     ours: Side
-    rivals: Sequence[Rival]
+    baselines: Sequence[Baseline]
     times: int = 20_000
 
 
@@ -81,31 +81,31 @@ class Effort:
 
 @dataclass(frozen=True)
 class Row:
-    """One line of a table. Without a rival the bar is on our own time, in nanoseconds.
+    """One line of a table. Without a baseline the threshold is on our own time, in nanoseconds.
 
     With a `unit`, which may be empty, the amounts are no times but numbers of these. Half of the
-    rounds gave a ratio within `middle`. A rival without `theirs` is not installed.
+    rounds gave a ratio within `middle`. A baseline without `theirs` is not installed.
     """
 
     case: str
     ours: float
-    rival: str | None
+    baseline: str | None
     theirs: float | None
     ratio: float | None
-    bar: float
+    threshold: float
     unit: str | None = None
     middle: Sequence[float] | None = field(default=None, compare=False)
 
     @property
     def met(self) -> bool:
-        """Whether the bar is met. A row that was not measured doesn't count as a miss."""
+        """Whether the threshold is met. A row that was not measured doesn't count as a miss."""
         value = self.ours if self.ratio is None else self.ratio
-        return not self.is_measured or value <= self.bar
+        return not self.is_measured or value <= self.threshold
 
     @property
     def is_measured(self) -> bool:
-        """Whether the rival, if there is one, was measured."""
-        return self.rival is None or self.theirs is not None
+        """Whether the baseline, if there is one, was measured."""
+        return self.baseline is None or self.theirs is not None
 
     def to_json(self) -> dict[str, object]:
         """Give everything, and the verdict."""
@@ -126,9 +126,9 @@ def run(side: Side, times: int) -> int:
 
 
 def measure(case: Case, effort: Effort) -> Iterator[Row]:
-    """Measure a case; one row for each rival."""
+    """Measure a case; one row for each baseline."""
     times = effort.times(case.times)
-    sides = [case.ours, *(rival.side for rival in case.rivals)]
+    sides = [case.ours, *(baseline.side for baseline in case.baselines)]
     for side in sides:
         side(1)  # what happens on first use only is not what is measured
     taken: list[list[int]] = [[] for _ in sides]
@@ -138,18 +138,20 @@ def measure(case: Case, effort: Effort) -> Iterator[Row]:
             turn = (number + offset) % len(sides)
             taken[turn].append(run(sides[turn], times))
     ours = taken[0]
-    for rival, theirs in zip(case.rivals, taken[1:], strict=True):
+    for baseline, theirs in zip(case.baselines, taken[1:], strict=True):
         each = [[taken / times for taken in side] for side in (ours, theirs)]
-        yield compared(case.name, each[0], rival.name, each[1], rival.bar)
+        yield compared(case.name, each[0], baseline.name, each[1], baseline.threshold)
 
 
 def compared(
-    case: str, ours: Sequence[float], rival: str, theirs: Sequence[float], bar: float
+    case: str, ours: Sequence[float], baseline: str, theirs: Sequence[float], threshold: float
 ) -> Row:
     """Make a row of what each round took of either."""
     ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
     middle = quantiles(ratios, n=4, method="inclusive")[::2] if len(ratios) > 1 else None
-    return Row(case, median(ours), rival, median(theirs), median(ratios), bar, middle=middle)
+    return Row(
+        case, median(ours), baseline, median(theirs), median(ratios), threshold, middle=middle
+    )
 
 
 def machine(*distributions: str) -> dict[str, str]:
@@ -200,7 +202,7 @@ def _commit() -> str:
 
 def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
     """Lay the rows out for reading."""
-    head = ("case", "ours", "rival", "theirs", "ratio", "bar", "verdict")
+    head = ("case", "ours", "baseline", "theirs", "ratio", "threshold", "verdict")
     lines = [head, *(amounts(row) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
     text = [title, ", ".join(f"{name} {value}" for name, value in facts.items()), ""]
@@ -215,21 +217,21 @@ def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
 
 
 def amounts(row: Row) -> tuple[str, ...]:
-    """Lay one row out: case, ours, rival, theirs, ratio, bar and verdict."""
+    """Lay one row out: case, ours, baseline, theirs, ratio, threshold and verdict."""
     verdict = "met" if row.met else "MISSED"
     if not row.is_measured:
         ours = _amount(row.ours, row.unit)
-        return (row.case, ours, str(row.rival), "-", "-", f"{row.bar:.2f}", "not measured")
-    if row.rival is None or row.theirs is None or row.ratio is None:
-        ours, bar = _amount(row.ours, row.unit), _amount(row.bar, row.unit)
-        return (row.case, ours, "-", "-", "-", bar, verdict)
+        return (row.case, ours, str(row.baseline), "-", "-", f"{row.threshold:.2f}", "not measured")
+    if row.baseline is None or row.theirs is None or row.ratio is None:
+        ours, threshold = _amount(row.ours, row.unit), _amount(row.threshold, row.unit)
+        return (row.case, ours, "-", "-", "-", threshold, verdict)
     return (
         row.case,
         _amount(row.ours, row.unit),
-        row.rival,
+        row.baseline,
         _amount(row.theirs, row.unit),
         f"{row.ratio:.3f}",
-        f"{row.bar:.2f}" if row.bar >= 0.01 else f"{row.bar:g}",
+        f"{row.threshold:.2f}" if row.threshold >= 0.01 else f"{row.threshold:g}",
         verdict,
     )
 

@@ -110,9 +110,9 @@ def _row(row: Results) -> Row:
 
 def _cells(row: Results) -> tuple[str, ...]:
     made = _row(row)
-    *before, bar, result = amounts(made)
+    *before, threshold, result = amounts(made)
     middle = "-" if made.middle is None else " to ".join(f"{each:.3f}" for each in made.middle)
-    return (*before, middle, bar, result if row["met"] else "**missed**")
+    return (*before, middle, threshold, result if row["met"] else "**missed**")
 
 
 def main(arguments: list[str] | None = None) -> int:

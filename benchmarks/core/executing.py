@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import blinker
 
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from heliograph import EMPTY, Telemetry
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class Socket:
 def cases() -> Iterator[Case]:
     """Give the cases of dispatching and of the guard."""
     telemetry = Telemetry()
-    for count, bar, blinker_bar in ((0, 1.60, 0.38), (1, 1.50, 0.12), (10, 1.50, 0.09)):
+    for count, threshold, blinker_threshold in ((0, 1.60, 0.38), (1, 1.50, 0.12), (10, 1.50, 0.09)):
         event = f"benchmark.handlers{count}"
         for number in range(count):
             telemetry.attach((event, number), event, ignore)
@@ -97,11 +97,11 @@ def cases() -> Iterator[Case]:
             f"execute, {count or 'no'} handler{plural}",
             calling(telemetry.execute, event),
             [
-                Rival("floor", calling(floor, event), bar),
-                Rival(
+                Baseline("floor", calling(floor, event), threshold),
+                Baseline(
                     f"blinker, {count or 'no'} receiver{plural}",
                     sending(signal(count)),
-                    blinker_bar,
+                    blinker_threshold,
                 ),
             ],
             times=80_000 // (1 + count),
@@ -130,6 +130,6 @@ def cases() -> Iterator[Case]:
     yield Case(
         "guard around an unbuilt payload",
         guarded,
-        [Rival("execute, built payload", built, 0.10)],
+        [Baseline("execute, built payload", built, 0.10)],
         times=40_000,
     )

@@ -9,7 +9,7 @@ import sys
 from itertools import repeat
 from typing import TYPE_CHECKING
 
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,6 +35,6 @@ def cases() -> Iterator[Case]:
     yield Case(
         "python -c 'import heliograph'",
         process("import heliograph"),
-        [Rival("python -c pass", process("pass"), 2.0)],
+        [Baseline("python -c pass", process("pass"), 2.0)],
         times=2,
     )

@@ -7,7 +7,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from benchmarks.core.executing import calling, ignore
-from benchmarks.harness import Case, Rival, Row, measure, run
+from benchmarks.harness import Baseline, Case, Row, measure, run
 from heliograph import Telemetry
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def rows(effort: Effort) -> Iterator[Row]:
         Case(
             f"execute, {events:,} events, {handlers:,} handlers",
             calling(large.execute, "benchmark.event0"),
-            [Rival("10 events", calling(small.execute, "benchmark.event0"), 1.60)],
+            [Baseline("10 events", calling(small.execute, "benchmark.event0"), 1.60)],
             times=40_000,
         ),
         effort,

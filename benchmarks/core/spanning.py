@@ -8,7 +8,7 @@ from time import monotonic_ns, time_ns
 from typing import TYPE_CHECKING, Any, Self
 
 from benchmarks.core.executing import TABLE, floor, ignore
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from heliograph import Telemetry
 
 if TYPE_CHECKING:
@@ -98,7 +98,7 @@ def cases() -> Iterator[Case]:
     yield Case(
         "with span(...), no handler",
         spanning(Telemetry()),
-        [Rival("two clock reads, empty manager", timed_nothing, 1.80)],
+        [Baseline("two clock reads, empty manager", timed_nothing, 1.80)],
     )
     heard = Telemetry()
     for end in ("start", "stop", "exception"):
@@ -107,6 +107,6 @@ def cases() -> Iterator[Case]:
     yield Case(
         "with span(...), one handler",
         spanning(heard),
-        [Rival("written by hand", written, 1.60)],
+        [Baseline("written by hand", written, 1.60)],
         times=10_000,
     )

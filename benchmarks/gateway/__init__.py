@@ -24,7 +24,7 @@ SECONDS = 30.0
 
 
 def rows_of(load: Load) -> Iterator[Row]:
-    """The bars of a gateway under load, and what was measured."""
+    """The thresholds of a gateway under load, and what was measured."""
     case = f"{load.devices} devices x {MAPPINGS} mappings each second, all signals"
     ours, theirs = 100 * load.share, 100 * processor(load.baseline_samples)
     ratio = ours / theirs if theirs else inf

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """One gateway under load for long: `python -m benchmarks.gateway [--minutes 30] [--json]`.
 
-Exits with 1 if a bar is missed, the one of its memory included.
+Exits with 1 if a threshold is missed, the one of its memory included.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ def main(arguments: list[str] | None = None) -> int:
         "longest_lag": load.lag,
         "longest_stall": load.stall,
     }
-    bars = [row.to_json() for row in rows]
-    document = {"machine": machine(*DISTRIBUTIONS), "bars": bars, **facts}
+    thresholds = [row.to_json() for row in rows]
+    document = {"machine": machine(*DISTRIBUTIONS), "thresholds": thresholds, **facts}
     if options.report is not None:
         options.report.write_text(page(document), encoding="utf-8")
     if options.json:

@@ -3,7 +3,7 @@
 
 Two gateways read the same devices, one with `keep` and one without, and a collector takes all that
 they send. They work in turn: while one is measured, the other one is stopped. A shared machine's
-clock swings by more than keeping costs, so look at the ratio, too. Exits with 1 if a bar is missed.
+clock swings by more than keeping costs, so look at the ratio, too. Exits with 1 if a threshold is missed.
 """
 
 from __future__ import annotations

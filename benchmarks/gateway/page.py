@@ -30,17 +30,17 @@ def _lines(found: Mapping[str, Any]) -> Iterator[str]:
         f"slept was woken up to {1000 * found['longest_stall']:.0f} ms late. {_nice(found['nice'])}"
     )
     yield ""
-    yield "| what | measured | bar | |"
+    yield "| what | measured | threshold | |"
     yield "| --- | --- | --- | --- |"
-    for bar in found["bars"]:
-        verdict = "met" if bar["met"] else "**missed**"
-        unit = bar["unit"]
-        measured = f"{bar['ours']:.2f}" if unit else f"{bar['ours']:g}"
-        threshold = f"{bar['bar']:g} {unit}"
-        if bar["ratio"] is not None:
-            measured, unit = f"{bar['ratio']:.2f}", f"times {bar['rival']}"
-            threshold = f"{bar['bar']:g}"
-        yield f"| {bar['case']} | {measured} {unit} | {threshold} | {verdict} |"
+    for row in found["thresholds"]:
+        verdict = "met" if row["met"] else "**missed**"
+        unit = row["unit"]
+        measured = f"{row['ours']:.2f}" if unit else f"{row['ours']:g}"
+        threshold = f"{row['threshold']:g} {unit}"
+        if row["ratio"] is not None:
+            measured, unit = f"{row['ratio']:.2f}", f"times {row['baseline']}"
+            threshold = f"{row['threshold']:g}"
+        yield f"| {row['case']} | {measured} {unit} | {threshold} | {verdict} |"
     yield ""
     yield (
         "One gateway, `heliograph gateway` as a process of its own, polls devices in another "

@@ -22,7 +22,7 @@ GROWTH = 1.0
 LONG = 900.0
 # A share of all readings that may be missed without a fault.
 UNEXPLAINED = 0.001
-# The bar of a failover: so many periods, or so many seconds if that is longer.
+# The threshold of a failover: so many periods, or so many seconds if that is longer.
 FAILOVER = (3, 5.0)
 # Connections that just open or close; and samples of quiet times that are enough to see past them.
 FLAT = 3
@@ -72,13 +72,13 @@ def _verdicts(outcome: Outcome, spared: str) -> Iterator[_Verdict]:
         f"{100 * UNEXPLAINED:g} %",
         unexplained <= UNEXPLAINED * values.due and values.read > 0,
     )
-    bar = max(FAILOVER[0] * outcome.period, FAILOVER[1])
+    threshold = max(FAILOVER[0] * outcome.period, FAILOVER[1])
     slowest = max(values.failovers, default=None)
     yield (
         "from a kill to the first reading by another gateway, longest",
         "none" if slowest is None else f"{slowest:.2f} s",
-        f"{bar:g} s",
-        None if slowest is None else slowest <= bar,
+        f"{threshold:g} s",
+        None if slowest is None else slowest <= threshold,
     )
     yield (
         "two gateways that read one device, longest",
@@ -111,7 +111,7 @@ def _samples_of(outcome: Outcome, name: str) -> list[Sample]:
 
 
 def markdown(outcome: Outcome, spared: str) -> tuple[str, bool]:
-    """The report, and whether all bars were met."""
+    """The report, and whether all thresholds were met."""
     verdicts = list(_verdicts(outcome, spared))
     kept = all(met is not False for *_, met in verdicts)
     return "\n".join(_lines(outcome, spared, verdicts)) + "\n", kept
@@ -128,11 +128,11 @@ def _lines(outcome: Outcome, spared: str, verdicts: Sequence[_Verdict]) -> Itera
         f"to {1000 * outcome.stall:.0f} ms late."
     )
     yield ""
-    yield "| what | measured | bar | |"
+    yield "| what | measured | threshold | |"
     yield "| --- | --- | --- | --- |"
     words = {True: "met", False: "**missed**", None: "too short to tell"}
-    for what, measured, bar, met in verdicts:
-        yield f"| {what} | {measured} | {bar} | {words[met]} |"
+    for what, measured, threshold, met in verdicts:
+        yield f"| {what} | {measured} | {threshold} | {words[met]} |"
     yield ""
     yield "## What was done"
     yield ""
@@ -166,7 +166,7 @@ def _lines(outcome: Outcome, spared: str, verdicts: Sequence[_Verdict]) -> Itera
     yield ""
     yield (
         f"Processes that lived for a sixth of the time or longer. {spared} and its courier are "
-        "never killed: theirs is the memory that the bar is for. The first sixth of each is its "
+        "never killed: theirs is the memory that the threshold is for. The first sixth of each is its "
         "warm-up, and left out of its growth."
     )
     if outcome.crashes:

@@ -2,7 +2,7 @@
 """Many clients of one device that takes one connection: `python -m benchmarks.gateway.sharing`.
 
 They read it through a gateway, and then through modbus-proxy, which must be installed. The device
-needs 50 ms for an answer. Exits with 1 if the gateway misses a bar.
+needs 50 ms for an answer. Exits with 1 if the gateway misses a threshold.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ ANSWER = 0.05
 PERIOD = 0.2
 """Seconds between two requests of a client."""
 REGISTERS = 8
-BARS = {"p50": 2.0, "failed": 0, "more": 2.0}
+THRESHOLDS = {"p50": 2.0, "failed": 0, "more": 2.0}
 """Milliseconds for half of the answers; failures; requests a second more at the device."""
 
 DEVICE_FILE = "schema: Inverter\ninput_registers: {values: {address: 0, count: 8, codec: raw}}\n"
@@ -185,8 +185,8 @@ def main(arguments: list[str] | None = None) -> int:
     print(f"\n{', '.join(f'{name} {each}' for name, each in machine('pymodbus').items())}")
     print(f"Other programs had {percent(others.share())} of the processors.")
     ours = found["heliograph gateway"]
-    missed = [name for name, bar in BARS.items() if ours[name] > bar]
-    print(f"missed: {', '.join(missed)}" if missed else "all bars are met")
+    missed = [name for name, threshold in THRESHOLDS.items() if ours[name] > threshold]
+    print(f"missed: {', '.join(missed)}" if missed else "all thresholds are met")
     return bool(missed)
 
 

@@ -392,7 +392,7 @@ def _lines(path: Path) -> Iterator[list[Any]]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Soak, and say what it came to; 1 if a bar is missed."""
+    """Soak, and say what it came to; 1 if a threshold is missed."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30.0, help="default: %(default)s")
     parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
-from benchmarks.harness import Case, Rival, Row, measure
+from benchmarks.harness import Baseline, Case, Row, measure
 from heliograph.modboss import Schema
 from heliograph.modboss.engine.requested_names import Planner, ReadPlan
 from heliograph.modboss.object_types import OBJECT_TYPES
@@ -77,11 +77,11 @@ class Planning:
 def cases() -> Iterator[Case]:
     """Give the cases in the order of the table."""
     small, large = Planning(1_000), Planning(10_000)
-    # The bar is twelve times what a thousand take. Ten of those at once are disturbed as often.
-    ten = Rival("10 times 1,000 mappings", lambda times: small.cold(10 * times), 1.6)
+    # The threshold is twelve times what a thousand take. Ten of those at once are disturbed as often.
+    ten = Baseline("10 times 1,000 mappings", lambda times: small.cold(10 * times), 1.6)
     yield Case("plan 10,000 mappings", large.cold, [ten], 2)
     for name, planning, times in (("10,000", large, 2), ("1,000", small, 20)):
-        replanning = Rival("replanning", planning.cold, 0.005)
+        replanning = Baseline("replanning", planning.cold, 0.005)
         yield Case(f"find the plan of {name} mappings", planning.kept, [replanning], times)
 
 

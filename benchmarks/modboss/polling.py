@@ -36,7 +36,7 @@ SLOTS = 10
 # Seconds that a side polls in one round, after one to begin with.
 SECONDS = 4.0
 ROUNDS = 5
-BARS = {"raw calls, at the same times": 1.4, "raw calls, all at once": 2.1}
+THRESHOLDS = {"raw calls, at the same times": 1.4, "raw calls, all at once": 2.1}
 
 
 async def ours(ports: list[int], seconds: float) -> tuple[float, int]:
@@ -124,7 +124,7 @@ def rows(effort: Effort) -> Iterator[Row]:
                 missed += left_out if name == "ours" else 0
     case = f"{devices} devices x {MAPPINGS} mappings every second"
     mine = used.pop("ours")
-    for name, rivals in used.items():
-        ours_ns, theirs_ns = ([1e9 * each for each in side] for side in (mine, rivals))
-        yield compared(f"{case}, processor a second", ours_ns, name, theirs_ns, BARS[name])
+    for name, baselines in used.items():
+        ours_ns, theirs_ns = ([1e9 * each for each in side] for side in (mine, baselines))
+        yield compared(f"{case}, processor a second", ours_ns, name, theirs_ns, THRESHOLDS[name])
     yield Row(f"{case}, periods missed", missed, None, None, None, 0, "")

@@ -24,7 +24,7 @@ from opentelemetry.trace import SpanKind
 from pymodbus.client import AsyncModbusTcpClient
 
 import heliograph
-from benchmarks.harness import Case, Rival, Row, measure
+from benchmarks.harness import Baseline, Case, Row, measure
 from benchmarks.modboss.server import serving
 from benchmarks.otel import metrics
 from benchmarks.otel.spans import attach, own_spans
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 __all__ = ["rows"]
 
 # (on asyncio, on uvloop) of the cases without handlers and of the exporting ones.
-BARS = {"1 mapping": (1.30, 2.40), "50 mappings": (1.30, 2.40)}
-UVLOOP_BARS = {"1 mapping": (1.30, 2.70), "50 mappings": (1.30, 2.70)}
+THRESHOLDS = {"1 mapping": (1.30, 2.40), "50 mappings": (1.30, 2.40)}
+UVLOOP_THRESHOLDS = {"1 mapping": (1.30, 2.70), "50 mappings": (1.30, 2.70)}
 
 
 def registers(number: int) -> type[Schema]:
@@ -188,17 +188,17 @@ class ByHand:
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure reads on asyncio, then on uvloop."""
-    for name, make, bars, virtual in (
-        ("", asyncio.new_event_loop, BARS, False),
-        (", virtual device", asyncio.new_event_loop, BARS, True),
-        (", uvloop", uvloop.new_event_loop, UVLOOP_BARS, False),
+    for name, make, thresholds, virtual in (
+        ("", asyncio.new_event_loop, THRESHOLDS, False),
+        (", virtual device", asyncio.new_event_loop, THRESHOLDS, True),
+        (", uvloop", uvloop.new_event_loop, UVLOOP_THRESHOLDS, False),
     ):
         with ExitStack() as stack:
             [port] = stack.enter_context(serving(virtual=virtual))
             loop = make()
             stack.callback(loop.close)
             side = stack.enter_context(peers(loop, port, registers(50)))
-            yield from blocks(name, side, bars, effort)
+            yield from blocks(name, side, thresholds, effort)
     with ExitStack() as stack:
         [port] = stack.enter_context(serving())
         loop = asyncio.new_event_loop()
@@ -207,7 +207,7 @@ def rows(effort: Effort) -> Iterator[Row]:
 
 
 def blocks(
-    name: str, side: Peers, bars: dict[str, tuple[float, float]], effort: Effort
+    name: str, side: Peers, thresholds: dict[str, tuple[float, float]], effort: Effort
 ) -> Iterator[Row]:
     """One mapping, and fifty neighbours."""
     wanted: dict[str, Any] = {
@@ -219,19 +219,19 @@ def blocks(
         what: lambda names=names: side.device.read(names)  # type: ignore[misc]  # bound now
         for what, names in wanted.items()
     }
-    for what, (alone, _) in bars.items():
-        rival = Rival("the raw call", side.repeated(raw[what]), alone)
-        case = Case(f"{what}{name}", side.repeated(ours[what]), [rival], times=200)
+    for what, (alone, _) in thresholds.items():
+        baseline = Baseline("the raw call", side.repeated(raw[what]), alone)
+        case = Case(f"{what}{name}", side.repeated(ours[what]), [baseline], times=200)
         yield from measure(case, effort)
     with exporting():
-        for what, (_, exported) in bars.items():
+        for what, (_, exported) in thresholds.items():
             names = wanted[what]
             hand = ByHand(raw[what], [names] if isinstance(names, str) else names)
-            rivals = [
-                Rival("the raw call", side.repeated(raw[what]), exported),
-                Rival("it and OpenTelemetry by hand", side.repeated(hand.read), 1.0),
+            baselines = [
+                Baseline("the raw call", side.repeated(raw[what]), exported),
+                Baseline("it and OpenTelemetry by hand", side.repeated(hand.read), 1.0),
             ]
-            case = Case(f"{what}, exporting{name}", side.repeated(ours[what]), rivals, times=200)
+            case = Case(f"{what}, exporting{name}", side.repeated(ours[what]), baselines, times=200)
             yield from measure(case, effort)
 
 
@@ -254,8 +254,8 @@ def scattered(side: Peers, effort: Effort) -> Iterator[Row]:
         read(1)
     case = "200 scattered mappings, requests"
     yield Row(case, len(requests), "a raw call each", 200, len(requests) / 200, 1 / 20, "")
-    rival = Rival("a raw call each", side.repeated(one_by_one), 1 / 10)
-    yield from measure(Case("200 scattered mappings", read, [rival], times=4), effort)
+    baseline = Baseline("a raw call each", side.repeated(one_by_one), 1 / 10)
+    yield from measure(Case("200 scattered mappings", read, [baseline], times=4), effort)
 
 
 @contextmanager

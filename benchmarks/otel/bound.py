@@ -7,7 +7,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING
 
 import heliograph
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from heliograph import Telemetry, otel
 from heliograph._core.context import ever_bound
 from heliograph.catalog import Catalog, load_text
@@ -49,4 +49,4 @@ def cases() -> Iterator[Case]:
             sell(times)
 
     name = "a span with a log event, within two bound fields"
-    yield Case(name, bound, [Rival("nothing bound", unbound, 1.5)], times=2000)
+    yield Case(name, bound, [Baseline("nothing bound", unbound, 1.5)], times=2000)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from opentelemetry import trace
 
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import tracer_provider
 from heliograph.catalog.catalog import Catalog
@@ -50,5 +50,5 @@ def cases() -> Iterator[Case]:
     bound = BoundFields(Catalog([]))
     GlobalProviders(settings, own_queue, numbers, None, None, Counter, bound=bound).attach()
     ours, theirs = trace.get_tracer("library"), tracer_provider().get_tracer("library")
-    rivals = [Rival("SDK with batching", _spans(theirs), 0.6)]
-    yield Case("span by OpenTelemetry's API: everything", _spans(ours), rivals, times=1000)
+    baselines = [Baseline("SDK with batching", _spans(theirs), 0.6)]
+    yield Case("span by OpenTelemetry's API: everything", _spans(ours), baselines, times=1000)

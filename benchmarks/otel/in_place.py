@@ -5,7 +5,7 @@
 
 The tables of `python -m benchmarks` repeat one thing in a tight loop, where code and data stay in
 the processor's caches. Here every call comes after some work of another kind, and what is shown is
-the median of single calls. No bars: such figures say more about the caches than about the code.
+the median of single calls. No thresholds: such figures say more about the caches than about the code.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ def main(rounds: int = 400) -> None:
     print(f"{'metrics, configure':48} {compare(own, by_hand, rounds)}")
     print(f"{'metrics, given MeterProvider':48} {compare(given, by_hand, rounds)}")
     found = spans.calls()
-    for name, (rival, _) in spans.BARS.items():
-        print(f"{name:48} {compare(found[name], found[rival], rounds)}")
+    for name, (baseline, _) in spans.THRESHOLDS.items():
+        print(f"{name:48} {compare(found[name], found[baseline], rounds)}")
 
 
 if __name__ == "__main__":

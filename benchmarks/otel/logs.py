@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from opentelemetry.sdk.resources import Resource
 
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import logger_provider
 from heliograph import Telemetry
@@ -83,5 +83,5 @@ def cases() -> Iterator[Case]:
     own = OwnLogging(Resource.create(), own_queue("logs"))
     LogBridge(catalog, own=own, telemetry=telemetry).attach()
     by_hand = LogByHand(logger_provider().get_logger("partisan", "1.0.0")).side
-    rivals = [Rival("emit by hand", by_hand, 0.5)]
-    yield Case("log event: configure", Emitted(telemetry).side, rivals, times=500)
+    baselines = [Baseline("emit by hand", by_hand, 0.5)]
+    yield Case("log event: configure", Emitted(telemetry).side, baselines, times=500)

@@ -22,7 +22,7 @@ from opentelemetry.sdk.metrics.export import (
 )
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags
 
-from benchmarks.harness import Case, Rival
+from benchmarks.harness import Baseline, Case
 from heliograph import Ok, Telemetry, metrics
 from heliograph.catalog import load
 from heliograph.metrics import Aggregate, from_catalog
@@ -198,16 +198,19 @@ def cases() -> Iterator[Case]:
     own, given, by_hand = calls()
     for sampled, span in ((False, ""), (True, ", in a sampled span")):
         hand = repeated(by_hand, sampled=sampled)
-        for call, name, bar in ((own, "configure", 0.10), (given, "given MeterProvider", 0.47)):
+        for call, name, threshold in (
+            (own, "configure", 0.10),
+            (given, "given MeterProvider", 0.47),
+        ):
             yield Case(
                 f"metrics of one read: {name}{span}",
                 repeated(call, sampled=sampled),
-                [Rival("SDK instruments by hand", hand, bar)],
+                [Baseline("SDK instruments by hand", hand, threshold)],
                 times=200,
             )
     yield Case(
         "100,000 series offered to one metric",
         repeated(series(100_000)),
-        [Rival("1,900 series", repeated(series(1_900)), 1.60)],
+        [Baseline("1,900 series", repeated(series(1_900)), 1.60)],
         times=10_000,
     )

@@ -15,7 +15,7 @@ from itertools import repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from benchmarks.harness import Case, Rival, Row, Side, measure, run
+from benchmarks.harness import Baseline, Case, Row, Side, measure, run
 from heliograph.partisan.wire import Atom, decode, decode_forward, encode, encode_forward
 
 if TYPE_CHECKING:
@@ -75,13 +75,13 @@ def cases() -> Iterator[Case]:
         name = f"{len(common)} recorded messages"
         theirs = side(erlang.binary_to_term, common)
         yield Case(
-            f"decode {name}", side(decode, common), [Rival("erlang_py", theirs, 0.40)], times=1
+            f"decode {name}", side(decode, common), [Baseline("erlang_py", theirs, 0.40)], times=1
         )
         yield Case(
             f"encode {name}",
             side(encode, [*map(decode, common)]),
             [
-                Rival(
+                Baseline(
                     "erlang_py",
                     side(erlang.term_to_binary, [*map(erlang.binary_to_term, common)]),
                     0.27,
@@ -97,7 +97,7 @@ def cases() -> Iterator[Case]:
     yield Case(
         f"decode {len(common)} recorded messages",
         side(decode, common),
-        [Rival("erlpack", side(erlpack.unpack, common), 0.94)],
+        [Baseline("erlpack", side(erlpack.unpack, common), 0.94)],
         times=1,
     )
 
@@ -118,6 +118,8 @@ def rows(effort: Effort) -> Iterator[Row]:
     for case in cases():
         yield from measure(case, effort)
     times = effort.times(10_000)
-    for name, ours, bar in (("encode", _encode, 400), ("decode", _decode, 800)):
+    for name, ours, threshold in (("encode", _encode, 400), ("decode", _decode, 800)):
         taken = [run(ours, times) / times for _ in range(effort.rounds)]
-        yield Row(f"{name} {{forward_message, sink, 64 B}}", min(taken), None, None, None, bar)
+        yield Row(
+            f"{name} {{forward_message, sink, 64 B}}", min(taken), None, None, None, threshold
+        )

@@ -79,11 +79,11 @@ def rows(effort: Effort) -> Iterator[Row]:
         for results, turn in turns if number % 2 else turns[::-1]:
             results.append(turn())
 
-    rival = "bare pair"
-    yield _row("round trip p50, 64 B", ours, "p50_64", rival, bare, "p50_64", 2.6)
-    yield _row("round trip p50, 8 KiB", ours, "p50_8192", rival, bare, "p50_8192", 2.6)
-    yield _row("one way, 64 B", ours, "64", rival, bare, "64", 6.0)
-    yield _row("one way, 8 KiB", ours, "8192", rival, bare, "8192", 1 / 0.9)
+    baseline = "bare pair"
+    yield _row("round trip p50, 64 B", ours, "p50_64", baseline, bare, "p50_64", 2.6)
+    yield _row("round trip p50, 8 KiB", ours, "p50_8192", baseline, bare, "p50_8192", 2.6)
+    yield _row("one way, 64 B", ours, "64", baseline, bare, "64", 6.0)
+    yield _row("one way, 8 KiB", ours, "8192", baseline, bare, "8192", 1 / 0.9)
     yield _row("a burst of 200,000, 64 B", ours, "burst", "100,000", ours, "64", 1.5)
     yield _row("acknowledged, 64 B", ours, "acked", "plain", ours, "64", 3.6)
     yield _row("acknowledged one by one, 64 B", plain, "acked", "plain", plain, "64", 5.2)
@@ -100,31 +100,38 @@ def rows(effort: Effort) -> Iterator[Row]:
 
 def requests(effort: Effort) -> Iterator[Row]:
     """Measure requests and their answers; those of NATS only if its server is installed."""
-    bars = {"pyzmq": (0.95, 1 / 1.3)}
+    thresholds = {"pyzmq": (0.95, 1 / 1.3)}
     if shutil.which("nats-server"):
-        bars["NATS"] = 0.65, 1 / 0.75
+        thresholds["NATS"] = 0.65, 1 / 0.75
     options = "--rounds", str(effort.rounds), "--share", str(effort.share)
-    command = [sys.executable, "-m", "benchmarks.partisan.requests", "heliograph", *bars, *options]
+    command = [
+        sys.executable,
+        "-m",
+        "benchmarks.partisan.requests",
+        "heliograph",
+        *thresholds,
+        *options,
+    ]
     found = _objects(command)
     ours = [each["heliograph"] for each in found]
     for name, size in SIZES.items():
-        for rival, (latency, together) in bars.items():
-            theirs = [each[rival] for each in found]
+        for baseline, (latency, together) in thresholds.items():
+            theirs = [each[baseline] for each in found]
             key = f"latency_{size}"
-            yield _row(f"request p50, {name}", ours, key, rival, theirs, key, latency)
+            yield _row(f"request p50, {name}", ours, key, baseline, theirs, key, latency)
             key, case = f"together_{size}", f"a request of {TOGETHER} under way, {name}"
-            yield _row(case, ours, key, rival, theirs, key, together)
+            yield _row(case, ours, key, baseline, theirs, key, together)
 
 
 def _row(
     case: str,
     ours: list[Measured],
     key: str,
-    rival: str,
+    baseline: str,
     theirs: list[Measured],
     their_key: str,
-    bar: float,
+    threshold: float,
 ) -> Row:
     mine = [each[key] for each in ours]
     others = [each[their_key] for each in theirs]
-    return compared(case, mine, rival, others, bar)
+    return compared(case, mine, baseline, others, threshold)

@@ -4,7 +4,7 @@
 Each node is a process of its own, on loopback, with HyParView and all settings as they are by
 default. All take turns in broadcasting; in the middle of that, a quarter is killed at once. What
 each process receives it notes with the time, on the clock that all processes of a machine share.
-Broadcasts of the living must reach all the living within `BAR` seconds of the kill, or of the
+Broadcasts of the living must reach all the living within `THRESHOLD` seconds of the kill, or of the
 broadcast if that came later. At the end no process may have more tasks or descriptors than it had
 before, but for its connections.
 """
@@ -23,10 +23,10 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, cast
 
-__all__ = ["BAR", "Outcome", "Settings", "main", "run"]
+__all__ = ["THRESHOLD", "Outcome", "Settings", "main", "run"]
 
 ROOT = Path(__file__).parents[2]
-BAR = 5.0
+THRESHOLD = 5.0
 """Seconds in which a broadcast must reach all the living."""
 PATIENCE = 120.0
 AT_ONCE = 4
@@ -188,7 +188,7 @@ class Outcome:
             not self.missing
             and not self.partly
             and not self.twice
-            and self.slowest <= BAR
+            and self.slowest <= THRESHOLD
             and self.descriptors_more <= 0
             and self.tasks_more <= 0
         )
@@ -202,7 +202,7 @@ the living have {least} to {most} neighbors in the end
 broadcasts by the living: {self.broadcasts}; not received by all the living: {self.missing}; \
 received twice: {self.twice}
 slowest, from the kill or from the broadcast if that came later: {self.slowest:.3f} s \
-(bar: {BAR:g} s); before the kill: {self.slowest_before:.3f} s
+(threshold: {THRESHOLD:g} s); before the kill: {self.slowest_before:.3f} s
 broadcasts by the killed: {self.of_the_killed}; received by some of the living and not by all: \
 {self.partly}
 more descriptors than before, connections aside: {self.descriptors_more}; more tasks: \
@@ -263,7 +263,7 @@ async def _run(settings: Settings, chance: random.Random, members: list[Member])
     await asyncio.gather(*tasks)
     await asyncio.gather(*[each.process.wait() for each in doomed])
     kept = {n: of for n, of in sent.items() if of[0] in living}
-    await _all_have(living, kept, BAR)
+    await _all_have(living, kept, THRESHOLD)
     await asyncio.sleep(settings.calm)
     return await _judged(settings, living, doomed, sent, kill, states, joined)
 

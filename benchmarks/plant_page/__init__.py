@@ -39,7 +39,7 @@ VALUES = 10
 GROUPS = 12
 PAGES = 5
 PAUSE = 1.0
-"""Seconds. The bar is for an idle machine, and a new window keeps two processors busy so long."""
+"""Seconds. The threshold is for an idle machine, and a new window keeps two processors busy so long."""
 
 # A timer that is set within a frame runs when that frame is drawn.
 WATCH = """new MutationObserver((_, observer) => {

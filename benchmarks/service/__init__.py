@@ -45,7 +45,7 @@ DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentr
 
 PLAIN, OURS = "no telemetry", "heliograph"
 # Of what each adds, heliograph may add so much.
-RIVALS = {"SDK by hand": 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
+BASELINES = {"SDK by hand": 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
 OPTIONAL_MODULES = {"logfire": "logfire", "sentry-sdk": "sentry_sdk"}
 # Nanoseconds that heliograph may add to the start.
 START = 0.3e9
@@ -196,7 +196,7 @@ def added(taken: Taken, kind: str) -> list[float]:
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure all kinds that are installed."""
     absent = {kind for kind, module in OPTIONAL_MODULES.items() if find_spec(module) is None}
-    kinds = [each for each in (PLAIN, OURS, *RIVALS) if each not in absent]
+    kinds = [each for each in (PLAIN, OURS, *BASELINES) if each not in absent]
     collector = Collector()
     with (
         TemporaryDirectory(prefix="heliograph-") as name,
@@ -208,7 +208,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     missing = [kind for kind in kinds[1:] if not collector.requests[kind]]
     assert not missing, f"nothing arrived of {missing}"
     ours = added(request, OURS)
-    for kind, threshold in RIVALS.items():
+    for kind, threshold in BASELINES.items():
         if kind in absent:
             yield Row("added to a request", median(ours), kind, None, None, threshold)
         else:

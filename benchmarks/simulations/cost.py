@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 __all__ = ["rows"]
 
-BAR: Final = 2.1
+THRESHOLD: Final = 2.1
 _ROUNDS: Final = 11  # at most: one takes about a second
 _CYCLES: Final = 2
 
@@ -49,7 +49,7 @@ def rows(effort: Effort, sizes: tuple[int, ...] = (10_000, 1_000)) -> Iterator[R
             f"one among {other:,}",
             median(theirs),
             median(ratios),
-            BAR,
+            THRESHOLD,
             middle=quantiles(ratios, n=4)[::2] if len(ratios) > 1 else None,
         )
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
-from benchmarks.harness import Case, Rival, measure
+from benchmarks.harness import Baseline, Case, measure
 from heliograph import Telemetry, metrics
 from heliograph.metrics import Aggregate
 from heliograph.metrics.prometheus_text import exposition
@@ -198,7 +198,7 @@ def rows(effort: Effort) -> Iterator[Row]:
             Case(
                 "an event that feeds a counter and a histogram, shared",
                 counting(Workers(shared)),
-                [Rival("not shared", counting(None), 1.25)],
+                [Baseline("not shared", counting(None), 1.25)],
             ),
             effort,
         )
@@ -210,5 +210,5 @@ def rows(effort: Effort) -> Iterator[Row]:
             scraping_files(Path(theirs), busy=busy) as files,
         ):
             case = f"a scrape of {WORKERS} {'busy ' * busy}workers with 2,000 series each"
-            rival = Rival("prometheus_client's files", files, 0.08)
-            yield from measure(Case(case, scrape, [rival], times=1), effort)
+            baseline = Baseline("prometheus_client's files", files, 0.08)
+            yield from measure(Case(case, scrape, [baseline], times=1), effort)

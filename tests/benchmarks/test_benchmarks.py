@@ -59,18 +59,18 @@ def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> Non
 
     core = json.loads(done.stdout)["core"]
 
-    found = {(row["case"], row["rival"], row["bar"]) for row in core["rows"]}
+    found = {(row["case"], row["baseline"], row["threshold"]) for row in core["rows"]}
     assert found >= CORE
-    large = [row["bar"] for row in core["rows"] if row["rival"] == "10 events"]
+    large = [row["threshold"] for row in core["rows"] if row["baseline"] == "10 events"]
     assert large == [1.60]
-    attaches = [row["bar"] for row in core["rows"] if "attaches" in row["case"]]
+    attaches = [row["threshold"] for row in core["rows"] if "attaches" in row["case"]]
     assert attaches == [1e9, 1e9]
     assert core["rounds"] == 1
     assert core["facts"].keys() == {"machine", "python", "heliograph", "blinker"}
     for row in core["rows"]:
         value = row["ours"] if row["ratio"] is None else row["ratio"]
         assert value > 0
-        assert row["met"] == (value <= row["bar"])
+        assert row["met"] == (value <= row["threshold"])
 
 
 def test_a_table_is_printed_for_reading() -> None:
@@ -80,7 +80,15 @@ def test_a_table_is_printed_for_reading() -> None:
     lines = done.stdout.splitlines()
     assert lines[0] == "The core"
     assert "CPython" in lines[1]
-    assert lines[3].split() == ["case", "ours", "rival", "theirs", "ratio", "bar", "verdict"]
+    assert lines[3].split() == [
+        "case",
+        "ours",
+        "baseline",
+        "theirs",
+        "ratio",
+        "threshold",
+        "verdict",
+    ]
     assert all(line.endswith(("met", "MISSED")) for line in lines[4:] if line)
 
 
@@ -106,7 +114,7 @@ def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     ("ours", "arguments", "status"),
     [(9, ["--check"], 0), (11, ["--check"], 1), (11, [], 0), (11, ["--check", "--json"], 1)],
 )
-def test_a_missed_bar_is_an_error_if_that_is_asked_for(
+def test_a_missed_threshold_is_an_error_if_that_is_asked_for(
     harness: ModuleType,
     monkeypatch: pytest.MonkeyPatch,
     ours: float,
@@ -135,11 +143,11 @@ class TestHarness:
             pass
 
         monkeypatch.setattr(harness, "run", lambda side, times: taken[side.__name__].pop(0))
-        case = harness.Case("case", ours, [harness.Rival("rival", theirs, 1.5)], times=10)
+        case = harness.Case("case", ours, [harness.Baseline("baseline", theirs, 1.5)], times=10)
 
         (row,) = harness.measure(case, harness.Effort(rounds=5))
 
-        assert row == harness.Row("case", 2.0, "rival", 1.0, 2.0, 1.5)
+        assert row == harness.Row("case", 2.0, "baseline", 1.0, 2.0, 1.5)
         assert row.middle == [1.0, 2.0]
         assert not row.met
 
@@ -149,15 +157,15 @@ class TestHarness:
             "case",
             lambda times: calls.append(("ours", times)),
             [
-                harness.Rival("a", lambda times: calls.append(("a", times)), 1),
-                harness.Rival("b", lambda times: calls.append(("b", times)), 1),
+                harness.Baseline("a", lambda times: calls.append(("a", times)), 1),
+                harness.Baseline("b", lambda times: calls.append(("b", times)), 1),
             ],
             times=1_000,
         )
 
         rows = list(harness.measure(case, harness.Effort(rounds=3, share=0.1)))
 
-        assert [row.rival for row in rows] == ["a", "b"]
+        assert [row.baseline for row in rows] == ["a", "b"]
         first = [("ours", 1), ("a", 1), ("b", 1)]  # what happens on first use only
         assert calls[:3] == first
         assert [name for name, _ in calls[3:]] == [
@@ -183,7 +191,9 @@ class TestHarness:
         assert seen == [False]
         assert gc.isenabled() == before
 
-    def test_a_row_without_a_rival_has_its_bar_on_the_time(self, harness: ModuleType) -> None:
+    def test_a_row_without_a_baseline_has_its_threshold_on_the_time(
+        self, harness: ModuleType
+    ) -> None:
         row = harness.Row("attaching", 2e9, None, None, None, 1e9)
 
         assert not row.met
@@ -202,6 +212,6 @@ class TestHarness:
     def test_times_are_shown_in_a_fitting_unit(
         self, harness: ModuleType, nanoseconds: float, text: str
     ) -> None:
-        row = harness.Row("case", nanoseconds, "rival", 1.0, 1.0, 1.0)
+        row = harness.Row("case", nanoseconds, "baseline", 1.0, 1.0, 1.0)
 
         assert text in harness.table("Title", [row], {})

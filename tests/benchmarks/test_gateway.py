@@ -58,7 +58,7 @@ def test_a_gateway_under_load_keeps_up_and_drops_nothing(tmp_path: Path) -> None
     )
 
     found = json.loads(done.stdout)
-    cases = {each["case"].rpartition(": ")[2]: each["ours"] for each in found["bars"]}
+    cases = {each["case"].rpartition(": ")[2]: each["ours"] for each in found["thresholds"]}
     assert list(cases)[:4] == ["of one core", "memory", "readings missed", "items dropped"]
     assert cases["of one core"] > 0
     assert cases["items dropped"] == 0

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The benchmarks of modboss run, and measure what its promise has bars for."""
+"""The benchmarks of modboss run, and measure what its promise has thresholds for."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 
-BARS = {
+THRESHOLDS = {
     ("1 mapping", "the raw call", 1.30),
     ("50 mappings", "the raw call", 1.30),
     ("1 mapping, exporting", "the raw call", 2.40),
@@ -27,7 +27,7 @@ BARS = {
 }
 
 
-def test_every_bar_is_measured() -> None:
+def test_every_threshold_is_measured() -> None:
     arguments = ("--only", "modboss", "--rounds", "1", "--share", "0.01", "--json")
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks", *arguments],
@@ -40,9 +40,9 @@ def test_every_bar_is_measured() -> None:
 
     rows = json.loads(done.stdout)["modboss"]["rows"]
 
-    assert {(row["case"], row["rival"], row["bar"]) for row in rows} >= BARS
-    # Three of the 300 devices; the bar is on the processor's time beside two ways of polling.
+    assert {(row["case"], row["baseline"], row["threshold"]) for row in rows} >= THRESHOLDS
+    # Three of the 300 devices; the threshold is on the processor's time beside two ways of polling.
     polled = [row for row in rows if row["case"].startswith("3 devices x 40 mappings")]
-    assert [row["bar"] for row in polled] == [1.4, 2.1, 0]
+    assert [row["threshold"] for row in polled] == [1.4, 2.1, 0]
     [requests] = [row for row in rows if row["case"].endswith("requests")]
-    assert requests["ratio"] <= requests["bar"]  # the one that is no matter of time
+    assert requests["ratio"] <= requests["threshold"]  # the one that is no matter of time

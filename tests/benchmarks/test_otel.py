@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bridge is measured case by case with the bars of its promise."""
+"""The bridge is measured case by case with the thresholds of its promise."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-BARS = {
+THRESHOLDS = {
     "metrics of one read: configure": 0.10,
     "metrics of one read: given MeterProvider": 0.47,
     "spans of one read: configure": 0.6,
@@ -25,7 +25,7 @@ BARS = {
 }
 
 
-def test_every_bar_is_measured() -> None:
+def test_every_threshold_is_measured() -> None:
     arguments = ["--only", "otel", "--rounds", "1", "--share", "0.0001", "--json"]
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks", *arguments],
@@ -36,5 +36,5 @@ def test_every_bar_is_measured() -> None:
     )
 
     assert done.returncode == 0, done.stderr
-    rows = {row["case"]: row["bar"] for row in json.loads(done.stdout)["otel"]["rows"]}
-    assert rows.items() >= BARS.items()
+    rows = {row["case"]: row["threshold"] for row in json.loads(done.stdout)["otel"]["rows"]}
+    assert rows.items() >= THRESHOLDS.items()

@@ -23,20 +23,20 @@ def row(**changed: Any) -> dict[str, Any]:
     plain = {
         "case": "execute, 1 handler",
         "ours": 120.0,
-        "rival": "floor",
+        "baseline": "floor",
         "theirs": 100.0,
         "ratio": 1.2,
-        "bar": 1.15,
+        "threshold": 1.15,
         "unit": None,
         "middle": [1.1, 1.234],
     }
     found = {**plain, **changed}
     value = found["ours"] if found["ratio"] is None else found["ratio"]
-    return {**found, "met": value <= found["bar"]}
+    return {**found, "met": value <= found["threshold"]}
 
 
 def alone(**changed: Any) -> dict[str, Any]:
-    return row(**{"rival": None, "theirs": None, "ratio": None, "middle": None, **changed})
+    return row(**{"baseline": None, "theirs": None, "ratio": None, "middle": None, **changed})
 
 
 def part(title: str, *rows: dict[str, Any], **more: Any) -> dict[str, Any]:
@@ -95,7 +95,7 @@ def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
 
 
 def test_missed_thresholds_come_first(page: ModuleType) -> None:
-    rows = (row(), alone(case="idle", ours=2e9, bar=1e9), row(ratio=1.0))
+    rows = (row(), alone(case="idle", ours=2e9, threshold=1e9), row(ratio=1.0))
     text = page.markdown(results(part("The core", *rows)))
 
     before = text.partition("\n## ")[0]
@@ -114,8 +114,8 @@ def test_page_lists_no_misses_if_all_thresholds_are_met(page: ModuleType) -> Non
 
 
 def test_amounts_that_are_no_times_keep_their_unit(page: ModuleType) -> None:
-    counted = alone(case="readings missed", ours=3, bar=0, unit="")
-    shared = alone(case="of one core", ours=12.5, bar=25, unit="%")
+    counted = alone(case="readings missed", ours=3, threshold=0, unit="")
+    shared = alone(case="of one core", ours=12.5, threshold=25, unit="%")
     found = lines(page.markdown(results(part("A gateway", counted, shared))))
 
     assert "readings missed | 3 | - | - | - | - | 0 | **missed**" in found

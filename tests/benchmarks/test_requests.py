@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 
-BARS = {"processor_64": 0.9, "processor_together_64": 0.8}
+THRESHOLDS = {"processor_64": 0.9, "processor_together_64": 0.8}
 """One request after the other, and 64 under way."""
 
 
@@ -42,8 +42,10 @@ def test_a_request_takes_less_processor_time_than_pyzmqs() -> None:
         found += measured("heliograph", "pyzmq", "--size", "64", "--rounds", "10")
         ratios = {
             key: median(each["heliograph"][key] / each["pyzmq"][key] for each in found)
-            for key in BARS
+            for key in THRESHOLDS
         }
-        if all(ratios[key] <= bar for key, bar in BARS.items()):
+        if all(ratios[key] <= threshold for key, threshold in THRESHOLDS.items()):
             return
-    pytest.fail(f"of pyzmq's processor time, heliograph takes {ratios}; the bars are {BARS}")
+    pytest.fail(
+        f"of pyzmq's processor time, heliograph takes {ratios}; the thresholds are {THRESHOLDS}"
+    )

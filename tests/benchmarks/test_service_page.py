@@ -19,6 +19,9 @@ def test_a_real_service_is_measured(foreign_tool: Callable[[str, str], Path]) ->
 
     *costs, drawn = rows(Effort(rounds=1, share=0.1))
 
-    assert [row.rival for row in costs] == [None, "SDK by hand", None]
-    assert (drawn.case, drawn.bar) == ("a failed span among 5,001 is drawn in Chromium", 200e6)
+    assert [row.baseline for row in costs] == [None, "SDK by hand", None]
+    assert (drawn.case, drawn.threshold) == (
+        "a failed span among 5,001 is drawn in Chromium",
+        200e6,
+    )
     assert drawn.ours > 0

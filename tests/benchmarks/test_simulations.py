@@ -27,7 +27,7 @@ def test_an_event_among_many_is_compared_with_one_among_few() -> None:
 
     (row,) = json.loads(done.stdout)
     assert row["case"] == "an event among 60 simulated nodes"
-    assert (row["rival"], row["bar"]) == ("one among 20", 2.1)
+    assert (row["baseline"], row["threshold"]) == ("one among 20", 2.1)
     assert row["ours"] > 0
     assert row["ratio"] > 0
     assert len(row["middle"]) == 2
