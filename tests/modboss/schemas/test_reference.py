@@ -75,5 +75,8 @@ RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error
 
 
 def test_every_key_and_column_of_a_file_is_there() -> None:
-    assert named("YAML and TOML") == set(files.KEYS)
-    assert set(re.findall(r"`(\w+)`", section("CSV"))) - {"yes", "no"} == set(csv_files.COLUMNS)
+    keys = set(re.findall(r"`(\w+)`", section("YAML and TOML")))
+    options = named("Mappings") | named("Derived values") | codecs.CODEC_OPTIONS
+
+    assert keys | named("Schema options") == set(files.KEYS)
+    assert options == set(csv_files.COLUMNS)
