@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "A cluster node"
+TITLE = "Cluster messaging"
 DISTRIBUTIONS = (*codec.DISTRIBUTIONS, "uvloop", "anyio", "pyzmq", "nats-py")
 
 

@@ -72,7 +72,7 @@ def cases() -> Iterator[Case]:
         pass
     else:
         common = understood(erlang.binary_to_term, frames)
-        name = f"{len(common)} recorded messages"
+        name = f"{len(common)} recorded messages (Erlang term format)"
         theirs = side(erlang.binary_to_term, common)
         yield Case(
             f"decode {name}", side(decode, common), [Baseline("erlang_py", theirs, 0.40)], times=1
@@ -95,7 +95,7 @@ def cases() -> Iterator[Case]:
         return
     common = understood(erlpack.unpack, frames)
     yield Case(
-        f"decode {len(common)} recorded messages",
+        f"decode {len(common)} recorded messages (Erlang term format)",
         side(decode, common),
         [Baseline("erlpack", side(erlpack.unpack, common), 0.94)],
         times=1,
@@ -120,6 +120,5 @@ def rows(effort: Effort) -> Iterator[Row]:
     times = effort.times(10_000)
     for name, ours, threshold in (("encode", _encode, 400), ("decode", _decode, 800)):
         taken = [run(ours, times) / times for _ in range(effort.rounds)]
-        yield Row(
-            f"{name} {{forward_message, sink, 64 B}}", min(taken), None, None, None, threshold
-        )
+        case = f"{name} one 64 B application message (best round)"
+        yield Row(case, min(taken), None, None, None, threshold)

@@ -79,22 +79,27 @@ def rows(effort: Effort) -> Iterator[Row]:
         for results, turn in turns if number % 2 else turns[::-1]:
             results.append(turn())
 
-    baseline = "bare pair"
-    yield _row("round trip p50, 64 B", ours, "p50_64", baseline, bare, "p50_64", 2.6)
-    yield _row("round trip p50, 8 KiB", ours, "p50_8192", baseline, bare, "p50_8192", 2.6)
-    yield _row("one way, 64 B", ours, "64", baseline, bare, "64", 6.0)
-    yield _row("one way, 8 KiB", ours, "8192", baseline, bare, "8192", 1 / 0.9)
-    yield _row("a burst of 200,000, 64 B", ours, "burst", "100,000", ours, "64", 1.5)
-    yield _row("acknowledged, 64 B", ours, "acked", "plain", ours, "64", 3.6)
-    yield _row("acknowledged one by one, 64 B", plain, "acked", "plain", plain, "64", 5.2)
-    yield _row("control p99 beside bulk", loaded, "beside", "idle", loaded, "idle", 20)
-    yield _row("control p99 beside bulk", loaded, "beside", "on its channel", loaded, "within", 0.1)
-    yield _row("64 B p99 beside 512 KiB, 16 slots", loaded, "many", "1 slot", loaded, "one", 0.2)
+    sockets = "pickle over TCP", bare
+    for size, label in ((64, "64 B"), (8192, "8 KiB")):
+        key = f"p50_{size}"
+        yield _row(f"round-trip latency (p50), {label}", ours, key, *sockets, key, 2.6)
+    case = "time per one-way message"
+    yield _row(f"{case}, 64 B", ours, "64", *sockets, "64", 6.0)
+    yield _row(f"{case}, 8 KiB", ours, "8192", *sockets, "8192", 1 / 0.9)
+    case = "time per message in a burst of 200,000, 64 B"
+    yield _row(case, ours, "burst", "burst of 100,000", ours, "64", 1.5)
+    case = "time per acknowledged message, 64 B"
+    yield _row(case, ours, "acked", "unacknowledged", ours, "64", 3.6)
+    case = "time per individually acknowledged message (Erlang mode), 64 B"
+    yield _row(case, plain, "acked", "unacknowledged", plain, "64", 5.2)
+    case = "p99 round trip on a dedicated channel during bulk transfers"
+    yield _row(case, loaded, "beside", "no bulk transfers", loaded, "idle", 20)
+    yield _row(case, loaded, "beside", "sharing the bulk channel", loaded, "within", 0.1)
+    case = "p99 round trip during bulk transfers, 16 connections per channel"
+    yield _row(case, loaded, "many", "1 connection per channel", loaded, "one", 0.2)
     idle = pair(effort, "idle")
-    # A share of a core as a time in a second.
-    yield Row(
-        f"idle, {idle['connections']} connections", idle["share"] * 1e9, None, None, None, 1e7
-    )
+    case = f"CPU time per second of an idle node with {idle['connections']} connections"
+    yield Row(case, idle["share"] * 1e9, None, None, None, 1e7)
     yield from requests(effort)
 
 
@@ -118,8 +123,13 @@ def requests(effort: Effort) -> Iterator[Row]:
         for baseline, (latency, together) in thresholds.items():
             theirs = [each[baseline] for each in found]
             key = f"latency_{size}"
-            yield _row(f"request p50, {name}", ours, key, baseline, theirs, key, latency)
-            key, case = f"together_{size}", f"a request of {TOGETHER} under way, {name}"
+            yield _row(
+                f"request-reply latency (p50), {name}", ours, key, baseline, theirs, key, latency
+            )
+            key, case = (
+                f"together_{size}",
+                f"time per request with {TOGETHER} concurrent requests, {name}",
+            )
             yield _row(case, ours, key, baseline, theirs, key, together)
 
 

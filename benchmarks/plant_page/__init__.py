@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "A gateway's page"
+TITLE = "Gateway page"
 DISTRIBUTIONS = ()
 
 DEVICES = 300
@@ -39,7 +39,7 @@ VALUES = 10
 GROUPS = 12
 PAGES = 5
 PAUSE = 1.0
-"""Seconds. The threshold is for an idle machine, and a new window keeps two processors busy so long."""
+"""Seconds to wait before each load, because a new browser window keeps two CPUs busy that long."""
 
 # A timer that is set within a frame runs when that frame is drawn.
 WATCH = """new MutationObserver((_, observer) => {
@@ -110,4 +110,5 @@ def rows(effort: Effort) -> Iterator[Row]:
         page = stack.enter_context(browser.page("about:blank"))
         page.call("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
         taken = median(drawn(page, url) for _ in range(min(PAGES, effort.rounds)))
-    yield Row(f"{devices} devices are drawn in Chromium", taken, None, None, None, 200e6)
+    case = f"load and render the page with {devices} devices in Chromium"
+    yield Row(case, taken, None, None, None, 200e6)

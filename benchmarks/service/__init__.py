@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING
 
 from benchmarks.harness import Row, compared
 from benchmarks.service.sentry_receiver import sentry_receiver
+from benchmarks.service.shop import MANUAL_SDK
 from heliograph.apps.collect import Receiver
 
 if TYPE_CHECKING:
@@ -40,12 +41,12 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "A request of a service"
+TITLE = "Web request overhead"
 DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentry-sdk")
 
 PLAIN, OURS = "no telemetry", "heliograph"
 # Of what each adds, heliograph may add so much.
-BASELINES = {"SDK by hand": 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
+BASELINES = {MANUAL_SDK: 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
 OPTIONAL_MODULES = {"logfire": "logfire", "sentry-sdk": "sentry_sdk"}
 # Nanoseconds that heliograph may add to the start.
 START = 0.3e9
@@ -204,15 +205,17 @@ def rows(effort: Effort) -> Iterator[Row]:
     ):
         place = Path(name), f"http://{receiver.http}"
         request = requests(kinds, effort, *place, collector)
-        start = starts([PLAIN, OURS, "SDK by hand"], max(1, effort.rounds // 3), *place)
+        start = starts([PLAIN, OURS, MANUAL_SDK], max(1, effort.rounds // 3), *place)
     missing = [kind for kind in kinds[1:] if not collector.requests[kind]]
     assert not missing, f"nothing arrived of {missing}"
+    case = "CPU time added to a FastAPI request"
     ours = added(request, OURS)
     for kind, threshold in BASELINES.items():
         if kind in absent:
-            yield Row("added to a request", median(ours), kind, None, None, threshold)
+            yield Row(case, median(ours), kind, None, None, threshold)
         else:
-            yield compared("added to a request", ours, kind, added(request, kind), threshold)
-    ours, theirs = added(start, OURS), added(start, "SDK by hand")
-    yield Row("added to the start", median(ours), None, None, None, START)
-    yield compared("added to the start", ours, "SDK by hand", theirs, 1.0)
+            yield compared(case, ours, kind, added(request, kind), threshold)
+    case = "CPU time added to application startup"
+    ours, theirs = added(start, OURS), added(start, MANUAL_SDK)
+    yield Row(case, median(ours), None, None, None, START)
+    yield compared(case, ours, MANUAL_SDK, theirs, 1.0)

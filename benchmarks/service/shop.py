@@ -62,11 +62,12 @@ def sentry() -> None:
     sentry_sdk.init(dsn=os.environ["SENTRY_DSN"], traces_sample_rate=1.0)
 
 
+MANUAL_SDK = "OpenTelemetry SDK, manual setup"
 PAGE = "heliograph with its page"
 KINDS = {
     "heliograph": heliograph,
     PAGE: heliograph,
-    "SDK by hand": sdk_by_hand,
+    MANUAL_SDK: sdk_by_hand,
     "logfire": logfire,
     "sentry-sdk": sentry,
 }

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Row, compared
 from benchmarks.service import OURS, PATIENCE, PLAIN, Collector, Service, added, requests
-from benchmarks.service.shop import PAGE
+from benchmarks.service.shop import MANUAL_SDK, PAGE
 from heliograph.apps.collect import Receiver
 from tests.apps.demo.browser import Browser
 
@@ -34,10 +34,9 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "The live page of a service"
+TITLE = "Live page"
 DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk")
 
-RIVAL = "SDK by hand"
 SPANS = 5001
 PAGES = 5
 LOOKS = 20
@@ -106,7 +105,7 @@ def rows(effort: Effort) -> Iterator[Row]:
         Receiver(collector.take, waits=False) as receiver,
     ):
         folder, address = Path(name), f"http://{receiver.http}"
-        taken = requests([PLAIN, OURS, PAGE, RIVAL], effort, folder, address, collector)
+        taken = requests([PLAIN, OURS, PAGE, MANUAL_SDK], effort, folder, address, collector)
         with closing(Service(PAGE, folder, address)) as service:
             service.wait()
             link = failed_request(service)
@@ -114,9 +113,12 @@ def rows(effort: Effort) -> Iterator[Row]:
             looked = look(service)
     ours = added(taken, PAGE)
     alone = median(a - b for a, b in zip(ours, added(taken, OURS), strict=True))
-    yield Row("the page adds to a request", alone, None, None, None, 0.5e6)
-    yield compared("export and page add to a request", ours, RIVAL, added(taken, RIVAL), 1.0)
+    yield Row("CPU time that the live page adds to a request", alone, None, None, None, 0.5e6)
+    case = "CPU time that export and the live page add to a request"
+    yield compared(case, ours, MANUAL_SDK, added(taken, MANUAL_SDK), 1.0)
     # A fiftieth of one processor.
-    yield Row("an open page, every two seconds", looked, None, None, None, 40e6)
-    case = f"a failed span among {SPANS:,} is drawn in Chromium"
+    yield Row(
+        "server CPU time per poll from an open page (every 2 s)", looked, None, None, None, 40e6
+    )
+    case = f"load and render a failed trace of {SPANS:,} spans in Chromium"
     yield Row(case, median(times), None, None, None, 200e6)

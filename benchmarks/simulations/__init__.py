@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "Simulated clusters"
+TITLE = "Cluster simulator"
 DISTRIBUTIONS: tuple[str, ...] = ()
 
 

@@ -44,9 +44,9 @@ def rows(effort: Effort, sizes: tuple[int, ...] = (10_000, 1_000)) -> Iterator[R
     for (size, ours), (other, theirs) in pairwise(zip(sizes, taken, strict=True)):
         ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
         yield Row(
-            f"an event among {size:,} simulated nodes",
+            f"time per simulated event, {size:,} nodes",
             median(ours),
-            f"one among {other:,}",
+            f"{other:,} nodes",
             median(theirs),
             median(ratios),
             THRESHOLD,

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from benchmarks.harness import Effort
     from heliograph.apps.collect import Batch
 
-TITLE = "Startup, in CPU time"
+TITLE = "Startup"
 DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 _MAX_ROUNDS = 15
@@ -131,10 +131,11 @@ def rows(effort: Effort) -> Iterator[Row]:
         raise RuntimeError("not every script exported exactly one span")
     ready = [[cost.ready_ns for cost in each[1:]] for each in costs]
     total = [[cost.total_ns for cost in each[1:]] for each in costs]
-    yield compared("until configure returns", ready[0], "SDK, traces only", ready[1], 1.25)
-    yield compared("one-span script", total[0], "SDK, traces only", total[1], 1.25)
-    yield compared(
-        "everything=True, five unused instrumentations", ready[2], "none enabled", ready[3], 1.1
-    )
+    sdk = "OpenTelemetry SDK, traces only"
+    yield compared("CPU time until otel.configure() returns", ready[0], sdk, ready[1], 1.25)
+    yield compared("CPU time of a script that exports one span", total[0], sdk, total[1], 1.25)
+    case = "CPU time to set up auto-instrumentation for 5 unused libraries"
+    yield compared(case, ready[2], "no instrumentation packages", ready[3], 1.1)
     memory_mib = round(median(cost.memory_mib for cost in costs[0][1:]), 1)
-    yield Row("resident memory of a one-span script", memory_mib, None, None, None, 35, "MiB")
+    case = "peak resident memory of a script that exports one span"
+    yield Row(case, memory_mib, None, None, None, 35, "MiB")

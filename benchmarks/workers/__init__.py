@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "Workers that share their metrics"
+TITLE = "Multiprocess metrics"
 DISTRIBUTIONS = ("prometheus_client",)
 
 WORKERS = 8
@@ -196,9 +196,9 @@ def rows(effort: Effort) -> Iterator[Row]:
     with folder() as shared:
         yield from measure(
             Case(
-                "an event that feeds a counter and a histogram, shared",
+                "emit an event that updates a counter and a histogram",
                 counting(Workers(shared)),
-                [Baseline("not shared", counting(None), 1.25)],
+                [Baseline("single-process metrics", counting(None), 1.25)],
             ),
             effort,
         )
@@ -209,6 +209,6 @@ def rows(effort: Effort) -> Iterator[Row]:
             scraping(Path(ours), busy=busy) as scrape,
             scraping_files(Path(theirs), busy=busy) as files,
         ):
-            case = f"a scrape of {WORKERS} {'busy ' * busy}workers with 2,000 series each"
-            baseline = Baseline("prometheus_client's files", files, 0.08)
+            case = f"scrape {WORKERS} {'busy' if busy else 'idle'} workers with 2,000 series each"
+            baseline = Baseline("prometheus_client, multiprocess mode", files, 0.08)
             yield from measure(Case(case, scrape, [baseline], times=1), effort)

@@ -19,5 +19,6 @@ def test_a_real_gateway_is_drawn(foreign_tool: Callable[[str, str], Path]) -> No
 
     [row] = rows(Effort(rounds=1, share=0.01))
 
-    assert (row.case, row.threshold) == ("3 devices are drawn in Chromium", 200e6)
+    assert row.case == "load and render the page with 3 devices in Chromium"
+    assert row.threshold == 200e6
     assert row.ours > 0

@@ -31,11 +31,11 @@ def test_a_request_and_the_start_are_measured() -> None:
     assert done.returncode == 0, done.stderr
     rows = json.loads(done.stdout)["service"]["rows"]
     found = [(row["case"], row["baseline"]) for row in rows]
-    assert ("added to a request", "SDK by hand") in found
-    assert ("added to a request", "opentelemetry-instrument") in found
+    assert ("CPU time added to a FastAPI request", "OpenTelemetry SDK, manual setup") in found
+    assert ("CPU time added to a FastAPI request", "opentelemetry-instrument") in found
     for peer, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
         (row,) = [each for each in rows if each["baseline"] == peer]
         result = amounts(Row(**{key: row[key] for key in row.keys() - {"met"}}))[-1]
         assert (result == "not measured") == (find_spec(module) is None)
-    assert ("added to the start", None) in found
-    assert ("added to the start", "SDK by hand") in found
+    assert ("CPU time added to application startup", None) in found
+    assert ("CPU time added to application startup", "OpenTelemetry SDK, manual setup") in found

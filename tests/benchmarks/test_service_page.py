@@ -19,9 +19,9 @@ def test_a_real_service_is_measured(foreign_tool: Callable[[str, str], Path]) ->
 
     *costs, drawn = rows(Effort(rounds=1, share=0.1))
 
-    assert [row.baseline for row in costs] == [None, "SDK by hand", None]
+    assert [row.baseline for row in costs] == [None, "OpenTelemetry SDK, manual setup", None]
     assert (drawn.case, drawn.threshold) == (
-        "a failed span among 5,001 is drawn in Chromium",
+        "load and render a failed trace of 5,001 spans in Chromium",
         200e6,
     )
     assert drawn.ours > 0

@@ -26,8 +26,8 @@ def test_an_event_among_many_is_compared_with_one_among_few() -> None:
     )
 
     (row,) = json.loads(done.stdout)
-    assert row["case"] == "an event among 60 simulated nodes"
-    assert (row["baseline"], row["threshold"]) == ("one among 20", 2.1)
+    assert row["case"] == "time per simulated event, 60 nodes"
+    assert (row["baseline"], row["threshold"]) == ("20 nodes", 2.1)
     assert row["ours"] > 0
     assert row["ratio"] > 0
     assert len(row["middle"]) == 2
