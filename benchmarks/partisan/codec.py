@@ -2,7 +2,7 @@
 """The External Term Format: the recorded messages, over libraries that read and write it.
 
 Every side decodes and encodes what it can of them: erlang_py all, erlpack those without maps as
-keys and improper lists, of which half are made. A library that is not installed has no row;
+keys and improper lists, of which half are made. A library that is not installed is not measured;
 `make bench` installs them.
 """
 
@@ -13,15 +13,18 @@ import json
 from collections.abc import Callable, Iterator
 from itertools import repeat
 from pathlib import Path
+from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Baseline, Case, Row, Side, measure, run
 from heliograph.partisan.wire import Atom, decode, decode_forward, encode, encode_forward
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
     from benchmarks.harness import Effort
 
-__all__ = ["DISTRIBUTIONS", "cases", "recorded", "rows"]
+__all__ = ["DISTRIBUTIONS", "recorded", "rows"]
 
 DISTRIBUTIONS = ("erlang_py", "erlpack")
 DATA = Path(__file__).parents[2] / "tests" / "data" / "partisan"
@@ -63,43 +66,42 @@ def understood(call: Callable[[bytes], object], frames: list[bytes]) -> list[byt
     return found
 
 
-def cases() -> Iterator[Case]:
-    """What is measured over others."""
+def _import_optional(name: str) -> ModuleType | None:
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError:
+        return None
+
+
+def _library_rows(effort: Effort) -> Iterator[Row]:
+    """Compare the codec with each library, on the frames that the library can decode."""
+
+    def compare(
+        action: str, count: int, ours: Side, library: str, theirs: Side | None, threshold: float
+    ) -> Iterator[Row]:
+        name = f"{action} {count} recorded messages (Erlang term format)"
+        if theirs is None:
+            taken = median(run(ours, 1) for _ in range(effort.rounds))
+            yield Row(name, taken, library, None, None, threshold)
+        else:
+            baseline = Baseline(library, theirs, threshold)
+            yield from measure(Case(name, ours, [baseline], times=1), effort)
+
     frames = recorded()
-    try:
-        erlang = importlib.import_module("erlang")
-    except ModuleNotFoundError:
-        pass
-    else:
+    common, decoder, encoder = frames, None, None
+    if erlang := _import_optional("erlang"):
         common = understood(erlang.binary_to_term, frames)
-        name = f"{len(common)} recorded messages (Erlang term format)"
-        theirs = side(erlang.binary_to_term, common)
-        yield Case(
-            f"decode {name}", side(decode, common), [Baseline("erlang_py", theirs, 0.40)], times=1
-        )
-        yield Case(
-            f"encode {name}",
-            side(encode, [*map(decode, common)]),
-            [
-                Baseline(
-                    "erlang_py",
-                    side(erlang.term_to_binary, [*map(erlang.binary_to_term, common)]),
-                    0.27,
-                )
-            ],
-            times=1,
-        )
-    try:
-        erlpack = importlib.import_module("erlpack")
-    except ModuleNotFoundError:
-        return
-    common = understood(erlpack.unpack, frames)
-    yield Case(
-        f"decode {len(common)} recorded messages (Erlang term format)",
-        side(decode, common),
-        [Baseline("erlpack", side(erlpack.unpack, common), 0.94)],
-        times=1,
-    )
+        decoder = side(erlang.binary_to_term, common)
+        encoder = side(erlang.term_to_binary, [*map(erlang.binary_to_term, common)])
+    yield from compare("decode", len(common), side(decode, common), "erlang_py", decoder, 0.40)
+    terms = [*map(decode, common)]
+    yield from compare("encode", len(common), side(encode, terms), "erlang_py", encoder, 0.27)
+
+    common, decoder = frames, None
+    if erlpack := _import_optional("erlpack"):
+        common = understood(erlpack.unpack, frames)
+        decoder = side(erlpack.unpack, common)
+    yield from compare("decode", len(common), side(decode, common), "erlpack", decoder, 0.94)
 
 
 def _encode(times: int) -> None:
@@ -115,8 +117,7 @@ def _decode(times: int) -> None:
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure it all; the fast path by itself, in nanoseconds of the round least disturbed."""
-    for case in cases():
-        yield from measure(case, effort)
+    yield from _library_rows(effort)
     times = effort.times(10_000)
     for name, ours, threshold in (("encode", _encode, 400), ("decode", _decode, 800)):
         taken = [run(ours, times) / times for _ in range(effort.rounds)]

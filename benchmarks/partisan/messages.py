@@ -12,7 +12,9 @@ import shutil
 import socket
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
+from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Row, compared
@@ -103,34 +105,34 @@ def rows(effort: Effort) -> Iterator[Row]:
     yield from requests(effort)
 
 
+def _installed_baselines() -> list[str]:
+    """Return the request-reply baselines that can run on this machine."""
+    requirements = {
+        "pyzmq": find_spec("zmq"),
+        "NATS": find_spec("nats") and shutil.which("nats-server"),
+    }
+    return [name for name, found in requirements.items() if found]
+
+
 def requests(effort: Effort) -> Iterator[Row]:
-    """Measure requests and their answers; those of NATS only if its server is installed."""
-    thresholds = {"pyzmq": (0.95, 1 / 1.3)}
-    if shutil.which("nats-server"):
-        thresholds["NATS"] = 0.65, 1 / 0.75
+    """Measure request-reply. A baseline that isn't installed is reported as not measured."""
+    thresholds = {"pyzmq": (0.95, 1 / 1.3), "NATS": (0.65, 1 / 0.75)}
+    installed = _installed_baselines()
     options = "--rounds", str(effort.rounds), "--share", str(effort.share)
-    command = [
-        sys.executable,
-        "-m",
-        "benchmarks.partisan.requests",
-        "heliograph",
-        *thresholds,
-        *options,
-    ]
-    found = _objects(command)
-    ours = [each["heliograph"] for each in found]
+    module = "benchmarks.partisan.requests"
+    found = _objects([sys.executable, "-m", module, "heliograph", *installed, *options])
+
+    def row(case: str, key: str, baseline: str, threshold: float) -> Row:
+        ours = [each["heliograph"][key] for each in found]
+        if baseline not in installed:
+            return Row(case, median(ours), baseline, None, None, threshold)
+        return compared(case, ours, baseline, [each[baseline][key] for each in found], threshold)
+
     for name, size in SIZES.items():
-        for baseline, (latency, together) in thresholds.items():
-            theirs = [each[baseline] for each in found]
-            key = f"latency_{size}"
-            yield _row(
-                f"request-reply latency (p50), {name}", ours, key, baseline, theirs, key, latency
-            )
-            key, case = (
-                f"together_{size}",
-                f"time per request with {TOGETHER} concurrent requests, {name}",
-            )
-            yield _row(case, ours, key, baseline, theirs, key, together)
+        for baseline, (latency, concurrent) in thresholds.items():
+            yield row(f"request-reply latency (p50), {name}", f"latency_{size}", baseline, latency)
+            case = f"time per request with {TOGETHER} concurrent requests, {name}"
+            yield row(case, f"together_{size}", baseline, concurrent)
 
 
 def _row(

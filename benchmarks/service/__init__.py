@@ -47,7 +47,11 @@ DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentr
 PLAIN, OURS = "no telemetry", "heliograph"
 # Of what each adds, heliograph may add so much.
 BASELINES = {MANUAL_SDK: 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
-OPTIONAL_MODULES = {"logfire": "logfire", "sentry-sdk": "sentry_sdk"}
+OPTIONAL_MODULES = {
+    "opentelemetry-instrument": "opentelemetry.distro",
+    "logfire": "logfire",
+    "sentry-sdk": "sentry_sdk",
+}
 # Nanoseconds that heliograph may add to the start.
 START = 0.3e9
 REQUESTS = 200

@@ -9,11 +9,13 @@ import subprocess
 import sys
 from contextlib import contextmanager
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
-from benchmarks.harness import Baseline, Case, measure
+from benchmarks.harness import Baseline, Case, Row, measure, run
 from heliograph import Telemetry, metrics
 from heliograph.metrics import Aggregate
 from heliograph.metrics.prometheus_text import exposition
@@ -22,7 +24,7 @@ from heliograph.metrics.shared.workers import Workers
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from benchmarks.harness import Effort, Row, Side
+    from benchmarks.harness import Effort, Side
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
@@ -202,13 +204,14 @@ def rows(effort: Effort) -> Iterator[Row]:
             ),
             effort,
         )
+    baseline, threshold = "prometheus_client, multiprocess mode", 0.08
     for busy in (False, True):
-        with (
-            folder() as ours,
-            folder() as theirs,
-            scraping(Path(ours), busy=busy) as scrape,
-            scraping_files(Path(theirs), busy=busy) as files,
-        ):
-            case = f"scrape {WORKERS} {'busy' if busy else 'idle'} workers with 2,000 series each"
-            baseline = Baseline("prometheus_client, multiprocess mode", files, 0.08)
-            yield from measure(Case(case, scrape, [baseline], times=1), effort)
+        case = f"scrape {WORKERS} {'busy' if busy else 'idle'} workers with 2,000 series each"
+        with folder() as ours, scraping(Path(ours), busy=busy) as scrape:
+            if find_spec("prometheus_client") is None:
+                taken = median(run(scrape, 1) for _ in range(effort.rounds))
+                yield Row(case, taken, baseline, None, None, threshold)
+                continue
+            with folder() as theirs, scraping_files(Path(theirs), busy=busy) as files:
+                baselines = [Baseline(baseline, files, threshold)]
+                yield from measure(Case(case, scrape, baselines, times=1), effort)

@@ -11,6 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.harness import Effort
+from benchmarks.partisan import codec
+
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
@@ -53,6 +56,19 @@ def test_an_idle_node_is_measured_with_fifty_connections() -> None:
 @pytest.mark.parametrize("loop", ["asyncio", "trio"])
 def test_other_loops_are_measured_too(loop: str) -> None:
     assert measured("rate", "--loop", loop, "--original").keys() == {"rate"}
+
+
+def test_missing_codec_libraries_are_reported_as_not_measured(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setitem(sys.modules, "erlang", None)
+    monkeypatch.setitem(sys.modules, "erlpack", None)
+
+    rows = list(codec.rows(Effort(rounds=1, share=0.01)))
+
+    unmeasured = [row.baseline for row in rows if not row.is_measured]
+    assert unmeasured == ["erlang_py", "erlang_py", "erlpack"]
+    assert all(row.ours > 0 for row in rows)
 
 
 def test_the_yardstick_is_the_one_that_the_bars_are_for() -> None:
