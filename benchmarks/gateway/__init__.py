@@ -1,5 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway at work: what it takes, and whether it keeps up."""
+"""Measure the gateway's CPU and memory use under load, and check that it keeps up.
+
+`heliograph gateway` runs as a subprocess and polls 100 simulated Modbus TCP devices once per
+second. Each device has 40 registers, and every value changes on every poll. The gateway exports
+traces, metrics and logs over OTLP/HTTP, with the disk buffer enabled. After a 10-second warm-up, it
+is measured for 30 seconds:
+
+- CPU is the user and system time of the process, as a percentage of one core. The baseline
+  (`baseline.py`) polls an identical set of devices at the same time. The ratio comes from this
+  single run, so it has no IQR.
+- Peak memory is the largest resident set size (RSS) in samples taken every five seconds.
+- A poll is missed if the gateway skipped it, if it failed, or if its span was never received.
+- Dropped telemetry is the number of items that the exporter reports as dropped at shutdown.
+
+`load.py` implements the measurement.
+"""
 
 from __future__ import annotations
 
@@ -16,29 +31,28 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows", "rows_of"]
 
-TITLE = "A gateway"
+TITLE = "Gateway"
 DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
 
-# At full effort half a minute, which is enough for the processor; for memory it is not.
-SECONDS = 30.0
+# The duration at full effort. It is long enough to measure CPU use, but not memory growth.
+DURATION_S = 30.0
 
 
 def rows_of(load: Load) -> Iterator[Row]:
-    """The thresholds of a gateway under load, and what was measured."""
-    case = f"{load.devices} devices x {MAPPINGS} mappings each second, all signals"
+    """Yield the result rows of a load test, each with its threshold."""
+    case = f"polling {load.devices} devices x {MAPPINGS} registers at 1 Hz"
     ours, theirs = 100 * load.share, 100 * processor(load.baseline_samples)
     ratio = ours / theirs if theirs else inf
-    yield Row(
-        f"{case}: of one core", ours, "pymodbus and the SDK by hand", theirs, ratio, 0.75, "%"
-    )
+    baseline = "hand-written poller (pymodbus + OpenTelemetry SDK)"
+    yield Row(f"{case}: CPU (% of one core)", ours, baseline, theirs, ratio, 0.75, "%")
     memory = max(each.memory for each in load.samples)
-    yield Row(f"{case}: memory", memory, None, None, None, 80, "MiB")
-    yield Row(f"{case}: readings missed", load.lost, None, None, None, 0, "")
-    yield Row(f"{case}: items dropped", load.dropped, None, None, None, 0, "")
+    yield Row(f"{case}: peak memory (RSS)", memory, None, None, None, 80, "MiB")
+    yield Row(f"{case}: missed polls", load.lost, None, None, None, 0, "")
+    yield Row(f"{case}: dropped telemetry items", load.dropped, None, None, None, 0, "")
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure for a short while; `python -m benchmarks.gateway` does it for as long as you like."""
-    seconds = max(3.0, SECONDS * effort.share)
+    """Run a short load test. Use `python -m benchmarks.gateway` for a longer one."""
+    seconds = max(3.0, DURATION_S * effort.share)
     devices = max(1, round(DEVICES * effort.share))
     yield from rows_of(measure(seconds, devices=devices, baseline=True))

@@ -59,9 +59,14 @@ def test_a_gateway_under_load_keeps_up_and_drops_nothing(tmp_path: Path) -> None
 
     found = json.loads(done.stdout)
     cases = {each["case"].rpartition(": ")[2]: each["ours"] for each in found["thresholds"]}
-    assert list(cases)[:4] == ["of one core", "memory", "readings missed", "items dropped"]
-    assert cases["of one core"] > 0
-    assert cases["items dropped"] == 0
+    assert list(cases)[:4] == [
+        "CPU (% of one core)",
+        "peak memory (RSS)",
+        "missed polls",
+        "dropped telemetry items",
+    ]
+    assert cases["CPU (% of one core)"] > 0
+    assert cases["dropped telemetry items"] == 0
     assert found["expected"] == 150
     # A value of each mapping with each reading, and the readings of the warm-up besides.
     assert found["values"] >= 40 * found["readings"] > 0
