@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an hour of a service costs on the live page: `python -m benchmarks.live_page`.
+"""Measure the live page with an hour of history: `python -m benchmarks.live_page [TRACES]`.
 
-It fills the history with 360,000 spans in 36,000 traces and as many log records as traces, as a
-service makes them in an hour at 100 spans a second. Then it reads them as the page does, and
-searches. At the end, a thread answers requests while another one records and searches.
+The script fills the history with 360,000 spans in 36,000 traces, and one log record per trace,
+which corresponds to an hour at 100 spans per second. It then times the page's queries and searches
+by calling their handlers directly, and measures the cost of recording a span. Finally, it estimates
+the effect on the application's requests from how late a sleeping thread wakes up while another
+thread runs queries.
 """
 
 from __future__ import annotations
@@ -28,15 +30,15 @@ from heliograph.web.panels import display_data as shapes
 from heliograph.web.routes import Response, WebRequest
 
 TRACES = int(sys.argv[1]) if len(sys.argv) > 1 else 36_000
-SPANS = 10
-BATCH = 5  # traces of half a second
+SPANS_PER_TRACE = 10
+TRACES_PER_BATCH = 5  # half a second of traffic
 
 
-def trace(number: int) -> tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]]:
-    """A request with its queries and calls, and a log record."""
+def build_trace(number: int) -> tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]]:
+    """Build the spans of a request with nine database queries, and its log record."""
     trace_id = f"{random.getrandbits(128):032x}"
     start = time.time_ns()
-    ids = [f"{random.getrandbits(64):016x}" for _ in range(SPANS)]
+    ids = [f"{random.getrandbits(64):016x}" for _ in range(SPANS_PER_TRACE)]
     failed = number % 50 == 0
     spans = [
         shapes.span(
@@ -94,55 +96,55 @@ def trace(number: int) -> tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]
     return [(trace_id, each) for each in spans], log
 
 
-TEMPLATES = [trace(number) for number in range(100)]
+TEMPLATES = [build_trace(number) for number in range(100)]
 
 
-def again(
-    made: tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]], number: int
+def copy_trace(
+    template: tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]], number: int
 ) -> tuple[list[tuple[str, dict[str, Any]]], dict[str, Any]]:
-    """The same request for another order, with ids of its own, at less cost than a new one."""
-    spans, log = made
+    """Copy a trace with new IDs and another order number, which is faster than building one."""
+    spans, log = template
     trace_id = f"{random.getrandbits(128):032x}"
     ids = [f"{random.getrandbits(64):016x}" for _ in spans]
     found = [
-        {**span, "id": own, "parent": ids[0] if at else None, "start": time.time_ns()}
-        for at, (own, (_, span)) in enumerate(zip(ids, spans, strict=True))
+        {**span, "id": span_id, "parent": ids[0] if at else None, "start": time.time_ns()}
+        for at, (span_id, (_, span)) in enumerate(zip(ids, spans, strict=True))
     ]
     path = f"/orders/{number}"
     found[0]["attributes"] = {**found[0]["attributes"], "url.path": path}
-    said = {**log, "trace": trace_id, "span": ids[0], "body": f"GET {path} HTTP/1.1 200"}
-    return [(trace_id, span) for span in found], said
+    log_copy = {**log, "trace": trace_id, "span": ids[0], "body": f"GET {path} HTTP/1.1 200"}
+    return [(trace_id, span) for span in found], log_copy
 
 
 def write(history: History, numbers: range) -> float:
-    """Write traces as one batch; return the seconds that it took."""
-    made = [again(TEMPLATES[number % len(TEMPLATES)], number) for number in numbers]
-    spans = [span for found, _ in made for span in found]
+    """Write traces as one batch, and return the elapsed seconds."""
+    generated = [copy_trace(TEMPLATES[number % len(TEMPLATES)], number) for number in numbers]
+    spans = [span for found, _ in generated for span in found]
     begin = time.perf_counter()
-    history.write(spans, [log for _, log in made], Worker("one", "shop:1", 0))
+    history.write(spans, [log for _, log in generated], Worker("one", "shop:1", 0))
     return time.perf_counter() - begin
 
 
 def fill(history: History) -> float:
-    """Write an hour; return the median of what half a second takes at its end."""
+    """Write an hour of traces, and return the median seconds to write one more batch."""
     for first in range(0, TRACES, 100):
         write(history, range(first, first + 100))
-    return statistics.median(write(history, range(BATCH)) for _ in range(20))
+    return statistics.median(write(history, range(TRACES_PER_BATCH)) for _ in range(20))
 
 
-def timed(call: Callable[[], object], times: int = 9) -> str:
-    """The median time of a call in milliseconds, and what the processor needed at least."""
-    taken, worked = [], []
+def time_call(call: Callable[[], object], times: int = 9) -> str:
+    """Format a call's median wall-clock time and minimum CPU time, in milliseconds."""
+    taken, cpu_times = [], []
     for _ in range(times):
         begin, busy = time.perf_counter(), time.process_time()
         call()
         taken.append(1000 * (time.perf_counter() - begin))
-        worked.append(1000 * (time.process_time() - busy))
-    return f"{statistics.median(taken):8.1f} ms, of which the processor {min(worked):.1f}"
+        cpu_times.append(1000 * (time.process_time() - busy))
+    return f"{statistics.median(taken):8.1f} ms (minimum CPU time {min(cpu_times):.1f} ms)"
 
 
-def waits(seconds: float = 3.0) -> list[float]:
-    """How long a thread waits that wants to go on every millisecond, as one with a request does."""
+def wakeup_delays(seconds: float = 3.0) -> list[float]:
+    """Sleep for 1 ms repeatedly, and return the sorted wake-up delays in milliseconds."""
     found = []
     until = time.perf_counter() + seconds
     while time.perf_counter() < until:
@@ -152,24 +154,24 @@ def waits(seconds: float = 3.0) -> list[float]:
     return sorted(found)
 
 
-def disturbed(work: Callable[[], object]) -> str:
-    """The waits of a request while something else is done again and again in the same process."""
-    ended = threading.Event()
+def delays_during(work: Callable[[], object]) -> str:
+    """Format the wake-up delays of this thread while another thread runs `work` in a loop."""
+    stop = threading.Event()
 
-    def again() -> None:
-        while not ended.is_set():
+    def repeat_work() -> None:
+        while not stop.is_set():
             work()
 
-    thread = threading.Thread(target=again)
+    thread = threading.Thread(target=repeat_work)
     thread.start()
-    found = waits()
-    ended.set()
+    found = wakeup_delays()
+    stop.set()
     thread.join()
-    return f"{statistics.median(found):8.2f} ms, 99 % within {found[len(found) * 99 // 100]:.2f}"
+    return f"{statistics.median(found):8.2f} ms (p99 {found[len(found) * 99 // 100]:.2f} ms)"
 
 
-def paid(history: History) -> str:
-    """What ending a span costs more while it is also recorded."""
+def recording_overhead(history: History) -> str:
+    """Format the time that recording for the page adds to ending a span."""
     queue = Queue(Queueing(10**9, 10**9, 1.0), lambda: None)
 
     def put() -> float:
@@ -189,18 +191,18 @@ def paid(history: History) -> str:
     return f"{min(found) - without:8.0f} ns"
 
 
-def say(line: str) -> None:
-    """Print a line of the table at once: on a busy machine the next one may take long."""
+def report(line: str) -> None:
+    """Print a line immediately, because the next measurement may take a while."""
     print(line, flush=True)
 
 
 def main() -> None:
-    """Fill, read, search, and print a table."""
-    with tempfile.TemporaryDirectory() as folder:
-        file = Path(folder) / "page.sqlite"
+    """Fill the history, run the measurements, and print a table."""
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory) / "page.sqlite"
         history = History(file)
         batch = fill(history)
-        size = sum(each.stat().st_size for each in Path(folder).iterdir()) / 2**20
+        size = sum(each.stat().st_size for each in Path(directory).iterdir()) / 2**20
         routes = page_routes(history, dict)
 
         def view(path: str, **query: str) -> Callable[[], Response]:
@@ -214,20 +216,20 @@ def main() -> None:
         items = json.loads(routes["latest"](WebRequest("GET", "/latest")).body)["items"]
         newest = items[2][1]
         failed = next(key for topic, key, each in items if topic == "failed" and each["errors"])
-        say(f"an hour of 100 spans a second    {size:8.1f} MiB")
-        say(f"a batch of half a second         {1000 * batch:8.1f} ms, in the writer's thread")
-        say(f"first view                       {timed(view('latest'))}")
-        say(f"a trace                          {timed(view('trace', id=newest))}")
-        say(f"a failed trace                   {timed(view('trace', id=failed))}")
-        say(f"the routes                       {timed(view('routes'))}")
-        say(f"search, an order's path          {timed(lambda: search('/orders/4711'), 3)}")
-        say(f"search, what is not there        {timed(lambda: search('nowhere'), 3)}")
-        say(f"a request pays for a span        {paid(history)}")
-        quiet = waits()
-        say(f"a request waits, nothing else    {statistics.median(quiet):8.2f} ms, 99 % within "
-              f"{quiet[len(quiet) * 99 // 100]:.2f}")  # fmt: skip
-        say(f"a request waits during searches  {disturbed(view('search', text='nowhere'))}")
-        say(f"a request waits during routes    {disturbed(view('routes'))}")
+        report(f"disk use, 1 h at 100 spans/s     {size:8.1f} MiB")
+        report(f"write a 0.5 s batch              {1000 * batch:8.1f} ms, in the writer thread")
+        report(f"load the initial view            {time_call(view('latest'))}")
+        report(f"load a trace                     {time_call(view('trace', id=newest))}")
+        report(f"load a failed trace              {time_call(view('trace', id=failed))}")
+        report(f"load the route statistics        {time_call(view('routes'))}")
+        report(f"search for a URL path            {time_call(lambda: search('/orders/4711'), 3)}")
+        report(f"search without a match           {time_call(lambda: search('nowhere'), 3)}")
+        report(f"recording overhead per span      {recording_overhead(history)}")
+        quiet = wakeup_delays()
+        report(f"wake-up delay, idle              {statistics.median(quiet):8.2f} ms (p99 "
+                 f"{quiet[len(quiet) * 99 // 100]:.2f} ms)")  # fmt: skip
+        report(f"wake-up delay during searches    {delays_during(view('search', text='nowhere'))}")
+        report(f"wake-up delay, route statistics  {delays_during(view('routes'))}")
 
 
 if __name__ == "__main__":

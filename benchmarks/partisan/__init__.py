@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A cluster node beside libraries: its codec, messages and requests."""
+"""Cluster messaging benchmarks.
+
+`messages` measures latency and throughput between two nodes on loopback, and `codec` measures
+serialization. Their docstrings describe the method.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,6 @@ DISTRIBUTIONS = (*codec.DISTRIBUTIONS, "uvloop", "anyio", "pyzmq", "nats-py")
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Yield the rows in table order."""
     yield from messages.rows(effort)
     yield from codec.rows(effort)

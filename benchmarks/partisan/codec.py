@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The External Term Format: the recorded messages, over libraries that read and write it.
+"""Compare the External Term Format codec with erlang_py and erlpack.
 
-Every side decodes and encodes what it can of them: erlang_py all, erlpack those without maps as
-keys and improper lists, of which half are made. A library that is not installed is not measured;
-`make bench` installs them.
+The input is the frames of the Erlang sessions recorded in `tests/data/partisan`. Each comparison
+uses only the frames that the library can decode, and times one pass over them per round. If a
+library isn't installed, heliograph is timed on all frames and the baseline is reported as not
+measured. `make bench` installs both libraries.
+
+The last two rows time the fast path for `{forward_message, sink, Payload}` with a 64-byte payload.
+They have no baseline, and report the fastest round.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ if TYPE_CHECKING:
 
     from benchmarks.harness import Effort
 
-__all__ = ["DISTRIBUTIONS", "recorded", "rows"]
+__all__ = ["DISTRIBUTIONS", "recorded_frames", "rows"]
 
 DISTRIBUTIONS = ("erlang_py", "erlpack")
 DATA = Path(__file__).parents[2] / "tests" / "data" / "partisan"
@@ -32,8 +36,8 @@ PAYLOAD = bytes(64)
 SINK = Atom("sink")
 
 
-def recorded() -> list[bytes]:
-    """The frames of all recorded conversations."""
+def recorded_frames() -> list[bytes]:
+    """Return the frames of all recorded sessions."""
     return [
         bytes.fromhex(entry["hex"])
         for path in sorted(DATA.glob("*.jsonl"))
@@ -44,7 +48,7 @@ def recorded() -> list[bytes]:
 
 
 def side(call: Callable[[Any], object], terms: list[Any]) -> Side:
-    """Do it with every one of them."""
+    """Return a benchmark loop that applies `call` to every term."""
 
     def run_all(times: int) -> None:
         for _ in repeat(None, times):
@@ -54,8 +58,8 @@ def side(call: Callable[[Any], object], terms: list[Any]) -> Side:
     return run_all
 
 
-def understood(call: Callable[[bytes], object], frames: list[bytes]) -> list[bytes]:
-    """Find the frames that a library can decode."""
+def decodable_frames(call: Callable[[bytes], object], frames: list[bytes]) -> list[bytes]:
+    """Return the frames that `call` decodes without raising."""
     found = []
     for frame in frames:
         try:
@@ -87,10 +91,10 @@ def _library_rows(effort: Effort) -> Iterator[Row]:
             baseline = Baseline(library, theirs, threshold)
             yield from measure(Case(name, ours, [baseline], times=1), effort)
 
-    frames = recorded()
+    frames = recorded_frames()
     common, decoder, encoder = frames, None, None
     if erlang := _import_optional("erlang"):
-        common = understood(erlang.binary_to_term, frames)
+        common = decodable_frames(erlang.binary_to_term, frames)
         decoder = side(erlang.binary_to_term, common)
         encoder = side(erlang.term_to_binary, [*map(erlang.binary_to_term, common)])
     yield from compare("decode", len(common), side(decode, common), "erlang_py", decoder, 0.40)
@@ -99,7 +103,7 @@ def _library_rows(effort: Effort) -> Iterator[Row]:
 
     common, decoder = frames, None
     if erlpack := _import_optional("erlpack"):
-        common = understood(erlpack.unpack, frames)
+        common = decodable_frames(erlpack.unpack, frames)
         decoder = side(erlpack.unpack, common)
     yield from compare("decode", len(common), side(decode, common), "erlpack", decoder, 0.94)
 
@@ -116,7 +120,7 @@ def _decode(times: int) -> None:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure it all; the fast path by itself, in nanoseconds of the round least disturbed."""
+    """Yield the library comparisons, followed by the fast path's timings."""
     yield from _library_rows(effort)
     times = effort.times(10_000)
     for name, ours, threshold in (("encode", _encode, 400), ("decode", _decode, 800)):

@@ -1,8 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Messages between two nodes, over a bare pair of processes that exchange pickled tuples.
+"""Measure message latency and throughput between two nodes on loopback.
 
-Pairs run in turns, each in processes of its own; every row is the median of the rounds' ratios.
-Rates are told as the time that a message takes. Requests are compared with those of pyzmq and NATS.
+The baseline "pickle over TCP" is `framed_pair.py`: two processes that exchange length-prefixed
+pickled tuples, with no protocol on top. It and the nodes (see `pair`) run on uvloop, in new
+processes for each round, and the order alternates between rounds. Each ratio is the median over the
+rounds. Throughput is reported as time per message, so lower is better in every row.
+
+The rows for bursts, acknowledgments and bulk transfers compare heliograph with itself. In "Erlang
+mode" (`as_original=True`), each message is acknowledged individually. The bulk rows time 64 B round
+trips while other tasks send 512 KiB messages. The idle row is a single measurement.
+
+Request-reply is compared with pyzmq and NATS; see `requests` for the method.
 """
 
 from __future__ import annotations
@@ -18,7 +26,7 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Row, compared
-from benchmarks.partisan.requests import SIZES, TOGETHER
+from benchmarks.partisan.requests import CONCURRENCY, SIZES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -29,35 +37,35 @@ __all__ = ["rows"]
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
-_ROUNDS_PER_ROUND = 6
-"""A round here takes seconds, not milliseconds: there are so many times fewer."""
+_ROUNDS_DIVISOR = 6
+"""A round takes seconds instead of milliseconds, so the number of rounds is divided by this."""
 
 Measured = dict[str, Any]
 
 
-def yardstick() -> Measured:
-    """Run the yardstick; times in nanoseconds."""
+def run_baseline() -> Measured:
+    """Run `framed_pair.py`, and return its timings in nanoseconds."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     command = [sys.executable, str(HERE / "framed_pair.py"), "--uvloop", "--port", str(port)]
     measured: Measured = {}
-    for each in _objects(command):
+    for each in _run_json_lines(command):
         size = each["bytes"]
         measured[f"p50_{size}"] = each["p50_us"] * 1e3
         measured[str(size)] = 1e9 / each["one_way_per_s"]
     return measured
 
 
-def pair(effort: Effort, *arguments: str) -> Measured:
-    """Run two nodes."""
+def run_nodes(effort: Effort, *arguments: str) -> Measured:
+    """Run `pair` with the given arguments, and merge the results of its cases."""
     command = [sys.executable, "-m", "benchmarks.partisan.pair", *arguments]
     measured: Measured = {}
-    for each in _objects([*command, "--share", str(effort.share)]):
+    for each in _run_json_lines([*command, "--share", str(effort.share)]):
         measured |= {name: value for name, value in each.items() if name != "case"}
     return measured
 
 
-def _objects(command: list[str]) -> list[Measured]:
+def _run_json_lines(command: list[str]) -> list[Measured]:
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
         raise RuntimeError(f"{' '.join(command)} failed:\n{done.stderr}")
@@ -65,23 +73,23 @@ def _objects(command: list[str]) -> list[Measured]:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
-    rounds = max(1, effort.rounds // _ROUNDS_PER_ROUND)
-    bare: list[Measured] = []
+    """Yield the rows in table order."""
+    rounds = max(1, effort.rounds // _ROUNDS_DIVISOR)
+    raw_tcp: list[Measured] = []
     ours: list[Measured] = []
-    plain: list[Measured] = []
+    erlang_mode: list[Measured] = []
     loaded: list[Measured] = []
     for number in range(rounds):
         turns: list[tuple[list[Measured], Callable[[], Measured]]] = [
-            (bare, yardstick),
-            (ours, lambda: pair(effort, "round_trip", "rate")),
-            (plain, lambda: pair(effort, "rate", "--original")),
-            (loaded, lambda: pair(effort, "beside_bulk", "slots")),
+            (raw_tcp, run_baseline),
+            (ours, lambda: run_nodes(effort, "round_trip", "rate")),
+            (erlang_mode, lambda: run_nodes(effort, "rate", "--original")),
+            (loaded, lambda: run_nodes(effort, "beside_bulk", "slots")),
         ]
         for results, turn in turns if number % 2 else turns[::-1]:
             results.append(turn())
 
-    sockets = "pickle over TCP", bare
+    sockets = "pickle over TCP", raw_tcp
     for size, label in ((64, "64 B"), (8192, "8 KiB")):
         key = f"p50_{size}"
         yield _row(f"round-trip latency (p50), {label}", ours, key, *sockets, key, 2.6)
@@ -93,13 +101,13 @@ def rows(effort: Effort) -> Iterator[Row]:
     case = "time per acknowledged message, 64 B"
     yield _row(case, ours, "acked", "unacknowledged", ours, "64", 3.6)
     case = "time per individually acknowledged message (Erlang mode), 64 B"
-    yield _row(case, plain, "acked", "unacknowledged", plain, "64", 5.2)
+    yield _row(case, erlang_mode, "acked", "unacknowledged", erlang_mode, "64", 5.2)
     case = "p99 round trip on a dedicated channel during bulk transfers"
     yield _row(case, loaded, "beside", "no bulk transfers", loaded, "idle", 20)
     yield _row(case, loaded, "beside", "sharing the bulk channel", loaded, "within", 0.1)
     case = "p99 round trip during bulk transfers, 16 connections per channel"
     yield _row(case, loaded, "many", "1 connection per channel", loaded, "one", 0.2)
-    idle = pair(effort, "idle")
+    idle = run_nodes(effort, "idle")
     case = f"CPU time per second of an idle node with {idle['connections']} connections"
     yield Row(case, idle["share"] * 1e9, None, None, None, 1e7)
     yield from requests(effort)
@@ -120,7 +128,7 @@ def requests(effort: Effort) -> Iterator[Row]:
     installed = _installed_baselines()
     options = "--rounds", str(effort.rounds), "--share", str(effort.share)
     module = "benchmarks.partisan.requests"
-    found = _objects([sys.executable, "-m", module, "heliograph", *installed, *options])
+    found = _run_json_lines([sys.executable, "-m", module, "heliograph", *installed, *options])
 
     def row(case: str, key: str, baseline: str, threshold: float) -> Row:
         ours = [each["heliograph"][key] for each in found]
@@ -131,7 +139,7 @@ def requests(effort: Effort) -> Iterator[Row]:
     for name, size in SIZES.items():
         for baseline, (latency, concurrent) in thresholds.items():
             yield row(f"request-reply latency (p50), {name}", f"latency_{size}", baseline, latency)
-            case = f"time per request with {TOGETHER} concurrent requests, {name}"
+            case = f"time per request with {CONCURRENCY} concurrent requests, {name}"
             yield row(case, f"together_{size}", baseline, concurrent)
 
 

@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two nodes in two processes on loopback, and what is measured of them.
+"""Measure two nodes that run in separate processes on loopback.
 
-`python -m benchmarks.partisan.pair CASE...` starts both and prints one JSON object for each case:
-times in nanoseconds. `--loop` says on which event loop, `--original` lets them treat each other as
-Erlang nodes, `--share` measures less.
+`python -m benchmarks.partisan.pair CASE...` starts a server and a client, and prints one JSON
+object per case, with times in nanoseconds. The client does all the timing. `--loop` selects the
+event loop, `--original` makes the nodes treat each other as Erlang nodes, and `--share` scales down
+the number of repetitions.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ CHANNELS = [
     Channel("one"),
     Channel("many", 16),
 ]
-SMALL, MIDDLE, LARGE = 64, 8192, 512 * 1024
+SMALL, MEDIUM, LARGE = 64, 8192, 512 * 1024
 SENDERS = 128
-IDLE_CHANNELS = [Channel("data", 23)]  # with the two that are always there, 25 each way
+IDLE_CHANNELS = [Channel("data", 23)]  # 25 connections each way, with the 2 built-in channels
 
 LOOPS: dict[str, Callable[[Callable[[], Coroutine[Any, Any, None]]], None]] = {
     "uvloop": lambda main: uvloop.run(main()),
@@ -45,7 +46,7 @@ LOOPS: dict[str, Callable[[Callable[[], Coroutine[Any, Any, None]]], None]] = {
 
 
 def node(name: str, options: argparse.Namespace) -> Node:
-    """Make one of the two."""
+    """Create the server or the client node."""
     idle = "idle" in options.cases
     return Node(
         name,
@@ -56,37 +57,41 @@ def node(name: str, options: argparse.Namespace) -> Node:
 
 
 async def serve(options: argparse.Namespace) -> None:
-    """Echo what comes for `echo`, and count what comes for `sink` until something else comes."""
+    """Run the server.
+
+    It echoes messages sent to `echo`, and confirms those sent to `done` with an empty reply. It
+    discards messages sent to `sink`, and replies only to the last one, which starts with `l`.
+    """
     async with node(SERVER, options) as server:
         echo, sink, done = (server.register(each) for each in ("echo", "sink", "done"))
         print(server.listen_addrs[0], flush=True)
 
-        async def echoing(inbox: Inbox) -> None:
-            # A message says with its first byte on which channel to answer.
+        async def echo_messages(inbox: Inbox) -> None:
+            # The first byte of a message selects the channel for the reply.
             while True:
                 message = await inbox.receive()
                 channel = "control" if message[:1] == b"c" else "data"
                 await server.send(CLIENT, "echo", message, channel=channel)
 
-        async def sinking(inbox: Inbox) -> None:
+        async def discard_messages(inbox: Inbox) -> None:
             while True:
                 message = await inbox.receive()
                 if message[:1] == b"l":
                     await server.send(CLIENT, "echo", b"done", channel="data")
 
-        async def answering(inbox: Inbox) -> None:
+        async def confirm_messages(inbox: Inbox) -> None:
             while True:
                 message = await inbox.receive()
                 await server.send(CLIENT, message[:8].decode(), b"", channel="control")
 
         async with anyio.create_task_group() as tasks:
-            tasks.start_soon(echoing, echo)
-            tasks.start_soon(sinking, sink)
-            tasks.start_soon(answering, done)
+            tasks.start_soon(echo_messages, echo)
+            tasks.start_soon(discard_messages, sink)
+            tasks.start_soon(confirm_messages, done)
 
 
-class Bench:
-    """The client's side of all cases."""
+class Scenarios:
+    """The client side of each benchmark case."""
 
     def __init__(self, client: Node, share: float) -> None:
         self.client = client
@@ -94,26 +99,26 @@ class Bench:
         self.share = share
 
     def times(self, count: int) -> int:
-        """Return how often to do something."""
+        """Scale a repetition count by `share`, to a minimum of 2."""
         return max(2, round(count * self.share))
 
     async def round_trips(
-        self, count: int, body: bytes, channel: str, every: float = 0.0
+        self, count: int, body: bytes, channel: str, delay: float = 0.0
     ) -> list[int]:
-        """Measure round trips one after the other, in order of their length."""
+        """Time sequential round trips, and return the sorted latencies in nanoseconds."""
         send, receive = self.client.send, self.echo.receive
-        laps = []
+        latencies = []
         for _ in range(count):
             began = time.perf_counter_ns()
             await send(SERVER, "echo", body, channel=channel)
             await receive()
-            laps.append(time.perf_counter_ns() - began)
-            if every:
-                await anyio.sleep(every)
-        return sorted(laps)
+            latencies.append(time.perf_counter_ns() - began)
+            if delay:
+                await anyio.sleep(delay)
+        return sorted(latencies)
 
     async def one_way(self, count: int, size: int, *, ack: bool) -> float:
-        """Return nanoseconds for each message, until the last one was taken."""
+        """Return the nanoseconds per message, timed until the server confirms the last one."""
         send, body = self.client.send, b"x" * size
         began = time.perf_counter_ns()
         for _ in range(count - 1):
@@ -123,25 +128,29 @@ class Bench:
         return (time.perf_counter_ns() - began) / count
 
     async def round_trip(self) -> dict[str, float]:
-        """Round trips of small and middle messages."""
+        """Measure the p50 and p99 round-trip latency of 64 B and 8 KiB messages."""
         result = {}
-        for name, size in (("64", SMALL), ("8192", MIDDLE)):
-            laps = await self.round_trips(self.times(5000), b"d" * size, "data")
-            result[f"p50_{name}"] = quantile(laps, 0.50)
-            result[f"p99_{name}"] = quantile(laps, 0.99)
+        for name, size in (("64", SMALL), ("8192", MEDIUM)):
+            latencies = await self.round_trips(self.times(5000), b"d" * size, "data")
+            result[f"p50_{name}"] = quantile(latencies, 0.50)
+            result[f"p99_{name}"] = quantile(latencies, 0.99)
         return result
 
     async def rate(self) -> dict[str, float]:
-        """Messages one way: small, middle, many small ones at once, and acknowledged small ones."""
+        """Measure the time per one-way message: 64 B, 8 KiB, a long burst, and acknowledged."""
         return {
             "64": await self.one_way(self.times(100_000), SMALL, ack=False),
-            "8192": await self.one_way(self.times(30_000), MIDDLE, ack=False),
+            "8192": await self.one_way(self.times(30_000), MEDIUM, ack=False),
             "burst": await self.one_way(self.times(200_000), SMALL, ack=False),
             "acked": await self.one_way(self.times(100_000), SMALL, ack=True),
         }
 
     async def beside_bulk(self) -> dict[str, float]:
-        """Control messages: alone, beside another channel's bulk, and on the bulk's channel."""
+        """Measure the p99 round-trip latency of control messages.
+
+        `idle` is without other traffic, `beside` is during bulk transfers on another channel, and
+        `within` is on the channel that carries the bulk transfers.
+        """
         count = self.times(1000)
         body = b"c" * SMALL
         idle = await self.round_trips(count, body, "control")
@@ -149,12 +158,12 @@ class Bench:
             for _ in range(SENDERS // 4):
                 tasks.start_soon(self._flood)
             await anyio.sleep(0.2)
-            beside = await self.round_trips(count, body, "control", every=0.001)
-            within = await self.round_trips(self.times(300), body, "bulk", every=0.001)
+            beside = await self.round_trips(count, body, "control", delay=0.001)
+            within = await self.round_trips(self.times(300), body, "bulk", delay=0.001)
             tasks.cancel_scope.cancel()
         return {
-            name: quantile(laps, 0.99)
-            for name, laps in (("idle", idle), ("beside", beside), ("within", within))
+            name: quantile(latencies, 0.99)
+            for name, latencies in (("idle", idle), ("beside", beside), ("within", within))
         }
 
     async def _flood(self) -> None:
@@ -163,9 +172,10 @@ class Bench:
             await self.client.send(SERVER, "sink", body, channel="bulk")
 
     async def slots(self) -> dict[str, float]:
-        """Small messages beside 512 KiB of 128 senders: 16 slots with affinity, or one.
+        """Measure the p99 round-trip latency of 64 B messages while 128 tasks send 512 KiB ones.
 
-        Affinity gives the small messages a slot of their own; the senders share the other 15.
+        In `many`, the channel has 16 connections: partition keys give the small messages a
+        dedicated one, and the senders share the other 15. In `one`, all share a single connection.
         """
         result = {}
         for channel in ("many", "one"):
@@ -173,21 +183,21 @@ class Bench:
                 for number in range(SENDERS):
                     tasks.start_soon(self._sender, number, channel)
                 await anyio.sleep(0.5)
-                laps = []
+                latencies = []
                 for _ in range(self.times(300)):
                     began = time.perf_counter_ns()
                     await self.client.send(
                         SERVER, "echo", b"c" * SMALL, channel=channel, partition_key=0
                     )
                     await self.echo.receive()
-                    laps.append(time.perf_counter_ns() - began)
+                    latencies.append(time.perf_counter_ns() - began)
                 tasks.cancel_scope.cancel()
-            await anyio.sleep(0.5)  # what is under way arrives
-            result[channel] = quantile(sorted(laps), 0.99)
+            await anyio.sleep(0.5)  # let in-flight messages drain
+            result[channel] = quantile(sorted(latencies), 0.99)
         return result
 
     async def _sender(self, number: int, channel: str) -> None:
-        """Keep one large message under way, as one of the papers' pairs of actors does."""
+        """Keep one large message in flight, by waiting for each confirmation before resending."""
         name = f"s{channel[0]}{number:06}"
         body = name.encode() + b"b" * (LARGE - len(name))
         with self.client.register(name) as inbox:
@@ -197,7 +207,7 @@ class Bench:
                 await inbox.receive()
 
     async def idle(self) -> dict[str, float]:
-        """The share of a core that an idle node takes, with 50 connections."""
+        """Measure the fraction of a CPU core that an idle node with 50 connections uses."""
         connections = len(self.client.connections())
         seconds = max(0.2, 20 * self.share)
         used, began = time.process_time(), time.perf_counter()
@@ -206,35 +216,35 @@ class Bench:
         return {"connections": connections, "share": share}
 
 
-def quantile(laps: list[int], part: float) -> float:
-    """Return the lap that a part of all do not exceed."""
-    return float(laps[min(len(laps) - 1, int(len(laps) * part))])
+def quantile(latencies: list[int], fraction: float) -> float:
+    """Return the quantile `fraction` (0 to 1) of a sorted list."""
+    return float(latencies[min(len(latencies) - 1, int(len(latencies) * fraction))])
 
 
-CASES: dict[str, Callable[[Bench], Awaitable[dict[str, float]]]] = {
-    "round_trip": Bench.round_trip,
-    "rate": Bench.rate,
-    "beside_bulk": Bench.beside_bulk,
-    "slots": Bench.slots,
-    "idle": Bench.idle,
+CASES: dict[str, Callable[[Scenarios], Awaitable[dict[str, float]]]] = {
+    "round_trip": Scenarios.round_trip,
+    "rate": Scenarios.rate,
+    "beside_bulk": Scenarios.beside_bulk,
+    "slots": Scenarios.slots,
+    "idle": Scenarios.idle,
 }
 
 
 async def measure(options: argparse.Namespace, address: str) -> None:
-    """Join the server, and measure."""
+    """Join the server, wait for all connections, and run the selected cases."""
     async with node(CLIENT, options) as client:
-        bench = Bench(client, options.share)
+        scenarios = Scenarios(client, options.share)
         await client.sync_join(SERVER, address)
         wanted = sum(channel.parallelism for channel in client.channels)
         with anyio.fail_after(10):
-            while len(client.connections()) < 2 * wanted:  # noqa: ASYNC110 - the server's are no event here
+            while len(client.connections()) < 2 * wanted:  # noqa: ASYNC110 - no event for inbound connections
                 await anyio.sleep(0.01)
         for name in options.cases:
-            print(json.dumps({"case": name, **await CASES[name](bench)}), flush=True)
+            print(json.dumps({"case": name, **await CASES[name](scenarios)}), flush=True)
 
 
 def main() -> None:
-    """Start the server, unless this is it, and measure."""
+    """Start the server in a subprocess and run the client, or act as that server."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("cases", nargs="+", choices=CASES)
     parser.add_argument("--loop", choices=LOOPS, default="uvloop")

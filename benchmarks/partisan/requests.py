@@ -1,10 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests and their answers between two processes on loopback: ours, pyzmq's and those of NATS.
+"""Measure request-reply between two processes on loopback, with heliograph, pyzmq and NATS.
 
-`python -m benchmarks.partisan.requests heliograph pyzmq` starts a server for each, sends requests
-to them in turns, and prints a JSON object for each round: nanoseconds for a request, by peer. All
-use asyncio, and carry the same bytes. The processor time is that of the client and the server
-together. It depends less on what else the machine does.
+`python -m benchmarks.partisan.requests heliograph pyzmq` starts an echo server for each library,
+and measures them in alternating order after one warm-up round. All use asyncio and payloads of the
+same size. Each round prints a JSON object with the nanoseconds per request, by library:
+
+- `latency_SIZE` is the median wall-clock time of sequential requests.
+- `together_SIZE` is the wall-clock time divided by the number of requests, with 64 in flight.
+- `processor_SIZE` and `processor_together_SIZE` are the corresponding CPU times of the client and
+  the echo server combined, which are less sensitive to other load. They exclude the NATS broker.
 """
 
 from __future__ import annotations
@@ -28,29 +32,29 @@ from contextlib import (
 from statistics import median
 from typing import Any, Protocol
 
-__all__ = ["PEERS", "SIZES", "TOGETHER", "main"]
+__all__ = ["CONCURRENCY", "PEERS", "SIZES", "main"]
 
 SIZES = {"64 B": 64, "8 KiB": 8192}
-TOGETHER = 64
-"""Requests under way at a time, where there are several."""
-_DEADLINE = 60
+CONCURRENCY = 64
+"""The number of requests in flight in the concurrent measurement."""
+_TIMEOUT_S = 60
 _SERVER = "server@127.0.0.1"
 
 Request = Callable[[bytes], Awaitable[Any]]
 
 
 class Peer(Protocol):
-    """One way to send requests. The server returns what it gets."""
+    """An echo server and its client, implemented with one library."""
 
     async def serve(self, port: int) -> None:
-        """Answer at a port; print a line when it may be used."""
+        """Run the echo server on `port`, and print a line when it is ready."""
 
     def client(self, port: int) -> AbstractAsyncContextManager[Request]:
-        """Connect; what it gives sends a request and returns the answer."""
+        """Connect, and yield a function that sends a request and returns the reply."""
 
 
 class Heliograph:
-    """Two nodes of a cluster."""
+    """Two heliograph cluster nodes."""
 
     async def serve(self, port: int) -> None:
         from heliograph.partisan import Node
@@ -67,11 +71,11 @@ class Heliograph:
 
         async with Node("client@127.0.0.1") as node:
             await node.sync_join(_SERVER, f"127.0.0.1:{port}")
-            yield lambda data: node.request(_SERVER, "echo", data, timeout=_DEADLINE)
+            yield lambda data: node.request(_SERVER, "echo", data, timeout=_TIMEOUT_S)
 
 
 class Zmq:
-    """A DEALER and a ROUTER of pyzmq, with numbers that tell the answers apart."""
+    """A pyzmq DEALER and ROUTER, with sequence numbers that match replies to requests."""
 
     async def serve(self, port: int) -> None:
         import zmq
@@ -91,19 +95,19 @@ class Zmq:
         client = zmq.asyncio.Context().socket(zmq.DEALER)
         client.connect(f"tcp://127.0.0.1:{port}")
         numbers = itertools.count()
-        waiting: dict[bytes, asyncio.Future[bytes]] = {}
+        pending: dict[bytes, asyncio.Future[bytes]] = {}
 
         async def read() -> None:
             while True:
                 number, data = await client.recv_multipart()
-                waiting.pop(number).set_result(data)
+                pending.pop(number).set_result(data)
 
         async def request(data: bytes) -> bytes:
             number = next(numbers).to_bytes(8)
-            waiting[number] = answer = asyncio.get_running_loop().create_future()
+            pending[number] = reply = asyncio.get_running_loop().create_future()
             await client.send_multipart([number, data])
-            async with asyncio.timeout(_DEADLINE):
-                return await answer
+            async with asyncio.timeout(_TIMEOUT_S):
+                return await reply
 
         reading = asyncio.create_task(read())
         yield request
@@ -112,17 +116,17 @@ class Zmq:
 
 
 class Nats:
-    """Two clients of a NATS server, which is Debian's."""
+    """Two nats-py clients that communicate through a local `nats-server`."""
 
     async def serve(self, port: int) -> None:
         import nats
 
         connection = await nats.connect(f"nats://127.0.0.1:{port}")
 
-        async def answer(message: Any) -> None:
+        async def reply(message: Any) -> None:
             await message.respond(message.data)
 
-        await connection.subscribe("echo", cb=answer)
+        await connection.subscribe("echo", cb=reply)
         await connection.flush()
         print("ready", flush=True)
         await asyncio.Event().wait()
@@ -134,8 +138,8 @@ class Nats:
         connection = await nats.connect(f"nats://127.0.0.1:{port}")
 
         async def request(data: bytes) -> bytes:
-            answer = await connection.request("echo", data, timeout=_DEADLINE)
-            return answer.data
+            reply = await connection.request("echo", data, timeout=_TIMEOUT_S)
+            return reply.data
 
         yield request
         await connection.close()
@@ -145,48 +149,48 @@ PEERS: dict[str, Peer] = {"heliograph": Heliograph(), "pyzmq": Zmq(), "NATS": Na
 
 
 async def measure(request: Request, server: int, size: int, count: int) -> dict[str, float]:
-    """Send requests of a size one after the other, and then many at a time.
+    """Time sequential requests, and then concurrent ones.
 
     Args:
-        request: Sends one.
-        server: The process that answers.
-        size: Bytes.
-        count: How many are sent one after the other.
+        request: Sends one request and waits for the reply.
+        server: The PID of the echo server.
+        size: The payload size in bytes.
+        count: The number of sequential requests. The concurrent phase sends four times as many.
     """
-    # Linux's clock of the processor time of another process.
+    # The Linux clock ID for another process's CPU time, as `clock_getcpuclockid` computes it.
     clock, data = (~server << 3) | 2, os.urandom(size)
 
-    def used() -> int:
+    def cpu_time_ns() -> int:
         return time.process_time_ns() + time.clock_gettime_ns(clock)
 
-    laps, before = [], used()
+    latencies, before = [], cpu_time_ns()
     for _ in range(count):
         began = time.perf_counter_ns()
         await request(data)
-        laps.append(time.perf_counter_ns() - began)
-    found = {"latency": median(laps), "processor": (used() - before) / count}
+        latencies.append(time.perf_counter_ns() - began)
+    found = {"latency": median(latencies), "processor": (cpu_time_ns() - before) / count}
 
-    left = iter(range(4 * count))
+    remaining = iter(range(4 * count))
 
-    async def some() -> None:
-        for _ in left:
+    async def send_remaining() -> None:
+        for _ in remaining:
             await request(data)
 
-    before, began = used(), time.perf_counter_ns()
-    await asyncio.gather(*[some() for _ in range(TOGETHER)])
+    before, began = cpu_time_ns(), time.perf_counter_ns()
+    await asyncio.gather(*[send_remaining() for _ in range(CONCURRENCY)])
     return {
         **found,
         "together": (time.perf_counter_ns() - began) / (4 * count),
-        "processor_together": (used() - before) / (4 * count),
+        "processor_together": (cpu_time_ns() - before) / (4 * count),
     }
 
 
 async def compare(peers: list[str], sizes: list[int], rounds: int, count: int) -> None:
-    """Measure the peers in turns."""
+    """Measure the libraries in alternating order, and print the results of each round."""
     async with AsyncExitStack() as stack:
         clients = {}
         for name in peers:
-            port, server = stack.enter_context(served(name))
+            port, server = stack.enter_context(run_server(name))
             clients[name] = await stack.enter_async_context(PEERS[name].client(port)), server
         for number in range(-1, rounds):
             found: dict[str, dict[str, float]] = {}
@@ -196,37 +200,37 @@ async def compare(peers: list[str], sizes: list[int], rounds: int, count: int) -
                     found.setdefault(name, {}).update(
                         {f"{key}_{size}": value for key, value in taken.items()}
                     )
-            if number >= 0:  # the first round is for the caches
+            if number >= 0:  # round -1 is the warm-up
                 print(json.dumps(found), flush=True)
 
 
 @contextmanager
-def served(name: str) -> Iterator[tuple[int, int]]:
-    """Run the server of a peer; gives its port, and the number of its process."""
+def run_server(name: str) -> Iterator[tuple[int, int]]:
+    """Run a library's echo server, and yield its port and PID."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     if name == "NATS":
-        with started("nats-server", "-a", "127.0.0.1", "-p", str(port)):
-            wait_for(port)
-            with _answering(name, port) as server:
+        with run_process("nats-server", "-a", "127.0.0.1", "-p", str(port)):
+            wait_for_port(port)
+            with _echo_server(name, port) as server:
                 yield port, server
     else:
-        with _answering(name, port) as server:
+        with _echo_server(name, port) as server:
             yield port, server
 
 
 @contextmanager
-def _answering(name: str, port: int) -> Iterator[int]:
+def _echo_server(name: str, port: int) -> Iterator[int]:
     module = "benchmarks.partisan.requests"
-    with started(sys.executable, "-m", module, name, "--serve", str(port)) as server:
+    with run_process(sys.executable, "-m", module, name, "--serve", str(port)) as server:
         assert server.stdout is not None
         assert server.stdout.readline() == "ready\n"
         yield server.pid
 
 
 @contextmanager
-def started(*command: str) -> Iterator[subprocess.Popen[str]]:
-    """Run a program as long as the block."""
+def run_process(*command: str) -> Iterator[subprocess.Popen[str]]:
+    """Run a subprocess, and kill it when the block exits."""
     quiet = subprocess.DEVNULL
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=quiet, text=True) as process:
         try:
@@ -235,8 +239,8 @@ def started(*command: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def wait_for(port: int) -> None:
-    """Wait until something listens at a port."""
+def wait_for_port(port: int) -> None:
+    """Wait until a loopback port accepts connections."""
     while True:
         try:
             socket.create_connection(("127.0.0.1", port)).close()
@@ -246,7 +250,7 @@ def wait_for(port: int) -> None:
 
 
 def main() -> None:
-    """Measure, unless this is one of the servers."""
+    """Run the comparison, or act as an echo server if `--serve` is given."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("peers", nargs="+", choices=PEERS)
     parser.add_argument("--size", type=int, action="append", help="bytes; may be repeated")

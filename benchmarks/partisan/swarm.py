@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Kill a quarter of a cluster of real processes: `python -m benchmarks.partisan.swarm`.
+"""Kill a quarter of a cluster during broadcasts: `python -m benchmarks.partisan.swarm`.
 
-Each node is a process of its own, on loopback, with HyParView and all settings as they are by
-default. All take turns in broadcasting; in the middle of that, a quarter is killed at once. What
-each process receives it notes with the time, on the clock that all processes of a machine share.
-Broadcasts of the living must reach all the living within `THRESHOLD` seconds of the kill, or of the
-broadcast if that came later. At the end no process may have more tasks or descriptors than it had
-before, but for its connections.
+Each node is a separate process on loopback, with HyParView and default settings. Randomly chosen
+nodes broadcast at a fixed rate, and partway through, a quarter of the processes receive SIGKILL.
+Each process timestamps its deliveries with the system-wide monotonic clock.
+
+The run passes if every broadcast from a survivor reaches all survivors exactly once, within
+`THRESHOLD` seconds of the kill or of the broadcast, whichever is later. A broadcast from a killed
+node must reach either all survivors or none. No survivor may leak tasks or file descriptors.
 """
 
 from __future__ import annotations
@@ -27,43 +28,42 @@ __all__ = ["THRESHOLD", "Outcome", "Settings", "main", "run"]
 
 ROOT = Path(__file__).parents[2]
 THRESHOLD = 5.0
-"""Seconds in which a broadcast must reach all the living."""
-PATIENCE = 120.0
-AT_ONCE = 4
+"""The time limit, in seconds, for a broadcast to reach all survivors."""
+TIMEOUT_S = 120.0
+MAX_CONCURRENT_STARTS = 4
 
 
-# -- One node --------------------------------------------------------------------------------------
+# -- Node process ----------------------------------------------------------------------------------
 
 
 async def child(name: str) -> None:
-    """Run one node: commands come on standard input, answers and what it receives go out."""
+    """Run one node, which reads commands from stdin and writes replies and deliveries to stdout."""
     from heliograph.partisan import HyParView, Node
 
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
-    # As many connections as neighbors, replacements being asked, and their answers.
     async with Node(name, manager=HyParView()) as node:
         news = node.subscribe("news")
         receiving = asyncio.ensure_future(receive(news))
-        say({"ready": node.listen_addrs[0]})
+        report({"ready": node.listen_addrs[0]})
         while line := await reader.readline():
             command = json.loads(line)
             match command["do"]:
                 case "join":
-                    await node.join(command["name"], command["address"], deadline=PATIENCE)
-                    say({"joined": command["name"]})
+                    await node.join(command["name"], command["address"], deadline=TIMEOUT_S)
+                    report({"joined": command["name"]})
                 case "broadcast":
                     sent = time.monotonic_ns()
                     await node.broadcast("news", command["number"])
-                    say({"sent": command["number"], "at": sent})
+                    report({"sent": command["number"], "at": sent})
                 case _:
                     plumtree = node._core.trees.plumtree
-                    say({
+                    report({
                         "neighbors": sorted(m.name for m in node.members() if m.state != "self"),
                         "up": all(m.state in {"self", "up"} for m in node.members()),
                         "connections": len(node.connections()),
-                        "descriptors": descriptors(),
+                        "descriptors": count_descriptors(),
                         "tasks": len(asyncio.all_tasks()),
                         "outstanding": plumtree.outstanding,
                         "duplicates": plumtree.statistics.duplicates,
@@ -72,33 +72,33 @@ async def child(name: str) -> None:
         receiving.cancel()
 
 
-def descriptors() -> int:
-    """Return how many there are, without the one that this takes."""
+def count_descriptors() -> int:
+    """Count the open file descriptors, excluding the one used to list them."""
     return len([*Path("/proc/self/fd").iterdir()]) - 1
 
 
 async def receive(news: Any) -> None:
     async for number in news:
-        say({"got": number, "at": time.monotonic_ns()})
+        report({"got": number, "at": time.monotonic_ns()})
 
 
-def say(what: dict[str, Any]) -> None:
-    sys.stdout.write(json.dumps(what) + "\n")
+def report(message: dict[str, Any]) -> None:
+    sys.stdout.write(json.dumps(message) + "\n")
     sys.stdout.flush()
 
 
-# -- All of them -----------------------------------------------------------------------------------
+# -- Coordinator -----------------------------------------------------------------------------------
 
 
 @dataclass
 class Member:
-    """One process."""
+    """The coordinator's handle on a node process."""
 
     name: str
     process: asyncio.subprocess.Process
     got: dict[int, int] = field(default_factory=dict)
     twice: int = 0
-    answers: asyncio.Queue[dict[str, Any]] = field(default_factory=asyncio.Queue)
+    replies: asyncio.Queue[dict[str, Any]] = field(default_factory=asyncio.Queue)
     reading: asyncio.Task[None] | None = None
 
     @classmethod
@@ -113,30 +113,30 @@ class Member:
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
         )
-        made = cls(name, process)
-        made.reading = asyncio.ensure_future(made.read())
-        return made
+        member = cls(name, process)
+        member.reading = asyncio.ensure_future(member.read())
+        return member
 
     async def read(self) -> None:
         assert self.process.stdout is not None
         while line := await self.process.stdout.readline():
-            told = json.loads(line)
-            if "got" not in told:
-                self.answers.put_nowait(told)
-            elif told["got"] in self.got:
+            message = json.loads(line)
+            if "got" not in message:
+                self.replies.put_nowait(message)
+            elif message["got"] in self.got:
                 self.twice += 1
             else:
-                self.got[told["got"]] = told["at"]
+                self.got[message["got"]] = message["at"]
 
-    async def answer(self) -> dict[str, Any]:
-        return await asyncio.wait_for(self.answers.get(), PATIENCE)
+    async def next_reply(self) -> dict[str, Any]:
+        return await asyncio.wait_for(self.replies.get(), TIMEOUT_S)
 
-    async def ask(self, **command: Any) -> dict[str, Any]:
+    async def request(self, **command: Any) -> dict[str, Any]:
         assert self.process.stdin is not None
         self.process.stdin.write(json.dumps(command).encode() + b"\n")
-        return await self.answer()
+        return await self.next_reply()
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         if self.process.returncode is None:
             assert self.process.stdin is not None
             self.process.stdin.close()
@@ -151,7 +151,17 @@ class Member:
 
 @dataclass(frozen=True)
 class Settings:
-    """What is run."""
+    """The parameters of a run.
+
+    Attributes:
+        nodes: The number of processes.
+        killed: The fraction of processes to kill.
+        rate: Broadcasts per second, across the cluster.
+        before: Seconds of broadcasting before the kill.
+        after: Seconds of broadcasting after the kill.
+        calm: Seconds to wait after the last broadcast before checking for leaks.
+        seed: The seed for choosing senders and victims.
+    """
 
     nodes: int = 40
     killed: float = 0.25
@@ -164,7 +174,7 @@ class Settings:
 
 @dataclass
 class Outcome:
-    """What became of it; times in seconds."""
+    """The results of a run, with times in seconds."""
 
     nodes: int
     killed: int
@@ -183,7 +193,7 @@ class Outcome:
 
     @property
     def passed(self) -> bool:
-        """Whether all is as it should be."""
+        """Whether delivery was complete, timely and free of duplicates, and nothing leaked."""
         return (
             not self.missing
             and not self.partly
@@ -194,112 +204,112 @@ class Outcome:
         )
 
     def text(self) -> str:
-        """Return it for people."""
-        least, most = self.neighbors
+        """Format the results as a human-readable report."""
+        fewest, most = self.neighbors
         return f"""\
-{self.nodes} processes, of which {self.killed} were killed; joined within {self.joined:.1f} s
-the living have {least} to {most} neighbors in the end
-broadcasts by the living: {self.broadcasts}; not received by all the living: {self.missing}; \
-received twice: {self.twice}
-slowest, from the kill or from the broadcast if that came later: {self.slowest:.3f} s \
+{self.nodes} processes, {self.killed} killed; the cluster formed in {self.joined:.1f} s
+neighbors per survivor at the end: {fewest} to {most}
+broadcasts from survivors: {self.broadcasts}; incompletely delivered: {self.missing}; \
+duplicate deliveries: {self.twice}
+slowest delivery, since the kill or the broadcast, whichever was later: {self.slowest:.3f} s \
 (threshold: {THRESHOLD:g} s); before the kill: {self.slowest_before:.3f} s
-broadcasts by the killed: {self.of_the_killed}; received by some of the living and not by all: \
+broadcasts from killed nodes: {self.of_the_killed}; delivered to only some survivors: \
 {self.partly}
-more descriptors than before, connections aside: {self.descriptors_more}; more tasks: \
-{self.tasks_more}; announcements not answered: {self.outstanding}
+leaked file descriptors, excluding connections: {self.descriptors_more}; leaked tasks: \
+{self.tasks_more}; unacknowledged announcements: {self.outstanding}
 {"passed" if self.passed else "FAILED"}"""
 
 
 async def run(settings: Settings) -> Outcome:
-    """Start, join, broadcast, kill, broadcast on, and compare."""
-    chance = random.Random(settings.seed)
+    """Start a cluster, kill part of it during broadcasts, and return the results."""
+    rng = random.Random(settings.seed)
     members: list[Member] = []
     try:
-        return await _run(settings, chance, members)
+        return await _run(settings, rng, members)
     finally:
-        await asyncio.gather(*[each.end() for each in members])
+        await asyncio.gather(*[each.stop() for each in members])
 
 
-async def _run(settings: Settings, chance: random.Random, members: list[Member]) -> Outcome:
+async def _run(settings: Settings, rng: random.Random, members: list[Member]) -> Outcome:
     began = time.monotonic()
     await _start(settings.nodes, members)
-    await _settled(members)
+    await _wait_until_connected(members)
     joined = time.monotonic() - began
     numbers = iter(range(1_000_000))
     sent: dict[int, tuple[Member, int]] = {}
 
     async def broadcast(source: Member) -> None:
         number = next(numbers)
-        told = await source.ask(do="broadcast", number=number)
-        sent[number] = (source, told["at"])
+        message = await source.request(do="broadcast", number=number)
+        sent[number] = (source, message["at"])
 
-    for each in members:  # the first of each is a flood, and leaves its tree behind
+    for each in members:  # a node's first broadcast floods the overlay and builds its tree
         await broadcast(each)
-    await _all_have(members, sent, PATIENCE)
-    states = {each.name: await each.ask(do="state") for each in members}
-    doomed = chance.sample(members, round(settings.killed * settings.nodes))
-    living = [each for each in members if each not in doomed]
+    await _wait_for_delivery(members, sent, TIMEOUT_S)
+    states = {each.name: await each.request(do="state") for each in members}
+    victims = rng.sample(members, round(settings.killed * settings.nodes))
+    survivors = [each for each in members if each not in victims]
     sent.clear()
-    end_of_doomed = asyncio.Event()
+    stop_victims = asyncio.Event()
 
-    async def broadcasting(those: list[Member], rate: float, end: float) -> None:
-        while time.monotonic() < end and not (those is doomed and end_of_doomed.is_set()):
+    async def broadcasting(sources: list[Member], rate: float, end: float) -> None:
+        while time.monotonic() < end and not (sources is victims and stop_victims.is_set()):
             due = time.monotonic() + 1 / rate
-            await broadcast(chance.choice(those))
+            await broadcast(rng.choice(sources))
             await asyncio.sleep(max(0.0, due - time.monotonic()))
 
     end = time.monotonic() + settings.before + settings.after
-    share = settings.rate * len(doomed) / settings.nodes
-    tasks = [asyncio.ensure_future(broadcasting(living, settings.rate - share, end))]
-    if doomed:
-        tasks.append(asyncio.ensure_future(broadcasting(doomed, share, end)))
+    share = settings.rate * len(victims) / settings.nodes
+    tasks = [asyncio.ensure_future(broadcasting(survivors, settings.rate - share, end))]
+    if victims:
+        tasks.append(asyncio.ensure_future(broadcasting(victims, share, end)))
     await asyncio.sleep(settings.before)
-    end_of_doomed.set()
-    if doomed:
+    stop_victims.set()
+    if victims:
         await tasks.pop()
     kill = time.monotonic_ns()
-    for each in doomed:
+    for each in victims:
         each.process.send_signal(signal.SIGKILL)
     await asyncio.gather(*tasks)
-    await asyncio.gather(*[each.process.wait() for each in doomed])
-    kept = {n: of for n, of in sent.items() if of[0] in living}
-    await _all_have(living, kept, THRESHOLD)
+    await asyncio.gather(*[each.process.wait() for each in victims])
+    kept = {n: of for n, of in sent.items() if of[0] in survivors}
+    await _wait_for_delivery(survivors, kept, THRESHOLD)
     await asyncio.sleep(settings.calm)
-    return await _judged(settings, living, doomed, sent, kill, states, joined)
+    return await _evaluate(settings, survivors, victims, sent, kill, states, joined)
 
 
 async def _start(count: int, members: list[Member]) -> None:
-    """Start processes, some at a time, each of which joins through one that runs."""
+    """Start the processes, a few at a time, and join each through the first one."""
     first = await Member.start("n0@127.0.0.1")
     members.append(first)
-    address = (await first.answer())["ready"]
-    gate = asyncio.Semaphore(AT_ONCE)
+    address = (await first.next_reply())["ready"]
+    semaphore = asyncio.Semaphore(MAX_CONCURRENT_STARTS)
 
     async def start(number: int) -> None:
-        async with gate:
-            made = await Member.start(f"n{number}@127.0.0.1")
-            members.append(made)
-            await made.answer()
-            await made.ask(do="join", name=first.name, address=address)
+        async with semaphore:
+            member = await Member.start(f"n{number}@127.0.0.1")
+            members.append(member)
+            await member.next_reply()
+            await member.request(do="join", name=first.name, address=address)
 
     await asyncio.gather(*[start(number) for number in range(1, count)])
 
 
-async def _settled(members: list[Member]) -> None:
-    """Wait until everybody is connected to its neighbors."""
-    end = time.monotonic() + PATIENCE
+async def _wait_until_connected(members: list[Member]) -> None:
+    """Wait until every node is connected to its neighbors."""
+    end = time.monotonic() + TIMEOUT_S
     while time.monotonic() < end:
-        states = [await each.ask(do="state") for each in members]
+        states = [await each.request(do="state") for each in members]
         if all(state["up"] and state["neighbors"] for state in states):
             return
         await asyncio.sleep(0.5)
-    raise TimeoutError(f"the cluster has not settled within {PATIENCE:g} s")
+    raise TimeoutError(f"the cluster did not stabilize within {TIMEOUT_S:g} s")
 
 
-async def _all_have(
+async def _wait_for_delivery(
     members: list[Member], sent: dict[int, tuple[Member, int]], seconds: float
 ) -> None:
-    """Wait until everybody has everything, but not longer than that."""
+    """Wait up to `seconds` for every member to receive every broadcast."""
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         if all(
@@ -312,10 +322,10 @@ async def _all_have(
         await asyncio.sleep(0.05)
 
 
-async def _judged(
+async def _evaluate(
     settings: Settings,
-    living: list[Member],
-    doomed: list[Member],
+    survivors: list[Member],
+    victims: list[Member],
     sent: dict[int, tuple[Member, int]],
     kill: int,
     before: dict[str, dict[str, Any]],
@@ -324,9 +334,9 @@ async def _judged(
     slowest: dict[bool, float] = defaultdict(float)
     missing = partly = of_the_killed = 0
     for number, (source, at) in sent.items():
-        others = [each for each in living if each is not source]
+        others = [each for each in survivors if each is not source]
         have = [each.got[number] for each in others if number in each.got]
-        if source in doomed:
+        if source in victims:
             of_the_killed += 1
             partly += 0 < len(have) < len(others)
             continue
@@ -335,8 +345,8 @@ async def _judged(
             early = max(have) < kill
             late = max(have) - (at if early else max(at, kill))
             slowest[early] = max(slowest[early], late / 1e9)
-    states = {each.name: await each.ask(do="state") for each in living}
-    beside = [
+    states = {each.name: await each.request(do="state") for each in survivors}
+    growth = [
         (
             states[name]["descriptors"] - states[name]["connections"]
             - before[name]["descriptors"] + before[name]["connections"],
@@ -347,24 +357,24 @@ async def _judged(
     neighbors = [len(state["neighbors"]) for state in states.values()]
     return Outcome(
         nodes=settings.nodes,
-        killed=len(doomed),
-        broadcasts=sum(source in living for source, _ in sent.values()),
+        killed=len(victims),
+        broadcasts=sum(source in survivors for source, _ in sent.values()),
         of_the_killed=of_the_killed,
         joined=joined,
         slowest=slowest[False],
         slowest_before=slowest[True],
         missing=missing,
         partly=partly,
-        twice=sum(each.twice for each in living),
-        descriptors_more=max(more for more, _ in beside),
-        tasks_more=max(more for _, more in beside),
+        twice=sum(each.twice for each in survivors),
+        descriptors_more=max(more for more, _ in growth),
+        tasks_more=max(more for _, more in growth),
         outstanding=max(state["outstanding"] for state in states.values()),
         neighbors=(min(neighbors), max(neighbors)),
     )
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run it from the command line; the status says whether it passed."""
+    """Run from the command line, and return 0 if the run passed."""
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.partisan.swarm", description=__doc__
     )

@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What telemetry adds to a request of a service and to its start, in processor time.
+"""Measure the CPU time that telemetry adds to a web request and to application startup.
 
-Each side is the same FastAPI service as a process of its own, observed by something else. Each
-request makes one SQL statement and one log line. Requests
-go to them in turns. The processor time of a process includes its exporting threads, and is taken
-until its next turn, so that what is exported later counts as well.
+The same FastAPI service (`shop.py`) runs in one process per telemetry setup, and in one without
+telemetry, whose CPU time is subtracted from the others. Each request executes one SQL statement and
+logs one line. In each round, the processes receive a batch of sequential requests, one process at a
+time. CPU time covers all threads and is counted until the process's next batch, so it includes
+background exports. Startup is the CPU time from process start to the first response.
 
-Every side runs with its default settings, and sends only to a receiver on the loopback interface.
+Every setup uses its default settings, and exports only to a receiver on the loopback interface. The
+benchmark fails if a setup exports no request spans.
 """
 
 from __future__ import annotations
@@ -36,8 +38,8 @@ if TYPE_CHECKING:
     from benchmarks.harness import Effort
     from heliograph.apps.collect import Batch
 
-    Taken = dict[str, list[float]]
-    """Seconds of processor time that each round took, by kind."""
+    CpuTimes = dict[str, list[float]]
+    """The CPU time of each round in seconds, by telemetry setup."""
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
@@ -45,66 +47,65 @@ TITLE = "Web request overhead"
 DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk", "logfire", "sentry-sdk")
 
 PLAIN, OURS = "no telemetry", "heliograph"
-# Of what each adds, heliograph may add so much.
+# The maximum ratio of heliograph's overhead to each baseline's.
 BASELINES = {MANUAL_SDK: 0.5, "opentelemetry-instrument": 0.5, "logfire": 0.5, "sentry-sdk": 0.5}
 OPTIONAL_MODULES = {
     "opentelemetry-instrument": "opentelemetry.distro",
     "logfire": "logfire",
     "sentry-sdk": "sentry_sdk",
 }
-# Nanoseconds that heliograph may add to the start.
-START = 0.3e9
-REQUESTS = 200
+STARTUP_THRESHOLD_NS = 0.3e9
+REQUESTS_PER_ROUND = 200
 PATIENCE = 60.0
 ROOT = Path(__file__).parents[2]
 
 
 class Service:
-    """The service as a process, observed by one of the kinds."""
+    """A service process that uses the telemetry setup named by `kind`."""
 
-    def __init__(self, kind: str, folder: Path, collector: str) -> None:
+    def __init__(self, kind: str, directory: Path, collector: str) -> None:
         self._port = _free_port()
         self.url = f"http://127.0.0.1:{self._port}"
         command = [sys.executable, "-m", "benchmarks.service.shop"]
         if kind == "opentelemetry-instrument":
             command.insert(0, str(Path(sys.executable).with_name(kind)))
-        # As installed, modules are compiled once, not each time they are imported.
-        variables = {
+        # Allow bytecode caching, as in a normal installation, and ignore inherited settings.
+        environment = {
             key: text
             for key, text in os.environ.items()
             if not key.startswith(("OTEL_", "LOGFIRE_", "SENTRY_"))
             and key != "PYTHONDONTWRITEBYTECODE"
             and not key.lower().endswith("_proxy")
         }
-        variables |= {
+        environment |= {
             "PYTHONPATH": os.pathsep.join(filter(None, [str(ROOT), os.environ.get("PYTHONPATH")])),
             "OTEL_EXPORTER_OTLP_ENDPOINT": collector,
             "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
             "OTEL_SERVICE_NAME": kind,
-            # The launcher finds heliograph as well, which is here.
+            # Otherwise, opentelemetry-instrument would also load heliograph's entry points.
             "OTEL_PYTHON_DISTRO": "distro",
             "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "heliograph",
         }
         if kind == "sentry-sdk":
-            variables["SENTRY_DSN"] = collector
+            environment["SENTRY_DSN"] = collector
         if kind != "logfire":
-            variables["PYDANTIC_DISABLE_PLUGINS"] = "__all__"  # or they would load it everywhere
-        self._log = (folder / f"{kind}.log").open("wb")
+            environment["PYDANTIC_DISABLE_PLUGINS"] = "__all__"  # or Pydantic would import logfire
+        self._log = (directory / f"{kind}.log").open("wb")
         self._process = subprocess.Popen(
-            [*command, kind, str(self._port), str(folder / f"{kind}.sqlite")],
-            cwd=folder,  # not in a project that has catalogs of its own
-            env=variables,
+            [*command, kind, str(self._port), str(directory / f"{kind}.sqlite")],
+            cwd=directory,  # outside the repository, whose catalogs would be loaded
+            env=environment,
             stdout=self._log,
             stderr=self._log,
         )
         self._connection = http.client.HTTPConnection("127.0.0.1", self._port, timeout=PATIENCE)
 
     def wait(self) -> float:
-        """Ask until there is an answer; return the processor time until then, in seconds."""
+        """Poll until the service responds, and return its CPU time so far, in seconds."""
         end = time.monotonic() + PATIENCE
         while True:
             try:
-                self.ask(1)
+                self.send_requests(1)
             except OSError:
                 self._connection.close()
                 if self._process.poll() is not None or time.monotonic() > end:
@@ -113,20 +114,20 @@ class Service:
             else:
                 return self.used()
 
-    def ask(self, times: int) -> None:
-        """Send so many requests, one after the other."""
+    def send_requests(self, times: int) -> None:
+        """Send `times` sequential requests."""
         for number in range(times):
             self._connection.request("GET", f"/orders/{number}")
-            answer = self._connection.getresponse()
-            assert answer.read() == b'{"found":0}', answer.status
+            response = self._connection.getresponse()
+            assert response.read() == b'{"found":0}', response.status
 
     def used(self) -> float:
-        """The processor time that the process has had, in seconds."""
-        # How Linux names the clock of another process, by `clock_getcpuclockid`.
+        """Return the CPU time that the process has used, in seconds."""
+        # The Linux clock ID for another process, as `clock_getcpuclockid` computes it.
         return time.clock_gettime(~self._process.pid << 3 | 2)
 
     def close(self) -> None:
-        """End it."""
+        """Stop the process."""
         self._connection.close()
         self._process.terminate()
         self._process.wait()
@@ -140,44 +141,44 @@ def _free_port() -> int:
 
 
 class Collector:
-    """Counts the requests of which a span arrived: no side is quick because it exports nothing."""
+    """Counts request spans by service, so that no setup can look fast by exporting nothing."""
 
     def __init__(self) -> None:
         self.requests: Counter[str] = Counter()
 
     def take(self, batch: Batch) -> None:
-        """Count the spans of requests."""
+        """Count the server spans in a batch."""
         for span in batch.spans:
             self.requests[span.source.service] += span.kind == "server"
 
 
-def starts(kinds: Sequence[str], times: int, folder: Path, collector: str) -> Taken:
-    """Start all kinds in turns; give the processor time of each until its first answer."""
-    taken: Taken = {kind: [] for kind in kinds}
+def measure_startup(kinds: Sequence[str], times: int, directory: Path, collector: str) -> CpuTimes:
+    """Start each setup `times` times, and return the CPU times until the first response."""
+    taken: CpuTimes = {kind: [] for kind in kinds}
     for _ in range(times):
         for kind in kinds:
-            with closing(Service(kind, folder, collector)) as service:
+            with closing(Service(kind, directory, collector)) as service:
                 taken[kind].append(service.wait())
     return taken
 
 
 def requests(
-    kinds: Sequence[str], effort: Effort, folder: Path, collector: str, arrived: Collector
-) -> Taken:
-    """Send requests to all kinds in turns; give the processor time of one request of each."""
-    times = effort.times(REQUESTS)
-    taken: Taken = {kind: [] for kind in kinds}
+    kinds: Sequence[str], effort: Effort, directory: Path, collector: str, arrived: Collector
+) -> CpuTimes:
+    """Send batches of requests to each setup in turn, and return the CPU times per request."""
+    times = effort.times(REQUESTS_PER_ROUND)
+    taken: CpuTimes = {kind: [] for kind in kinds}
     with ExitStack() as stack:
         endpoints = dict.fromkeys(kinds, collector)
         if "sentry-sdk" in kinds:
             endpoints["sentry-sdk"] = stack.enter_context(sentry_receiver(arrived.requests))
         services = {
-            kind: stack.enter_context(closing(Service(kind, folder, endpoint)))
+            kind: stack.enter_context(closing(Service(kind, directory, endpoint)))
             for kind, endpoint in endpoints.items()
         }
         for service in services.values():
             service.wait()
-            service.ask(times)  # what happens on first use only is not what is measured
+            service.send_requests(times)  # warm-up
         before = {}
         for turn in range(effort.rounds + 1):
             for kind, service in services.items():
@@ -185,21 +186,21 @@ def requests(
                 if turn:
                     taken[kind].append((used - before[kind]) / times)
                 before[kind] = used
-                service.ask(times)
-        # The SDK exports every five seconds, and not at the end of a service that is told to end.
+                service.send_requests(times)
+        # Wait for the spans, because the SDK exports every 5 s and doesn't flush on SIGTERM.
         end = time.monotonic() + PATIENCE
         while not all(arrived.requests[kind] for kind in kinds[1:]) and time.monotonic() < end:
             time.sleep(0.1)
     return taken
 
 
-def added(taken: Taken, kind: str) -> list[float]:
-    """What each round took with some telemetry more than without, in nanoseconds."""
+def added(taken: CpuTimes, kind: str) -> list[float]:
+    """Return a setup's overhead in each round, relative to no telemetry, in nanoseconds."""
     return [1e9 * (a - b) for a, b in zip(taken[kind], taken[PLAIN], strict=True)]
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure all kinds that are installed."""
+    """Measure every installed setup, and report the others as not measured."""
     absent = {kind for kind, module in OPTIONAL_MODULES.items() if find_spec(module) is None}
     kinds = [each for each in (PLAIN, OURS, *BASELINES) if each not in absent]
     collector = Collector()
@@ -209,9 +210,9 @@ def rows(effort: Effort) -> Iterator[Row]:
     ):
         place = Path(name), f"http://{receiver.http}"
         request = requests(kinds, effort, *place, collector)
-        start = starts([PLAIN, OURS, MANUAL_SDK], max(1, effort.rounds // 3), *place)
+        start = measure_startup([PLAIN, OURS, MANUAL_SDK], max(1, effort.rounds // 3), *place)
     missing = [kind for kind in kinds[1:] if not collector.requests[kind]]
-    assert not missing, f"nothing arrived of {missing}"
+    assert not missing, f"received no request spans from {missing}"
     case = "CPU time added to a FastAPI request"
     ours = added(request, OURS)
     for kind, threshold in BASELINES.items():
@@ -221,5 +222,5 @@ def rows(effort: Effort) -> Iterator[Row]:
             yield compared(case, ours, kind, added(request, kind), threshold)
     case = "CPU time added to application startup"
     ours, theirs = added(start, OURS), added(start, MANUAL_SDK)
-    yield Row(case, median(ours), None, None, None, START)
+    yield Row(case, median(ours), None, None, None, STARTUP_THRESHOLD_NS)
     yield compared(case, ours, MANUAL_SDK, theirs, 1.0)

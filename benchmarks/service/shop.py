@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service with a statement and a log line for each request: `shop.py KIND PORT DATABASE`.
+"""The FastAPI service under test: `shop.py KIND PORT DATABASE`.
 
-KIND says what observes it. Each kind is set up as its manual says, and exports to where
-OpenTelemetry's variables say.
+Each request executes one SQL statement and logs one line. KIND selects the telemetry setup, which
+follows that library's documentation. The export destination comes from the `OTEL_*` environment
+variables, or from `SENTRY_DSN`.
 """
 
 from __future__ import annotations
@@ -14,14 +15,14 @@ from typing import Any
 
 
 def heliograph() -> None:
-    """All that one call turns on."""
+    """Set up heliograph with auto-instrumentation."""
     from heliograph import otel
 
     otel.configure(everything=True)
 
 
-def sdk_by_hand() -> None:
-    """OpenTelemetry's SDK and three of its instrumentations, set up in the program."""
+def manual_sdk() -> None:
+    """Set up the OpenTelemetry SDK and three instrumentations manually."""
     from opentelemetry import _logs, metrics, trace
     from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
     from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
@@ -47,7 +48,7 @@ def sdk_by_hand() -> None:
 
 
 def logfire() -> None:
-    """Logfire, which sends nothing to its makers. FastAPI makes the spans of requests."""
+    """Set up Logfire without its hosted backend. FastAPI itself creates the request spans."""
     import logfire
 
     logfire.configure(send_to_logfire=False, console=False)
@@ -56,7 +57,7 @@ def logfire() -> None:
 
 
 def sentry() -> None:
-    """Sentry with every trace sampled, sending to the benchmark's receiver in SENTRY_DSN."""
+    """Set up Sentry to send every trace to the benchmark's receiver in SENTRY_DSN."""
     import sentry_sdk
 
     sentry_sdk.init(dsn=os.environ["SENTRY_DSN"], traces_sample_rate=1.0)
@@ -67,15 +68,15 @@ PAGE = "heliograph with its page"
 KINDS = {
     "heliograph": heliograph,
     PAGE: heliograph,
-    MANUAL_SDK: sdk_by_hand,
+    MANUAL_SDK: manual_sdk,
     "logfire": logfire,
     "sentry-sdk": sentry,
 }
-"""What the program itself turns on; with any other kind, nothing."""
+"""The setup function for each kind. Other kinds need no setup in the application."""
 
 
 def application(database: str) -> Any:
-    """Make the application."""
+    """Create the FastAPI application."""
     import fastapi
     import sqlalchemy
 
@@ -97,7 +98,7 @@ def application(database: str) -> Any:
 
 
 def with_page(app: Any, database: str) -> Any:
-    """Add the live page, and a request of which one of 5,000 steps fails."""
+    """Mount the live page, and add a route that creates 5,000 spans and fails in the last one."""
     from pathlib import Path
 
     from opentelemetry import trace
@@ -118,7 +119,7 @@ def with_page(app: Any, database: str) -> Any:
 
 
 def main(kind: str, port: str, database: str) -> None:
-    """Serve until the process is told to end."""
+    """Serve until the process is terminated."""
     import uvicorn
 
     logging.basicConfig(level=logging.INFO)
@@ -129,7 +130,7 @@ def main(kind: str, port: str, database: str) -> None:
         port=int(port),
         access_log=False,
         log_level="warning",
-        timeout_keep_alive=600,  # other services have their turns meanwhile
+        timeout_keep_alive=600,  # keep the connection while the other setups are measured
     )
 
 

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the live page costs a service, and how long a browser takes to draw a failed request.
+"""Measure the live page's overhead in a service, and the time to render a failed trace.
 
-The service is that of `benchmarks.service`, and costs are its processor time, with that of the
-thread that writes. `python -m benchmarks.live_page` has the costs of a whole hour of data.
+The service and the method are those of `benchmarks.service`. Overhead is the service's CPU time,
+including the thread that writes the page's history. The polling row is the mean CPU time of 20
+polls that return no new data. `python -m benchmarks.live_page` measures a full hour of history.
 
-The time to draw runs from the request for a link to the end of the first frame that has the failed
-span. One window opens the link five times, at first with an empty cache. It needs Chromium.
+The render time runs from the navigation to a trace's link until the end of the first frame that
+shows the failed span. It is the median of five loads in one window, the first with an empty cache.
+This benchmark requires Chromium.
 """
 
 from __future__ import annotations
@@ -38,87 +40,92 @@ TITLE = "Live page"
 DISTRIBUTIONS = ("fastapi", "sqlalchemy", "opentelemetry-sdk")
 
 SPANS = 5001
-PAGES = 5
-LOOKS = 20
+PAGE_LOADS = 5
+POLLS = 20
 
-# A timer that is set within a frame runs when that frame is drawn.
-WATCH = """new MutationObserver((_, observer) => {
+# A timer set in an animation frame callback fires after that frame has been rendered.
+RECORD_RENDER_TIME = """new MutationObserver((_, observer) => {
     if (document.querySelectorAll("#waterfall .span.failed").length < 2) return;
     observer.disconnect();
     requestAnimationFrame(() => setTimeout(() => { window.drawn = performance.now(); }));
 }).observe(document, { childList: true, subtree: true })"""
 
 
-def latest(service: Service, since: str = "") -> Any:
-    """Ask for news, as an open page does every two seconds."""
+def poll(service: Service, since: str = "") -> Any:
+    """Poll for updates, as an open page does every two seconds."""
     address = f"{service.url}/telemetry/latest?since={since}"
-    with urllib.request.urlopen(address, timeout=PATIENCE) as answer:
-        return json.load(answer)
+    with urllib.request.urlopen(address, timeout=PATIENCE) as response:
+        return json.load(response)
 
 
-def failed_request(service: Service) -> str:
-    """Let the large request fail; return the link to it when all its spans are kept."""
+def create_failed_trace(service: Service) -> str:
+    """Send the failing request, and return its trace's link once all its spans are stored."""
     try:
         urllib.request.urlopen(f"{service.url}/prices", timeout=PATIENCE).close()
     except urllib.error.HTTPError as error:
         error.close()
     until = time.monotonic() + PATIENCE
     while time.monotonic() < until:
-        for topic, key, each in latest(service)["items"]:
+        for topic, key, each in poll(service)["items"]:
             if topic == "failed" and each["count"] >= SPANS:
                 return f"{service.url}/telemetry/#trace={key}"
         time.sleep(0.2)
-    raise TimeoutError(f"the page did not keep {SPANS} spans within {PATIENCE:g} s")
+    raise TimeoutError(f"the page did not store {SPANS} spans within {PATIENCE:g} s")
 
 
-def look(service: Service) -> float:
-    """Return the nanoseconds of processor time that the service takes for a page without news."""
-    since = latest(service)["seen"]
+def measure_poll(service: Service) -> float:
+    """Return the service's CPU time per poll without new data, in nanoseconds."""
+    since = poll(service)["seen"]
     before = service.used()
-    for _ in range(LOOKS):
-        latest(service, since)
-    return 1e9 * (service.used() - before) / LOOKS
+    for _ in range(POLLS):
+        poll(service, since)
+    return 1e9 * (service.used() - before) / POLLS
 
 
-def drawn(link: str, times: int, folder: Path) -> Iterator[float]:
-    """Open a link so many times; yield the nanoseconds until its failed span is drawn."""
-    program = shutil.which("chromium")
-    if program is None:
-        raise FileNotFoundError("Chromium is needed: Debian's package chromium")
-    with closing(Browser(Path(program), folder)) as browser, browser.page("about:blank") as page:
-        page.call("Page.addScriptToEvaluateOnNewDocument", {"source": WATCH})
+def render_times(link: str, times: int, directory: Path) -> Iterator[float]:
+    """Load a link `times` times, and yield the nanoseconds until the failed span is rendered."""
+    chromium = shutil.which("chromium")
+    if chromium is None:
+        raise FileNotFoundError("Chromium not found: install the Debian package chromium")
+    with (
+        closing(Browser(Path(chromium), directory)) as browser,
+        browser.page("about:blank") as page,
+    ):
+        page.call("Page.addScriptToEvaluateOnNewDocument", {"source": RECORD_RENDER_TIME})
         for number in range(times):
             page.do("window.drawn = 0")
-            # To the same address with a fragment, a browser would not load the page again.
+            # Vary the query, because navigating to the same URL with a fragment doesn't reload.
             page.call("Page.navigate", {"url": link.replace("#", f"?{number}#")})
             yield 1e6 * float(page.wait("window.drawn"))
-            # The rest of this page would take its time from the next one.
+            # Let the page finish loading, so that it doesn't slow down the next load.
             for part in ("#entry-list", "#route-list"):
                 page.wait(f"document.querySelector('{part} button')")
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure the service with its page and without, and then the page in a browser."""
+    """Measure the service with and without the page, and then the page in a browser."""
     collector = Collector()
     with (
         TemporaryDirectory(prefix="heliograph-") as name,
         Receiver(collector.take, waits=False) as receiver,
     ):
-        folder, address = Path(name), f"http://{receiver.http}"
-        taken = requests([PLAIN, OURS, PAGE, MANUAL_SDK], effort, folder, address, collector)
-        with closing(Service(PAGE, folder, address)) as service:
+        directory, address = Path(name), f"http://{receiver.http}"
+        taken = requests([PLAIN, OURS, PAGE, MANUAL_SDK], effort, directory, address, collector)
+        with closing(Service(PAGE, directory, address)) as service:
             service.wait()
-            link = failed_request(service)
-            times = list(drawn(link, min(PAGES, effort.rounds), folder))
-            looked = look(service)
+            link = create_failed_trace(service)
+            times = list(render_times(link, min(PAGE_LOADS, effort.rounds), directory))
+            poll_ns = measure_poll(service)
     ours = added(taken, PAGE)
-    alone = median(a - b for a, b in zip(ours, added(taken, OURS), strict=True))
-    yield Row("CPU time that the live page adds to a request", alone, None, None, None, 0.5e6)
+    page_overhead = median(a - b for a, b in zip(ours, added(taken, OURS), strict=True))
+    yield Row(
+        "CPU time that the live page adds to a request", page_overhead, None, None, None, 0.5e6
+    )
     case = "CPU time that export and the live page add to a request"
     yield compared(case, ours, MANUAL_SDK, added(taken, MANUAL_SDK), 1.0)
-    # A fiftieth of one processor.
+    # 40 ms every 2 s is 2% of one CPU.
     yield Row(
-        "server CPU time per poll from an open page (every 2 s)", looked, None, None, None, 40e6
+        "server CPU time per poll from an open page (every 2 s)", poll_ns, None, None, None, 40e6
     )
     case = f"load and render a failed trace of {SPANS:,} spans in Chromium"
     yield Row(case, median(times), None, None, None, 200e6)

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The simulations whose figures the documentation shows, and what an event of one costs."""
+"""Cluster simulator benchmarks.
+
+`cost` measures how the time per simulated event scales with cluster size, and describes the method.
+Running this package as a script produces the simulation results that the documentation quotes.
+"""
 
 from __future__ import annotations
 
@@ -19,5 +23,5 @@ DISTRIBUTIONS: tuple[str, ...] = ()
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Yield the rows in table order."""
     yield from cost.rows(effort)

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Run scenarios and write their tables and plots: `python -m benchmarks.simulations [NAME...]`.
 
-Scenarios lie in `examples/cluster/simulations`; tables and plots go to `build/simulations`, and
-docs/contributing/protocols.md quotes them. The same scenario gives the same files, byte for byte.
+Scenarios are read from `examples/cluster/simulations`. Tables and plots are written to
+`build/simulations`, and docs/contributing/protocols.md quotes them. The output is deterministic.
+Every run also regenerates docs/images/overlay.svg.
 """
 
 from __future__ import annotations
@@ -19,36 +20,36 @@ from heliograph.partisan.simulator.plots import charts
 from heliograph.partisan.simulator.report import document, markdown
 from heliograph.partisan.simulator.scenario import load
 
-HERE = Path(__file__).parents[2]
-SCENARIOS = HERE / "examples" / "cluster" / "simulations"
-TARGET = HERE / "build" / "simulations"
-PICTURE = HERE / "docs" / "images" / "overlay.svg"
+ROOT = Path(__file__).parents[2]
+SCENARIOS = ROOT / "examples" / "cluster" / "simulations"
+OUTPUT = ROOT / "build" / "simulations"
+PICTURE = ROOT / "docs" / "images" / "overlay.svg"
 
 
 def main(names: list[str]) -> None:
-    TARGET.mkdir(parents=True, exist_ok=True)
+    OUTPUT.mkdir(parents=True, exist_ok=True)
     PICTURE.write_text(picture(), encoding="utf-8")
-    # Those of the paper alone go last, since they have an overlay of their own, built once for all.
-    every = sorted(
+    # The `-paper` scenarios run last, because they share a different overlay that is built once.
+    all_names = sorted(
         (path.stem for path in SCENARIOS.glob("*.toml")),
         key=lambda name: (name.endswith("-paper"), name),
     )
-    for name in names or every:
+    for name in names or all_names:
         path = SCENARIOS / f"{name}.toml"
         scenario = load(path)
         began = time.process_time()
         result = run(scenario)
         took = time.process_time() - began
         report = json.dumps(document(result), indent=1, sort_keys=True)
-        (TARGET / f"{path.stem}.json").write_text(f"{report}\n", encoding="utf-8")
-        (TARGET / f"{path.stem}.txt").write_text(markdown(result), encoding="utf-8")
-        for chart, drawn in charts(result).items():
-            (TARGET / f"{'-'.join(filter(None, (path.stem, chart)))}.svg").write_text(
-                drawn, encoding="utf-8"
+        (OUTPUT / f"{path.stem}.json").write_text(f"{report}\n", encoding="utf-8")
+        (OUTPUT / f"{path.stem}.txt").write_text(markdown(result), encoding="utf-8")
+        for chart, svg in charts(result).items():
+            (OUTPUT / f"{'-'.join(filter(None, (path.stem, chart)))}.svg").write_text(
+                svg, encoding="utf-8"
             )
         peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
         print(
-            f"{path.stem}: {took:.0f} s of one core; {peak:.0f} MiB at most so far",
+            f"{path.stem}: {took:.0f} s of CPU time; peak memory so far {peak:.0f} MiB",
             flush=True,
         )
 

@@ -1,5 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an event costs among many simulated nodes, over what it costs among few."""
+"""Compare the simulator's time per event in a large cluster with that in a small one.
+
+Clusters of 10,000 and 1,000 nodes run HyParView and Plumtree. In each round, both run broadcasts
+and membership cycles, in alternating order and with garbage collection disabled. The small cluster
+repeats this ten times, so that both do a similar amount of work. The result is the wall-clock time
+divided by the number of simulated events, so a ratio of 1 means that the simulator scales linearly.
+"""
 
 from __future__ import annotations
 
@@ -23,24 +29,24 @@ if TYPE_CHECKING:
 __all__ = ["rows"]
 
 THRESHOLD: Final = 2.1
-_ROUNDS: Final = 11  # at most: one takes about a second
-_CYCLES: Final = 2
+_MAX_ROUNDS: Final = 11  # a round takes about a second
+_WARMUP_CYCLES: Final = 2
 
 
 def rows(effort: Effort, sizes: tuple[int, ...] = (10_000, 1_000)) -> Iterator[Row]:
-    """Measure clusters in turns: broadcasts and membership cycles, per event.
+    """Measure the time per event for each cluster size.
 
     Args:
         effort: How long to measure.
-        sizes: How many nodes; each size is compared with the next.
+        sizes: The numbers of nodes. Each size is compared with the next.
     """
     with collector_off():
-        clusters = [_cluster(size) for size in sizes]
+        clusters = [_build_cluster(size) for size in sizes]
         taken: list[list[float]] = [[] for _ in sizes]
-        for number in range(min(effort.rounds, _ROUNDS)):
+        for number in range(min(effort.rounds, _MAX_ROUNDS)):
             for offset in range(len(sizes)):
                 turn = (number + offset) % len(sizes)
-                taken[turn].append(_cost(clusters[turn], max(sizes) // sizes[turn]))
+                taken[turn].append(_time_per_event(clusters[turn], max(sizes) // sizes[turn]))
     for (size, ours), (other, theirs) in pairwise(zip(sizes, taken, strict=True)):
         ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
         yield Row(
@@ -54,12 +60,12 @@ def rows(effort: Effort, sizes: tuple[int, ...] = (10_000, 1_000)) -> Iterator[R
         )
 
 
-def _cluster(size: int) -> Cluster:
-    chance = random.Random(size)
-    cluster = Cluster(random=chance)
+def _build_cluster(size: int) -> Cluster:
+    rng = random.Random(size)
+    cluster = Cluster(random=rng)
 
     def overlay(spec: NodeSpec) -> HyParView:
-        return HyParView(spec, random=chance)
+        return HyParView(spec, random=rng)
 
     tree = PlumtreeConfig(shared=True, memory=16, announcements=256)
     for number in range(size):
@@ -67,13 +73,13 @@ def _cluster(size: int) -> Cluster:
         if number:
             cluster.tell(node, on.Join(cluster.nodes[0].spec))
             cluster.settle()
-    for _ in range(_CYCLES):
+    for _ in range(_WARMUP_CYCLES):
         cluster.cycle()
     return cluster
 
 
-def _cost(cluster: Cluster, times: int) -> float:
-    """Return nanoseconds an event: of a broadcast and a membership cycle, so many times."""
+def _time_per_event(cluster: Cluster, times: int) -> float:
+    """Run `times` broadcasts and membership cycles, and return the nanoseconds per event."""
     before = cluster.events
 
     def work(count: int) -> None:

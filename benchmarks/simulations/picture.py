@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A picture of an overlay: sixteen simulated nodes, whom they know, and how a broadcast goes."""
+"""Draw the active and passive views and a broadcast tree of 16 simulated nodes as SVG."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ __all__ = ["picture"]
 NODES = 16
 SIZE, RADIUS = 340, 120
 FONT = 'font-family="sans-serif" font-size="12"'
-BLUE, RED, GREY = "#2563eb", "#dc2626", "#9ca3af"
+BLUE, RED, GRAY = "#2563eb", "#dc2626", "#9ca3af"
 
 
 def picture() -> str:
-    """Draw the two halves of it."""
-    cluster = _cluster()
-    for _ in range(2):  # the first is a flood, which leaves the tree behind
+    """Return the SVG, with the membership views on the left and the broadcast tree on the right."""
+    cluster = _build_cluster()
+    for _ in range(2):  # the first broadcast floods the overlay and builds the tree
         cluster.broadcast(cluster.nodes[0], NODES)
     return "\n".join(
         [
@@ -39,13 +39,13 @@ def picture() -> str:
     )
 
 
-def _cluster() -> Cluster:
-    chance = random.Random(8)
-    cluster = Cluster(random=chance)
+def _build_cluster() -> Cluster:
+    rng = random.Random(8)
+    cluster = Cluster(random=rng)
     config = HyParViewConfig(active=3, passive=4)
 
     def overlay(spec: NodeSpec) -> HyParView:
-        return HyParView(spec, random=chance, config=config)
+        return HyParView(spec, random=rng, config=config)
 
     for number in range(NODES):
         node = cluster.add(overlay, PlumtreeConfig())
@@ -57,22 +57,22 @@ def _cluster() -> Cluster:
     return cluster
 
 
-def _place(number: int, panel: int) -> tuple[float, float]:
-    turn = 2 * math.pi * number / NODES - math.pi / 2
-    x = SIZE / 2 + panel * SIZE + RADIUS * math.cos(turn)
-    return round(x, 1), round(SIZE / 2 + RADIUS * math.sin(turn), 1)
+def _position(number: int, panel: int) -> tuple[float, float]:
+    angle = 2 * math.pi * number / NODES - math.pi / 2
+    x = SIZE / 2 + panel * SIZE + RADIUS * math.cos(angle)
+    return round(x, 1), round(SIZE / 2 + RADIUS * math.sin(angle), 1)
 
 
 def _line(one: int, other: int, panel: int, style: str) -> str:
-    (x, y), (to_x, to_y) = _place(one, panel), _place(other, panel)
+    (x, y), (to_x, to_y) = _position(one, panel), _position(other, panel)
     return f'<path d="M{x} {y}L{to_x} {to_y}" fill="none" {style}/>'
 
 
-def _nodes(panel: int, special: int, caption: str) -> list[str]:
+def _nodes(panel: int, highlighted: int, caption: str) -> list[str]:
     parts = []
     for number in range(NODES):
-        x, y = _place(number, panel)
-        color = RED if number == special else "#111827"
+        x, y = _position(number, panel)
+        color = RED if number == highlighted else "#111827"
         parts += [
             f'<circle cx="{x}" cy="{y}" r="11" fill="{color}"/>',
             f'<text x="{x}" y="{y + 4}" text-anchor="middle" fill="#fff">{number}</text>',
@@ -81,15 +81,15 @@ def _nodes(panel: int, special: int, caption: str) -> list[str]:
     return [*parts, f'<text x="{middle}" y="{SIZE + 12}" text-anchor="middle">{caption}</text>']
 
 
-def _links(nodes: list[Node]) -> dict[Atom, int]:
+def _indexes_by_name(nodes: list[Node]) -> dict[Atom, int]:
     return {node.name: at for at, node in enumerate(nodes)}
 
 
 def _views(nodes: list[Node]) -> list[str]:
-    numbers = _links(nodes)
+    numbers = _indexes_by_name(nodes)
     chosen = 5
     parts = [
-        _line(at, numbers[other], 0, f'stroke="{GREY}"')
+        _line(at, numbers[other], 0, f'stroke="{GRAY}"')
         for at, node in enumerate(nodes)
         for other in node.overlay.neighbors
         if at < numbers[other]
@@ -104,7 +104,7 @@ def _views(nodes: list[Node]) -> list[str]:
 
 
 def _tree(nodes: list[Node]) -> list[str]:
-    numbers = _links(nodes)
+    numbers = _indexes_by_name(nodes)
     root = nodes[0].name
     eager: list[tuple[int, int]] = []
     lazy: list[tuple[int, int]] = []
@@ -115,6 +115,6 @@ def _tree(nodes: list[Node]) -> list[str]:
             if at < numbers[other]:
                 target = eager if other in tree.eager(root) else lazy
                 target.append((at, numbers[other]))
-    lines = [_line(one, other, 1, f'stroke="{GREY}" stroke-dasharray="4 4"') for one, other in lazy]
+    lines = [_line(one, other, 1, f'stroke="{GRAY}" stroke-dasharray="4 4"') for one, other in lazy]
     lines += [_line(one, other, 1, f'stroke="{BLUE}" stroke-width="3"') for one, other in eager]
     return [*lines, *_nodes(1, 0, "broadcasts of node 0; dashed: announcements")]

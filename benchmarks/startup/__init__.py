@@ -1,8 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Startup cost: the CPU time and memory of a script that sets up the export and emits one span.
 
-The scripts take turns, each in a new interpreter. CPU time covers all threads, so work that is
-merely deferred still counts for the whole script. This part needs Linux, for its memory figure.
+The scripts run in rotating order, each in a new interpreter, and export to a receiver on loopback.
+CPU time covers all threads, so work that is merely deferred still counts for the whole script. The
+baseline sets up the OpenTelemetry SDK with an OTLP/HTTP exporter for traces only.
+
+The auto-instrumentation row times `otel.configure(everything=True)` from process start, with and
+without five instrumentation packages whose libraries the script doesn't use.
+
+This benchmark requires Linux, because it reads the peak memory from /proc.
 """
 
 from __future__ import annotations
@@ -112,7 +118,7 @@ def _everything_with(packages: tuple[str, ...]) -> Script:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure the scripts, and compare them with the targets."""
+    """Measure the scripts, and compare them with the thresholds."""
     scripts = [
         Script(_HELIOGRAPH.format(everything=False)),
         Script(_SDK),
@@ -134,7 +140,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     sdk = "OpenTelemetry SDK, traces only"
     yield compared("CPU time until otel.configure() returns", ready[0], sdk, ready[1], 1.25)
     yield compared("CPU time of a script that exports one span", total[0], sdk, total[1], 1.25)
-    case = "CPU time to set up auto-instrumentation for 5 unused libraries"
+    case = "CPU time until ready, auto-instrumenting 5 unused libraries"
     yield compared(case, ready[2], "no instrumentation packages", ready[3], 1.1)
     memory_mib = round(median(cost.memory_mib for cost in costs[0][1:]), 1)
     case = "peak resident memory of a script that exports one span"

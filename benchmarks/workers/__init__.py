@@ -1,5 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Workers that keep their metrics together, over one that counts alone, and over others' files."""
+"""Measure the cost of multiprocess metrics (`workers=`) per event and per scrape.
+
+The first row emits an event that updates a counter and a histogram, with and without `workers=`.
+
+The scrape rows aggregate 8 worker processes with 2,000 series each, and render the Prometheus text
+format. The baseline is prometheus_client's multiprocess mode with the same series. Idle workers
+sleep, while busy ones update their metrics continuously at the lowest scheduling priority. Each set
+of workers is suspended while the other one is measured. Both libraries keep their files in
+/dev/shm if it is writable. All results are wall-clock times from alternating rounds.
+"""
 
 from __future__ import annotations
 
@@ -33,10 +42,10 @@ DISTRIBUTIONS = ("prometheus_client",)
 
 WORKERS = 8
 BOUNDS = tuple(range(1, 16))
-# 1,500 counters, 450 histograms of 16 buckets, 50 gauges: what each worker has.
+# Each worker has 1,500 counter series, 450 histogram series with 16 buckets, and 50 gauges.
 COUNTERS, HISTOGRAMS, TAGS = 10, 3, 150
 
-FILLED = f"""
+PROMETHEUS_WORKER = f"""
 import os, signal, sys
 from prometheus_client import Counter, Gauge, Histogram
 counters = [Counter(f"c{{i}}", "", ["tag"]) for i in range({COUNTERS})]
@@ -60,8 +69,8 @@ signal.pause()
 """
 
 
-def counting(workers: Workers | None) -> Side:
-    """Execute an event that feeds a counter and a histogram."""
+def emit_events(workers: Workers | None) -> Side:
+    """Return a benchmark loop that emits an event, which updates a counter and a histogram."""
     telemetry = Telemetry()
     aggregate = Aggregate(
         [
@@ -90,8 +99,8 @@ def counting(workers: Workers | None) -> Side:
     return side
 
 
-def many_series(workers: Workers) -> tuple[Aggregate, Callable[[], None]]:
-    """An aggregate, and what gives it the series of one worker."""
+def build_aggregate(workers: Workers) -> tuple[Aggregate, Callable[[], None]]:
+    """Return an aggregate, and a function that updates all the series of one worker."""
     telemetry = Telemetry()
     tags = {"tags": ["tag"]}
     counters = [metrics.counter(f"c.{i}", event="all", **tags) for i in range(COUNTERS)]
@@ -113,67 +122,67 @@ def many_series(workers: Workers) -> tuple[Aggregate, Callable[[], None]]:
 
 
 @contextmanager
-def scraping(folder: Path, *, busy: bool = False) -> Iterator[Side]:
-    """Answer a scrape while so many workers live, and execute events without a pause if busy."""
-    aggregate, fill = many_series(Workers(folder))
+def scrape_heliograph(directory: Path, *, busy: bool = False) -> Iterator[Side]:
+    """Fork the workers, and yield a scrape loop. Busy workers emit events continuously."""
+    aggregate, fill = build_aggregate(Workers(directory))
     children = []
     for _ in range(WORKERS):
-        reading, writing = os.pipe()
+        read_fd, write_fd = os.pipe()
         child = os.fork()
         if not child:
             fill()
-            os.write(writing, b"x")
+            os.write(write_fd, b"x")
             if busy:
-                # What counts is what a scrape has to do, not how long it waits for a processor.
+                # Lower the priority, to measure the scrape's work instead of its wait for a CPU.
                 os.nice(19)
                 while True:
                     fill()
             signal.pause()
-        os.read(reading, 1)
-        os.close(reading)
-        os.close(writing)
+        os.read(read_fd, 1)
+        os.close(read_fd)
+        os.close(write_fd)
         children.append(child)
 
     def scrape() -> None:
         assert exposition(aggregate.collect()).count("\n") > 9000
 
-    with living(children, scrape) as side:
+    with running_during_scrapes(children, scrape) as side:
         yield side
 
 
 @contextmanager
-def scraping_files(folder: Path, *, busy: bool = False) -> Iterator[Side]:
-    """Do the same with the files of prometheus_client."""
+def scrape_prometheus_client(directory: Path, *, busy: bool = False) -> Iterator[Side]:
+    """Start prometheus_client workers with the same series, and yield a scrape loop."""
     from prometheus_client import CollectorRegistry, generate_latest, multiprocess
 
-    variables = {**os.environ, "PROMETHEUS_MULTIPROC_DIR": str(folder)}
-    command = [sys.executable, "-c", FILLED, *["busy"] * busy]
+    environment = {**os.environ, "PROMETHEUS_MULTIPROC_DIR": str(directory)}
+    command = [sys.executable, "-c", PROMETHEUS_WORKER, *["busy"] * busy]
     children = []
     for _ in range(WORKERS):
-        child = subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)
+        child = subprocess.Popen(command, env=environment, stdout=subprocess.PIPE)
         assert child.stdout is not None
         with child.stdout:
             child.stdout.readline()
         children.append(child)
     registry = CollectorRegistry()
-    multiprocess.MultiProcessCollector(registry, path=str(folder))
+    multiprocess.MultiProcessCollector(registry, path=str(directory))
 
     def scrape() -> None:
         assert generate_latest(registry).count(b"\n") > 9000
 
-    with living([child.pid for child in children], scrape) as side:
+    with running_during_scrapes([child.pid for child in children], scrape) as side:
         yield side
     for child in children:
-        child.wait()  # lets `subprocess` know that they have ended
+        child.wait()  # already reaped, but `Popen` warns unless it has been waited for
 
 
 @contextmanager
-def living(children: Sequence[int], scrape: Callable[[], None]) -> Iterator[Side]:
-    """Let workers run only while they are scraped, so that they do not slow the other side."""
+def running_during_scrapes(children: Sequence[int], scrape: Callable[[], None]) -> Iterator[Side]:
+    """Suspend the workers between scrapes, so that they don't slow down the other library."""
 
-    def send(number: int) -> None:
+    def send(signum: int) -> None:
         for child in children:
-            os.kill(child, number)
+            os.kill(child, signum)
 
     def side(times: int) -> None:
         send(signal.SIGCONT)
@@ -191,27 +200,30 @@ def living(children: Sequence[int], scrape: Callable[[], None]) -> Iterator[Side
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure both, in memory where the system has such a folder."""
+    """Yield the cost per event, and then the cost per scrape."""
     memory = "/dev/shm"
     place = memory if os.access(memory, os.W_OK) else None
-    folder = partial(TemporaryDirectory, dir=place, prefix="heliograph-")
-    with folder() as shared:
+    temporary_directory = partial(TemporaryDirectory, dir=place, prefix="heliograph-")
+    with temporary_directory() as shared:
         yield from measure(
             Case(
                 "emit an event that updates a counter and a histogram",
-                counting(Workers(shared)),
-                [Baseline("single-process metrics", counting(None), 1.25)],
+                emit_events(Workers(shared)),
+                [Baseline("single-process metrics", emit_events(None), 1.25)],
             ),
             effort,
         )
     baseline, threshold = "prometheus_client, multiprocess mode", 0.08
     for busy in (False, True):
         case = f"scrape {WORKERS} {'busy' if busy else 'idle'} workers with 2,000 series each"
-        with folder() as ours, scraping(Path(ours), busy=busy) as scrape:
+        with temporary_directory() as ours, scrape_heliograph(Path(ours), busy=busy) as scrape:
             if find_spec("prometheus_client") is None:
                 taken = median(run(scrape, 1) for _ in range(effort.rounds))
                 yield Row(case, taken, baseline, None, None, threshold)
                 continue
-            with folder() as theirs, scraping_files(Path(theirs), busy=busy) as files:
+            with (
+                temporary_directory() as theirs,
+                scrape_prometheus_client(Path(theirs), busy=busy) as files,
+            ):
                 baselines = [Baseline(baseline, files, threshold)]
                 yield from measure(Case(case, scrape, baselines, times=1), effort)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The pair of nodes that is measured runs; how quick it is is not tested."""
+"""Smoke tests for the cluster benchmarks. They don't check performance."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 
-# Whoever mends it measures something else.
-YARDSTICK = "d6f55a4070515fc2d1b9f152fbfc46b2a0861209886eeea346d844eedbc18ba9"
+# The thresholds are relative to this exact version of framed_pair.py.
+BASELINE_SHA256 = "d6f55a4070515fc2d1b9f152fbfc46b2a0861209886eeea346d844eedbc18ba9"
 
 CASES = {
     "round_trip": {"p50_64", "p99_64", "p50_8192", "p99_8192"},
@@ -29,7 +29,7 @@ CASES = {
 }
 
 
-def measured(*arguments: str) -> dict[str, dict[str, float]]:
+def run_benchmark(*arguments: str) -> dict[str, dict[str, float]]:
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks.partisan.pair", *arguments, "--share", "0.002"],
         check=False,
@@ -43,19 +43,19 @@ def measured(*arguments: str) -> dict[str, dict[str, float]]:
 
 
 def test_every_case_is_measured() -> None:
-    found = measured(*CASES)
+    found = run_benchmark(*CASES)
 
     assert {case: set(values) for case, values in found.items()} == CASES
     assert all(value > 0 for values in found.values() for value in values.values())
 
 
-def test_an_idle_node_is_measured_with_fifty_connections() -> None:
-    assert measured("idle")["idle"]["connections"] == 50
+def test_idle_node_has_fifty_connections() -> None:
+    assert run_benchmark("idle")["idle"]["connections"] == 50
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "trio"])
-def test_other_loops_are_measured_too(loop: str) -> None:
-    assert measured("rate", "--loop", loop, "--original").keys() == {"rate"}
+def test_benchmark_runs_on_other_event_loops(loop: str) -> None:
+    assert run_benchmark("rate", "--loop", loop, "--original").keys() == {"rate"}
 
 
 def test_missing_codec_libraries_are_reported_as_not_measured(
@@ -71,7 +71,7 @@ def test_missing_codec_libraries_are_reported_as_not_measured(
     assert all(row.ours > 0 for row in rows)
 
 
-def test_the_yardstick_is_the_one_that_the_bars_are_for() -> None:
+def test_baseline_script_is_unchanged() -> None:
     text = (ROOT / "benchmarks" / "partisan" / "framed_pair.py").read_bytes()
 
-    assert hashlib.sha256(text).hexdigest() == YARDSTICK
+    assert hashlib.sha256(text).hexdigest() == BASELINE_SHA256

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The time in which a browser draws a gateway's page is measured."""
+"""Smoke test for the gateway page benchmark."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from benchmarks.plant_page import rows
 pytestmark = pytest.mark.slow
 
 
-def test_a_real_gateway_is_drawn(foreign_tool: Callable[[str, str], Path]) -> None:
+def test_gateway_page_render_time_is_measured(foreign_tool: Callable[[str, str], Path]) -> None:
     foreign_tool("chromium", "chromium")
 
     [row] = rows(Effort(rounds=1, share=0.01))

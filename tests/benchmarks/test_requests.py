@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests between nodes take less of the processors than pyzmq's.
+"""Tests for the request-reply benchmark.
 
-Processor time is compared, and not what the clock says: that depends on what else the machine does.
+The comparison with pyzmq uses CPU time, because wall-clock time depends on the machine's load.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 
 THRESHOLDS = {"processor_64": 0.9, "processor_together_64": 0.8}
-"""One request after the other, and 64 under way."""
+"""The maximum ratios to pyzmq's CPU time, for sequential and for 64 concurrent requests."""
 
 
-def measured(*arguments: str) -> list[dict[str, dict[str, float]]]:
+def run_benchmark(*arguments: str) -> list[dict[str, dict[str, float]]]:
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks.partisan.requests", *arguments],
         check=False,
@@ -39,20 +39,18 @@ def measured(*arguments: str) -> list[dict[str, dict[str, float]]]:
 
 
 @pytest.mark.flaky(reason="compares the CPU time of real processes")
-def test_a_request_takes_less_processor_time_than_pyzmqs() -> None:
+def test_request_uses_less_cpu_time_than_pyzmq() -> None:
     found: list[dict[str, dict[str, float]]] = []
     for _ in range(5):
-        # What else runs makes single rounds worse for either side. More of them show what holds.
-        found += measured("heliograph", "pyzmq", "--size", "64", "--rounds", "10")
+        # Other load can skew a round either way, so collect more rounds before failing.
+        found += run_benchmark("heliograph", "pyzmq", "--size", "64", "--rounds", "10")
         ratios = {
             key: median(each["heliograph"][key] / each["pyzmq"][key] for each in found)
             for key in THRESHOLDS
         }
         if all(ratios[key] <= threshold for key, threshold in THRESHOLDS.items()):
             return
-    pytest.fail(
-        f"of pyzmq's processor time, heliograph takes {ratios}; the thresholds are {THRESHOLDS}"
-    )
+    pytest.fail(f"CPU time relative to pyzmq is {ratios}, expected at most {THRESHOLDS}")
 
 
 @pytest.mark.parametrize("missing", ["client", "server"])

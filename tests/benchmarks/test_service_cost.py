@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What telemetry adds to a service is measured beside OpenTelemetry's own ways."""
+"""Smoke test for the web request overhead benchmark."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 
 
-def test_a_request_and_the_start_are_measured() -> None:
+def test_request_and_startup_overhead_are_measured() -> None:
     arguments = ["--only", "service", "--rounds", "2", "--share", "0.1", "--json"]
     done = subprocess.run(
         [sys.executable, "-m", "benchmarks", *arguments],
@@ -33,8 +33,8 @@ def test_a_request_and_the_start_are_measured() -> None:
     found = [(row["case"], row["baseline"]) for row in rows]
     assert ("CPU time added to a FastAPI request", "OpenTelemetry SDK, manual setup") in found
     assert ("CPU time added to a FastAPI request", "opentelemetry-instrument") in found
-    for peer, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
-        (row,) = [each for each in rows if each["baseline"] == peer]
+    for baseline, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
+        (row,) = [each for each in rows if each["baseline"] == baseline]
         result = amounts(Row(**{key: row[key] for key in row.keys() - {"met"}}))[-1]
         assert (result == "not measured") == (find_spec(module) is None)
     assert ("CPU time added to application startup", None) in found

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the live page costs a service is measured, and the time to draw a failed span."""
+"""Smoke test for the live page benchmark."""
 
 from __future__ import annotations
 
@@ -14,14 +14,16 @@ from benchmarks.service_page import rows
 pytestmark = pytest.mark.slow
 
 
-def test_a_real_service_is_measured(foreign_tool: Callable[[str, str], Path]) -> None:
+def test_page_overhead_and_render_time_are_measured(
+    foreign_tool: Callable[[str, str], Path],
+) -> None:
     foreign_tool("chromium", "chromium")
 
-    *costs, drawn = rows(Effort(rounds=1, share=0.1))
+    *costs, render = rows(Effort(rounds=1, share=0.1))
 
     assert [row.baseline for row in costs] == [None, "OpenTelemetry SDK, manual setup", None]
-    assert (drawn.case, drawn.threshold) == (
+    assert (render.case, render.threshold) == (
         "load and render a failed trace of 5,001 spans in Chromium",
         200e6,
     )
-    assert drawn.ours > 0
+    assert render.ours > 0

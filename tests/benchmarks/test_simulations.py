@@ -11,7 +11,7 @@ import pytest
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-PROGRAM = """
+SCRIPT = """
 import json
 from benchmarks.harness import Effort
 from benchmarks.simulations import cost
@@ -20,9 +20,9 @@ print(json.dumps([row.to_json() for row in cost.rows(Effort(rounds=2), (60, 20))
 """
 
 
-def test_an_event_among_many_is_compared_with_one_among_few() -> None:
+def test_large_cluster_is_compared_with_small_cluster() -> None:
     done = subprocess.run(
-        [sys.executable, "-c", PROGRAM], cwd=ROOT, check=True, capture_output=True, text=True
+        [sys.executable, "-c", SCRIPT], cwd=ROOT, check=True, capture_output=True, text=True
     )
 
     (row,) = json.loads(done.stdout)
