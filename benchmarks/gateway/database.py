@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""VictoriaMetrics as the far end: a database that says which readings it has.
+"""A local VictoriaMetrics server, used to verify which readings a gateway has delivered.
 
-It is Debian's package `victoria-metrics`, from trixie on; `.ci/run` installs it.
+The gateway exports to it over OTLP, and the stored samples are read back through its export API.
+The binary comes from the Debian package `victoria-metrics` (trixie or later), which `.ci/run`
+installs.
 """
 
 from __future__ import annotations
@@ -22,38 +24,38 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportM
 from heliograph.apps.free_ports import reserve_ports
 from heliograph.store.inspection import requests
 
-__all__ = ["COMMAND", "Database", "Reading", "kept"]
+__all__ = ["COMMAND", "Database", "Reading", "buffered_readings"]
 
 COMMAND = "victoria-metrics"
-PATIENCE = 300.0
+TIMEOUT_S = 300.0
 
 Reading = tuple[str, str, int, float]
 """Device, mapping, time in milliseconds, value."""
 
 
 class Database:
-    """Takes metrics over OTLP at a port of its own; may be away, and comes back with its data.
+    """A VictoriaMetrics process that keeps its port and its data across restarts.
 
     Args:
-        folder: Where it keeps them.
-        options: More of its command's flags, such as `-dedup.minScrapeInterval=1ms`.
+        directory: Storage directory.
+        options: Additional command-line flags, such as `-dedup.minScrapeInterval=1ms`.
     """
 
-    def __init__(self, folder: Path, *options: str) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, *options: str) -> None:
+        self._directory = directory
         self._options = options
-        self._kept = reserve_ports(1)
-        [self.port] = self._kept.__enter__()
+        self._port_reservation = reserve_ports(1)
+        [self.port] = self._port_reservation.__enter__()
         self._process: subprocess.Popen[str] | None = None
-        self._reading = threading.Thread()
+        self._stderr_reader = threading.Thread()
 
     @property
     def endpoint(self) -> str:
-        """What an exporter is told; `/v1/metrics` is added to it."""
+        """The OTLP base URL, to which an exporter appends `/v1/metrics`."""
         return f"http://127.0.0.1:{self.port}/opentelemetry"
 
     def start(self) -> None:
-        """Start it, and wait until it listens."""
+        """Start the server and wait until it is listening."""
         assert self._process is None
         command = shutil.which(COMMAND)
         assert command is not None, f"{COMMAND} is not installed"
@@ -61,7 +63,7 @@ class Database:
             [
                 command,
                 f"-httpListenAddr=127.0.0.1:{self.port}",
-                f"-storageDataPath={self._folder}",
+                f"-storageDataPath={self._directory}",
                 "-retentionPeriod=1y",
                 "-search.maxExportSeries=1000000",
                 "-memory.allowedBytes=256MB",
@@ -77,18 +79,18 @@ class Database:
             if "started server at" in line:
                 break
         else:
-            raise RuntimeError(f"{COMMAND} has ended: {''.join(lines[-3:])}")
-        # It would stop one day if its lines were not read.
-        self._reading = threading.Thread(target=self._process.stderr.read, daemon=True)
-        self._reading.start()
+            raise RuntimeError(f"{COMMAND} exited during startup: {''.join(lines[-3:])}")
+        # Keep draining stderr; otherwise the process blocks once the pipe is full.
+        self._stderr_reader = threading.Thread(target=self._process.stderr.read, daemon=True)
+        self._stderr_reader.start()
 
     def stop(self, *, kill: bool = False) -> None:
-        """Be away; killed, it loses what it confirmed in the last seconds."""
+        """Stop the server. With `kill`, it loses the last seconds of acknowledged data."""
         process, self._process = self._process, None
         if process is not None:
             (process.kill if kill else process.terminate)()
-            process.wait(PATIENCE)
-            self._reading.join()
+            process.wait(TIMEOUT_S)
+            self._stderr_reader.join()
             assert process.stderr is not None
             process.stderr.close()
 
@@ -98,48 +100,48 @@ class Database:
 
     def __exit__(self, *exc: object) -> None:
         self.stop(kill=True)
-        self._kept.__exit__(None, None, None)
+        self._port_reservation.__exit__(None, None, None)
 
-    def _ask(self, path: str, **arguments: str) -> Any:
+    def _get(self, path: str, **arguments: str) -> Any:
         query = urllib.parse.urlencode(arguments)
         url = f"http://127.0.0.1:{self.port}{path}?{query}"
-        return urllib.request.urlopen(url, timeout=PATIENCE)
+        return urllib.request.urlopen(url, timeout=TIMEOUT_S)
 
     def rows(self) -> int:
-        """How many readings it has taken since it started, repeated ones included."""
-        with self._ask("/metrics") as answer:
-            for line in answer:
+        """Return the number of samples ingested since the last start, including duplicates."""
+        with self._get("/metrics") as response:
+            for line in response:
                 name, _, value = line.decode().rpartition(" ")
                 if name == 'vm_rows_inserted_total{type="opentelemetry"}':
                     return int(float(value))
         return 0
 
     def series(self, name: str = "gateway.device.value") -> Iterator[dict[str, Any]]:
-        """Each series of a metric as it exports it: `metric`, `timestamps` and `values`."""
-        # Else the last seconds are not seen yet. It does not wait for a flush that is under way.
-        self._ask("/internal/force_flush").close()
+        """Yield each series of a metric as a dict of `metric`, `timestamps` and `values`."""
+        # Flush so that recent samples are visible. This doesn't wait for a flush in progress.
+        self._get("/internal/force_flush").close()
         match = f'{{__name__="{name}"}}'
-        with self._ask("/api/v1/export", **{"match[]": match, "reduce_mem_usage": "1"}) as answer:
-            for line in answer:
+        with self._get("/api/v1/export", **{"match[]": match, "reduce_mem_usage": "1"}) as response:
+            for line in response:
                 yield json.loads(line)
 
     def readings(self) -> Counter[Reading]:
-        """How often queries find each reading of a device; the latest ones may follow later."""
-        found: Counter[Reading] = Counter()
+        """Return how many times each reading is stored. The latest may not be visible yet."""
+        counts: Counter[Reading] = Counter()
         for each in self.series():
             labels = each["metric"]
             device, mapping = labels["gateway.device.name"], labels["gateway.device.mapping"]
             for time, value in zip(each["timestamps"], each["values"], strict=True):
-                found[device, mapping, time, value] += 1
-        return found
+                counts[device, mapping, time, value] += 1
+        return counts
 
 
-def kept(folder: Path, journal: Path | None = None) -> Counter[Reading]:
-    """The readings that a gateway which has ended has left in its folder."""
-    found: Counter[Reading] = Counter()
-    for request in requests(folder, "metrics", journal):
-        found.update(_readings(ExportMetricsServiceRequest.FromString(request)))
-    return found
+def buffered_readings(directory: Path, journal: Path | None = None) -> Counter[Reading]:
+    """Return the readings that a stopped gateway has left in its disk buffer."""
+    counts: Counter[Reading] = Counter()
+    for request in requests(directory, "metrics", journal):
+        counts.update(_readings(ExportMetricsServiceRequest.FromString(request)))
+    return counts
 
 
 def _readings(request: ExportMetricsServiceRequest) -> Iterator[Reading]:

@@ -1,9 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway through a bad day, in minutes: `python -m benchmarks.gateway.outage [--minutes 8]`.
+"""Data loss test for the disk buffer: `python -m benchmarks.gateway.outage [--minutes 8]`.
 
-The database is away for most of the time, the gateway is killed three times, and once the disk is
-full. At the end each reading that was taken is looked for in the database, with its time and value.
-Exits with 1 if one is missing.
+A gateway polls simulated devices once per second and exports to VictoriaMetrics. The database is
+down for 70% of the test. During that outage, the gateway is killed and restarted three times, once
+while the disk is full. The disk is a tmpfs in a private mount namespace; if `unshare` is
+unavailable, the disk is not filled.
+
+Finally, every reading that the gateway logged is looked up in the database by timestamp and value.
+The exit status is 1 if a reading is unaccounted for, or if the database has more than three
+readings that the gateway never logged.
 """
 
 from __future__ import annotations
@@ -24,44 +29,44 @@ from pathlib import Path
 from benchmarks.gateway.parts import leave_nothing_behind
 from benchmarks.gateway.rig import Rig
 
-__all__ = ["Account", "run"]
+__all__ = ["OutageResult", "run"]
 
 DEVICES = 100
-VALUES = 10
-# Room on the disk. It is a disk in memory, so that filling it leaves the machine's own free.
-ROOM = 96 * 2**20
-DISK = "HELIOGRAPH_OUTAGE_DISK"
+VALUES_PER_DEVICE = 10
+# The disk buffer is on a private tmpfs, so that filling it doesn't affect the machine's own disk.
+DISK_SIZE_BYTES = 96 * 2**20
+DISK_ENV_VAR = "HELIOGRAPH_OUTAGE_DISK"
 
 
 @dataclass
-class Account:
-    """What became of the readings.
+class OutageResult:
+    """Reading counts at the end of the test.
 
     Attributes:
-        taken: What the gateway has reported, in all its lives.
-        delivered: What of it the database has, with the same time and value.
-        waiting: What the gateway has left on the disk for its next life.
-        dropped: Reason -> points that the gateway says to have dropped.
-        altered: What the database has and the gateway never reported.
+        taken: Readings that the gateway reported, across all restarts.
+        delivered: Reported readings that the database has with the same timestamp and value.
+        waiting: Undelivered readings that remain in the disk buffer.
+        dropped: Data points that the gateway reported as dropped, by reason.
+        unexpected: Readings in the database that the gateway never reported.
     """
 
     taken: int = 0
     delivered: int = 0
     waiting: int = 0
     dropped: Counter[str] = field(default_factory=Counter)
-    altered: int = 0
+    unexpected: int = 0
 
     @property
     def missing(self) -> int:
-        """Readings that were neither delivered, nor wait, nor were counted as dropped."""
+        """The number of readings that were not delivered, buffered or counted as dropped."""
         return self.taken - self.delivered - self.waiting - self.dropped.total()
 
     def lines(self) -> list[str]:
-        """The table."""
+        """Return the counts as the lines of a Markdown table."""
         rows = [
             ("taken from the devices", self.taken),
-            ("delivered, with their own time and value", self.delivered),
-            ("waiting on the disk", self.waiting),
+            ("delivered with the original timestamp and value", self.delivered),
+            ("still in the disk buffer", self.waiting),
             *((f"dropped: {reason}", count) for reason, count in sorted(self.dropped.items())),
             *([] if self.dropped else [("dropped", 0)]),
             ("missing", self.missing),
@@ -71,52 +76,52 @@ class Account:
         ]
 
 
-class _Day:
-    """The gateway, and what happens to it."""
+class _Scenario:
+    """The steps of the test."""
 
     def __init__(self, rig: Rig, disk: Path | None) -> None:
         self._rig = rig
         self._disk = disk
         self._dropped: Counter[str] = Counter()
 
-    def begin(self) -> None:
+    def start(self) -> None:
         self._rig.database.start()
         self._rig.start()
 
-    def kill(self) -> None:
-        self._note_drops()
+    def kill_and_restart(self) -> None:
+        self._record_drops()
         self._rig.end(signal.SIGKILL)
         self._rig.start()
 
-    def fill(self) -> None:
+    def fill_disk(self) -> None:
         if self._disk is not None:
             free = os.statvfs(self._disk)
             with (self._disk / "other").open("wb") as file:
                 os.posix_fallocate(file.fileno(), 0, free.f_bavail * free.f_frsize)
 
-    def free(self) -> None:
+    def free_disk(self) -> None:
         if self._disk is not None:
             (self._disk / "other").unlink()
 
-    def _note_drops(self) -> None:
+    def _record_drops(self) -> None:
         exported = self._rig.state().get("export", {}).get("metrics", {})
         self._dropped += Counter(exported.get("dropped", {}))
 
-    def end(self) -> Account:
-        """End the gateway when it has sent what waited, and count."""
+    def finish(self) -> OutageResult:
+        """Wait for the backlog to drain, stop the gateway, and count the readings."""
         rig = self._rig
-        # However long that takes, as long as readings arrive.
-        drained = 5 * DEVICES * VALUES
-        rig.wait(lambda: _queued(rig) < drained, "it drains", progress=rig.database.rows)
-        self._note_drops()
+        # The timeout resets as long as the database keeps receiving readings.
+        drained = 5 * DEVICES * VALUES_PER_DEVICE
+        rig.wait(lambda: _queued(rig) < drained, "draining the backlog", progress=rig.database.rows)
+        self._record_drops()
         rig.end()
-        taken, there, waiting = rig.find()
-        return Account(
+        taken, stored, waiting = rig.find()
+        return OutageResult(
             taken.total(),
-            (taken & there).total(),
-            ((waiting - there) & taken).total(),
+            (taken & stored).total(),
+            ((waiting - stored) & taken).total(),
             self._dropped,
-            len(there.keys() - taken.keys()),  # what came twice is the same reading
+            len(stored.keys() - taken.keys()),  # duplicates of a reading don't count
         )
 
 
@@ -126,46 +131,58 @@ def _queued(rig: Rig) -> int:
 
 
 def run(
-    seconds: float, devices: int, say: Callable[[str], object], disk: Path | None = None
-) -> Account:
-    """Live through it.
+    seconds: float, devices: int, log: Callable[[str], object], disk: Path | None = None
+) -> OutageResult:
+    """Run the test and return the reading counts.
 
     Args:
-        seconds: How long it takes, without the starts of the gateway and the count at the end.
-        devices: How many devices there are.
-        say: Is told what happens.
-        disk: A disk that may be filled; None for none.
+        seconds: Duration, excluding gateway startups and the final count.
+        devices: Number of devices.
+        log: Called with a progress message before each step.
+        disk: Mount point of a file system that may be filled, or None to skip that step.
     """
     with tempfile.TemporaryDirectory(prefix="heliograph-outage-") as name:
-        folder = Path(name)
-        # Apart from the disk, as memory is: a kill loses nothing while the disk is full.
+        directory = Path(name)
+        # The journal is on another file system, so a kill loses nothing while the disk is full.
         keep = True if disk is None else {"folder": str(disk / "kept"), "journal": f"{name}/memory"}
-        with Rig(folder, devices, 1.0, keep, mappings=VALUES) as rig:
-            day = _Day(rig, disk)
-            # After which share of the time, and what happens then.
+        with Rig(directory, devices, 1.0, keep, mappings=VALUES_PER_DEVICE) as rig:
+            scenario = _Scenario(rig, disk)
+            # Delay since the previous step as a fraction of the duration, description, action.
             plan: list[tuple[float, str, Callable[[], object]]] = [
-                (0.0, f"a gateway reads {devices} devices each second", day.begin),
-                (0.1, "the collector goes away", rig.database.stop),
-                (0.15, "the gateway is killed", day.kill),
-                (0.15, "the disk is full" if disk else "no disk can be filled here", day.fill),
-                (0.1, "the gateway is killed", day.kill),
-                (0.1, "the disk has room again", day.free),
-                (0.1, "the gateway is killed", day.kill),
-                (0.1, "the collector is back", rig.database.start),
+                (
+                    0.0,
+                    f"starting a gateway that polls {devices} devices per second",
+                    scenario.start,
+                ),
+                (0.1, "stopping the database", rig.database.stop),
+                (0.15, "killing and restarting the gateway", scenario.kill_and_restart),
+                (
+                    0.15,
+                    "filling the disk" if disk else "no tmpfs: skipping the full disk",
+                    scenario.fill_disk,
+                ),
+                (0.1, "killing and restarting the gateway", scenario.kill_and_restart),
+                (0.1, "freeing disk space", scenario.free_disk),
+                (0.1, "killing and restarting the gateway", scenario.kill_and_restart),
+                (0.1, "restarting the database", rig.database.start),
             ]
             began = time.monotonic()
-            for share, what, happen in plan:
-                time.sleep(share * seconds)
-                past = int(time.monotonic() - began)
-                say(f"{past // 60}:{past % 60:02}  {what}")
-                happen()
+            for fraction, description, action in plan:
+                time.sleep(fraction * seconds)
+                elapsed = int(time.monotonic() - began)
+                log(f"{elapsed // 60}:{elapsed % 60:02}  {description}")
+                action()
             time.sleep(0.2 * seconds)
-            say("the gateway is told to end; each reading is looked for in the database")
-            return day.end()
+            log("stopping the gateway and checking every reading against the database")
+            return scenario.finish()
 
 
-def _with_a_disk(arguments: list[str]) -> int | None:
-    """Run this program again where it may mount a disk of its own; None if that can't be."""
+def _rerun_with_tmpfs(arguments: list[str]) -> int | None:
+    """Rerun this module in a private mount namespace with a tmpfs.
+
+    Returns:
+        The exit status, or None if the namespace can't be created.
+    """
     command = ["unshare", "--mount", "--map-root-user"]
     if (
         shutil.which("unshare") is None
@@ -174,38 +191,42 @@ def _with_a_disk(arguments: list[str]) -> int | None:
         return None
     with tempfile.TemporaryDirectory(prefix="heliograph-disk-") as disk:
         script = 'mount -t tmpfs -o size="$1" outage "$2" && shift 2 && exec "$@"'
-        again = [sys.executable, "-m", "benchmarks.gateway.outage", *arguments]
+        rerun = [sys.executable, "-m", "benchmarks.gateway.outage", *arguments]
         return subprocess.run(
-            [*command, "sh", "-c", script, "outage", str(ROOM), disk, *again],
-            env={**os.environ, DISK: disk},
+            [*command, "sh", "-c", script, "outage", str(DISK_SIZE_BYTES), disk, *rerun],
+            env={**os.environ, DISK_ENV_VAR: disk},
             check=False,
         ).returncode
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run it and print the table."""
-    given = sys.argv[1:] if arguments is None else arguments
+    """Run the test, print the results, and return the exit status."""
+    argv = sys.argv[1:] if arguments is None else arguments
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.gateway.outage", description=__doc__
     )
-    parser.add_argument("--minutes", type=float, default=8.0, help="default: %(default)s")
-    parser.add_argument("--devices", type=int, default=DEVICES, help="default: %(default)s")
-    options = parser.parse_args(given)
-    if DISK not in os.environ:
-        code = _with_a_disk(given)
+    parser.add_argument(
+        "--minutes", type=float, default=8.0, help="duration (default: %(default)s)"
+    )
+    parser.add_argument(
+        "--devices", type=int, default=DEVICES, help="number of devices (default: %(default)s)"
+    )
+    options = parser.parse_args(argv)
+    if DISK_ENV_VAR not in os.environ:
+        code = _rerun_with_tmpfs(argv)
         if code is not None:
             return code
     leave_nothing_behind()
-    disk = os.environ.get(DISK)
-    account = run(
+    disk = os.environ.get(DISK_ENV_VAR)
+    result = run(
         60 * options.minutes,
         options.devices,
         lambda text: print(text, flush=True),
         None if disk is None else Path(disk),
     )
-    print("\n".join(account.lines()))
-    # Between its export and its note a kill may come: a reading that arrived, but was not noted.
-    return int(account.missing != 0 or account.altered > 3)
+    print("\n".join(result.lines()))
+    # Each of the three kills can fall between the export of a reading and its log entry.
+    return int(result.missing != 0 or result.unexpected > 3)
 
 
 if __name__ == "__main__":

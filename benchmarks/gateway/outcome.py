@@ -1,47 +1,51 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a soak came to, before anybody judges it."""
+"""The results of a soak test.
+
+`soak` fills them in from process samples and logs, and `report` compares them with the thresholds.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
 from dataclasses import dataclass, field
 
-from benchmarks.gateway.judging import Fault, Messages, Run, Values
+from benchmarks.gateway.judging import Fault, MessageStats, ReadingStats, Run
 from benchmarks.gateway.watching import Sample
 
-__all__ = ["Outcome"]
+__all__ = ["SoakResult"]
 
 
 @dataclass
-class Outcome:
-    """What a soak came to."""
+class SoakResult:
+    """The measurements of one soak test, before any threshold is applied."""
 
     seconds: float
     seed: int
     period: float
-    """Seconds between two readings of a device."""
+    """Polling interval, in seconds."""
     faults: list[Fault] = field(default_factory=list)
     runs: list[Run] = field(default_factory=list)
     crashes: list[str] = field(default_factory=list)
     samples: dict[str, list[Sample]] = field(default_factory=dict)
-    calm: list[tuple[float, int, int]] = field(default_factory=list)
-    """When, and how many descriptors and tasks the spared gateway had, when all was well."""
+    idle_samples: list[tuple[float, int, int]] = field(default_factory=list)
+    """`(time, file descriptors, asyncio tasks)` of the stable gateway, sampled between faults."""
     emitted: Counter[str] = field(default_factory=Counter)
-    """Kind -> what the runs that ended by themselves have executed that is to be exported."""
+    """Spans and log events that should have been exported by runs that were not killed, by kind."""
     delivered: Counter[str] = field(default_factory=Counter)
-    """The same, as it arrived."""
+    """How many of `emitted` reached the collector, by kind."""
     undelivered: Counter[str] = field(default_factory=Counter)
-    """Name -> what did not arrive of these runs."""
-    with_a_killed: Counter[str] = field(default_factory=Counter)
-    """Kind -> what did not arrive of runs that were killed."""
+    """How many of `emitted` did not reach the collector, by span or event name."""
+    lost_to_kill: Counter[str] = field(default_factory=Counter)
+    """Spans and log events of killed runs that did not reach the collector, by kind."""
     events: Counter[str] = field(default_factory=Counter)
     dropped: int = 0
-    messages: Messages = field(default_factory=Messages)
-    values: Values = field(default_factory=Values)
+    messages: MessageStats = field(default_factory=MessageStats)
+    values: ReadingStats = field(default_factory=ReadingStats)
     alarms: tuple[int, int] = (0, 0)
+    """Expected and actual alarm deliveries."""
     others: float | None = None
-    """The share of the processors that other programs had; None if unknown."""
-    stall: float = 0.0
-    """By how many seconds a thread that only slept was ever woken late."""
+    """Fraction of total CPU capacity used by other processes, or None if unknown."""
+    longest_stall: float = 0.0
+    """Maximum wake-up latency of an idle thread, in seconds."""
     stalled: int = 0
-    """Readings missed without a fault, while such a thread was late, too."""
+    """Unexplained missed readings that coincided with a late wake-up of the idle thread."""

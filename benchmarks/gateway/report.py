@@ -1,5 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The report of a soak, as a page of Markdown."""
+"""Compare the results of a soak test with their thresholds, and render a Markdown report.
+
+Leak checks use the stable gateway, which is never killed. Memory growth is the least-squares slope
+of its RSS after warm-up. File descriptors and asyncio tasks are sampled between faults, and the
+medians of the first and last third are compared. A check with too little data is reported as
+inconclusive and doesn't fail the test.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from statistics import median
 
-from benchmarks.gateway.outcome import Outcome
+from benchmarks.gateway.outcome import SoakResult
 from benchmarks.gateway.watching import Sample, processor, slope
 from benchmarks.harness import machine
 from benchmarks.others import percent
@@ -16,158 +22,172 @@ from benchmarks.others import percent
 __all__ = ["growth", "markdown"]
 
 DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
-# MiB in ten minutes, of a process that is never killed, after its warm-up; in less time than this
-# many seconds growth cannot be told from noise.
-GROWTH = 1.0
-LONG = 900.0
-# A share of all readings that may be missed without a fault.
-UNEXPLAINED = 0.001
-# The threshold of a failover: so many periods, or so many seconds if that is longer.
-FAILOVER = (3, 5.0)
-# Connections that just open or close; and samples of quiet times that are enough to see past them.
-FLAT = 3
-ENOUGH = 30
+# Memory growth of the stable gateway per ten minutes, after warm-up.
+MAX_GROWTH_MIB = 1.0
+# In a shorter run, memory growth is indistinguishable from noise.
+MIN_GROWTH_WINDOW_S = 900.0
+# Fraction of all expected readings that may be missed without an injected fault.
+MAX_UNEXPLAINED_FRACTION = 0.001
+# Failover time as (polling periods, seconds). The longer of the two applies.
+MAX_FAILOVER = (3, 5.0)
+# Tolerance for descriptor and task counts, which vary as connections open and close.
+MAX_COUNT_DRIFT = 3
+# With fewer samples, a leak is indistinguishable from that variation.
+MIN_IDLE_SAMPLES = 30
 
-_Verdict = tuple[str, str, str, bool | None]
+# Label, measured value, threshold, and whether it was met (None if inconclusive).
+_Check = tuple[str, str, str, bool | None]
 
 
 def growth(samples: Sequence[Sample]) -> float:
-    """MiB in ten minutes, without the first sixth of the time."""
+    """Return the RSS growth in MiB per ten minutes, excluding the first sixth as warm-up."""
     first, last = samples[0].at, samples[-1].at
-    warm = first + (last - first) / 6
-    return 600 * slope([(each.at, each.memory) for each in samples if each.at >= warm])
+    warmup_end = first + (last - first) / 6
+    return 600 * slope([(each.at, each.memory) for each in samples if each.at >= warmup_end])
 
 
-def _flat(numbers: Sequence[int]) -> tuple[float, float]:
-    """The medians of the first third and of the last one."""
+def _first_and_last_medians(numbers: Sequence[int]) -> tuple[float, float]:
+    """Return the medians of the first and last third of `numbers`."""
     third = max(1, len(numbers) // 3)
     return median(numbers[:third]), median(numbers[-third:])
 
 
-def _verdicts(outcome: Outcome, spared: str) -> Iterator[_Verdict]:
-    yield ("processes that crashed", f"{len(outcome.crashes)}", "0", not outcome.crashes)
-    told = outcome.messages
+def _checks(outcome: SoakResult, stable_gateway: str) -> Iterator[_Check]:
+    yield ("process crashes", f"{len(outcome.crashes)}", "0", not outcome.crashes)
+    messages = outcome.messages
     yield (
         "acknowledged messages lost",
-        f"{told.lost} of {told.sent}",
+        f"{messages.lost} of {messages.sent}",
         "0",
-        not told.lost and told.sent > 0,
+        not messages.lost and messages.sent > 0,
     )
-    yield ("messages that came twice to one process", f"{told.twice}", "0", not told.twice)
-    due, heard = outcome.alarms
-    yield ("alarms that other gateways heard of", f"{heard} of {due}", "all", heard == due > 0)
+    yield ("duplicate messages", f"{messages.duplicates}", "0", not messages.duplicates)
+    due, delivered = outcome.alarms
+    yield (
+        "alarms delivered to other gateways",
+        f"{delivered} of {due}",
+        "all",
+        delivered == due > 0,
+    )
     emitted, missing = outcome.emitted.total(), outcome.undelivered.total()
     yield (
-        "spans and log events that did not arrive",
+        "undelivered spans and log events",
         f"{missing} of {emitted}",
         "0",
         not missing and emitted > 0,
     )
-    yield ("items that were dropped", f"{outcome.dropped}", "0", not outcome.dropped)
+    yield ("dropped telemetry items", f"{outcome.dropped}", "0", not outcome.dropped)
     values = outcome.values
     unexplained = values.missed["unexplained"]
     yield (
         "readings missed without a fault",
         f"{unexplained} of {values.due}",
-        f"{100 * UNEXPLAINED:g} %",
-        unexplained <= UNEXPLAINED * values.due and values.read > 0,
+        f"{100 * MAX_UNEXPLAINED_FRACTION:g}%",
+        unexplained <= MAX_UNEXPLAINED_FRACTION * values.due and values.read > 0,
     )
-    threshold = max(FAILOVER[0] * outcome.period, FAILOVER[1])
+    threshold = max(MAX_FAILOVER[0] * outcome.period, MAX_FAILOVER[1])
     slowest = max(values.failovers, default=None)
     yield (
-        "from a kill to the first reading by another gateway, longest",
+        "maximum failover time (kill to next reading)",
         "none" if slowest is None else f"{slowest:.2f} s",
         f"{threshold:g} s",
         None if slowest is None else slowest <= threshold,
     )
     yield (
-        "two gateways that read one device, longest",
-        f"{values.doubled:.2f} s",
+        "maximum time that two gateways polled the same device",
+        f"{values.longest_overlap:.2f} s",
         f"{outcome.period:g} s",
-        # Periods are of the clock, and clocks have their grain.
-        values.doubled <= 1.05 * outcome.period,
+        # Allow 5% for timer jitter.
+        values.longest_overlap <= 1.05 * outcome.period,
     )
-    samples = _samples_of(outcome, spared)
-    long = samples[-1].at - samples[0].at >= LONG
-    grown = growth(samples)
+    samples = _samples_of(outcome, stable_gateway)
+    long_enough = samples[-1].at - samples[0].at >= MIN_GROWTH_WINDOW_S
+    growth_mib = growth(samples)
     yield (
-        "memory, growth in ten minutes",
-        f"{grown:.2f} MiB",
-        f"{GROWTH:g} MiB",
-        grown < GROWTH if long else None,
+        "memory growth per 10 minutes",
+        f"{growth_mib:.2f} MiB",
+        f"{MAX_GROWTH_MIB:g} MiB",
+        growth_mib < MAX_GROWTH_MIB if long_enough else None,
     )
-    if outcome.calm:
-        descriptors = [files for _, files, _ in outcome.calm]
-        tasks = [tasks for _, _, tasks in outcome.calm]
-        for what, numbers in (("descriptors", descriptors), ("tasks", tasks)):
-            first, last = _flat(numbers)
-            met = abs(last - first) <= FLAT if len(outcome.calm) >= ENOUGH else None
-            yield (f"{what}, at the beginning and at the end", f"{first:g}, {last:g}", "flat", met)
+    if outcome.idle_samples:
+        descriptors = [files for _, files, _ in outcome.idle_samples]
+        tasks = [tasks for _, _, tasks in outcome.idle_samples]
+        for label, numbers in (("file descriptors", descriptors), ("asyncio tasks", tasks)):
+            first, last = _first_and_last_medians(numbers)
+            met = (
+                abs(last - first) <= MAX_COUNT_DRIFT
+                if len(outcome.idle_samples) >= MIN_IDLE_SAMPLES
+                else None
+            )
+            yield (f"{label} (start, end)", f"{first:g}, {last:g}", "stable", met)
 
 
-def _samples_of(outcome: Outcome, name: str) -> list[Sample]:
+def _samples_of(outcome: SoakResult, name: str) -> list[Sample]:
     [run] = [each.run for each in outcome.runs if each.name == name]
     return outcome.samples[run]
 
 
-def markdown(outcome: Outcome, spared: str) -> tuple[str, bool]:
-    """The report, and whether all thresholds were met."""
-    verdicts = list(_verdicts(outcome, spared))
-    kept = all(met is not False for *_, met in verdicts)
-    return "\n".join(_lines(outcome, spared, verdicts)) + "\n", kept
+def markdown(outcome: SoakResult, stable_gateway: str) -> tuple[str, bool]:
+    """Return the report, and whether no threshold was missed."""
+    checks = list(_checks(outcome, stable_gateway))
+    passed = all(met is not False for *_, met in checks)
+    return "\n".join(_lines(outcome, stable_gateway, checks)) + "\n", passed
 
 
-def _lines(outcome: Outcome, spared: str, verdicts: Sequence[_Verdict]) -> Iterator[str]:
-    facts = ", ".join(f"{name} {text}" for name, text in machine(*DISTRIBUTIONS).items())
-    yield "# Gateways under faults"
+def _lines(outcome: SoakResult, stable_gateway: str, checks: Sequence[_Check]) -> Iterator[str]:
+    environment = ", ".join(f"{name} {text}" for name, text in machine(*DISTRIBUTIONS).items())
+    yield "# Gateway soak test"
     yield ""
     yield (
         f"`make soak` ran for {outcome.seconds / 60:g} minutes on {datetime.now(UTC).date()}, with "
-        f"the seed {outcome.seed}. Machine and versions: {facts}. Of the processors, other "
-        f"programs had {percent(outcome.others)} meanwhile; a thread that only slept was woken up "
-        f"to {1000 * outcome.stall:.0f} ms late."
+        f"seed {outcome.seed}. Environment: {environment}. CPU usage by other processes was "
+        f"{percent(outcome.others)}, and the maximum wake-up latency of an idle thread was "
+        f"{1000 * outcome.longest_stall:.0f} ms."
     )
     yield ""
-    yield "| what | measured | threshold | |"
+    yield "| check | measured | threshold | result |"
     yield "| --- | --- | --- | --- |"
-    words = {True: "met", False: "**missed**", None: "too short to tell"}
-    for what, measured, threshold, met in verdicts:
-        yield f"| {what} | {measured} | {threshold} | {words[met]} |"
+    statuses = {True: "met", False: "**missed**", None: "inconclusive (run too short)"}
+    for label, measured, threshold, met in checks:
+        yield f"| {label} | {measured} | {threshold} | {statuses[met]} |"
     yield ""
-    yield "## What was done"
+    yield "## Faults and their effects"
     yield ""
     kinds = Counter(each.kind for each in outcome.faults)
-    names = {"kill": "kills", "outage": "outages of the collector", "device": "faults of devices"}
-    said = ", ".join(f"{kinds[kind]} {name}" for kind, name in names.items())
+    names = {"kill": "gateway kills", "outage": "collector outages", "device": "device faults"}
+    summary = ", ".join(f"{kinds[kind]} {name}" for kind, name in names.items())
     yield (
-        f"{len(outcome.faults)} faults: {said}. A gateway is killed by a signal that it cannot "
-        "hear, together with its courier, a node that sends numbered messages to the other "
-        "couriers; both are started again. A device is busy, broken, silent, slow, speaks "
-        "nonsense, or closes its connections."
+        f"{len(outcome.faults)} faults were injected: {summary}. A kill sends SIGKILL to a gateway "
+        "and its messenger (a node that sends numbered messages to the other messengers), and "
+        "then restarts both. A failing device returns exception responses, responds slowly or "
+        "not at all, sends malformed responses, or drops its connections."
     )
     yield ""
     yield from _details(outcome)
     yield ""
     yield "## Processes"
     yield ""
-    yield "| process | lived | of a core | memory, first and last | in ten minutes | descriptors |"
+    yield (
+        "| process | lifetime | CPU (% of one core) | RSS (after warm-up, end) "
+        "| growth per 10 minutes | file descriptors (after warm-up, end) |"
+    )
     yield "| --- | --- | --- | --- | --- | --- |"
     for run in outcome.runs:
         samples = outcome.samples.get(run.run, [])
-        lived = samples[-1].at - samples[0].at if len(samples) > 1 else 0.0
-        if lived < outcome.seconds / 6:
-            continue  # most are killed too early to say much
+        lifetime = samples[-1].at - samples[0].at if len(samples) > 1 else 0.0
+        if lifetime < outcome.seconds / 6:
+            continue  # too short-lived for meaningful figures
         first, last = samples[len(samples) // 6], samples[-1]
         yield (
-            f"| {run.name} | {lived / 60:.1f} min | {100 * processor(samples):.1f} % | "
+            f"| {run.name} | {lifetime / 60:.1f} min | {100 * processor(samples):.1f}% | "
             f"{first.memory:.1f}, {last.memory:.1f} MiB | {growth(samples):+.2f} MiB | "
             f"{first.files}, {last.files} |"
         )
     yield ""
     yield (
-        f"Processes that lived for a sixth of the time or longer. {spared} and its courier are "
-        "never killed: theirs is the memory that the threshold is for. The first sixth of each is its "
-        "warm-up, and left out of its growth."
+        "The table lists the processes that ran for at least a sixth of the test. The memory "
+        f"threshold applies to {stable_gateway}, which is never killed. Memory growth excludes "
+        "the first sixth of each process's lifetime as warm-up."
     )
     if outcome.crashes:
         yield ""
@@ -176,38 +196,38 @@ def _lines(outcome: Outcome, spared: str, verdicts: Sequence[_Verdict]) -> Itera
         yield from (f"- {each}" for each in outcome.crashes)
 
 
-def _details(outcome: Outcome) -> Iterator[str]:
-    told, values = outcome.messages, outcome.values
+def _details(outcome: SoakResult) -> Iterator[str]:
+    messages, values = outcome.messages, outcome.values
     yield (
-        f"- Of {told.sent} acknowledged messages {told.received} were received. "
-        f"{told.with_a_killed} were with a process that was killed within the second, as an unread "
-        f"message, or one that its sender still kept; {told.lost} were lost otherwise."
+        f"- Of {messages.sent} acknowledged messages, {messages.received} were received, "
+        f"{messages.lost_to_kill} were in flight when their sender or receiver was killed "
+        f"(within one second of sending), and {messages.lost} were lost for other reasons."
     )
     missed = ", ".join(f"{count} ({kind})" for kind, count in sorted(values.missed.items()))
     yield (
-        f"- Of {values.due} readings that were due {values.read} gave values, {values.late} of "
-        "them more than half a period late. The others are missed, by what explains it: "
-        f"{missed or 'none'}. A fault of a device explains what that device misses; a kill only "
-        "what devices miss that change from one gateway to another."
+        f"- Of {values.due} expected readings, {values.read} succeeded, and {values.late} of "
+        "those were more than half a period late. Missed readings by cause: "
+        f"{missed or 'none'}. A device fault only explains gaps of that device, and a kill only "
+        "explains gaps of devices that moved to another gateway."
     )
     if values.unexplained:
         failed = sum(each.failed for each in values.unexplained)
         yield (
-            f"- Of the unexplained {failed} were tried and failed; the others were left out, since "
-            f"the reading before was still under way. {outcome.stalled} fell into times at which "
-            "the sleeping thread, too, was late by more than half a period."
+            f"- Of the unexplained misses, {failed} were failed polls and the rest were skipped "
+            f"polls. {outcome.stalled} occurred while the idle thread was also delayed by more "
+            "than half a period."
         )
     emitted = outcome.emitted
     yield (
-        f"- Gateways executed {outcome.events.total()} events. Of the runs that were not killed "
-        f"{emitted['spans']} spans and {emitted['log events']} log events were to be delivered; "
-        f"{outcome.undelivered.total()} did not arrive."
+        f"- The gateways emitted {outcome.events.total()} events. Those that were not killed "
+        f"produced {emitted['spans']} spans and {emitted['log events']} log events, of which "
+        f"{outcome.undelivered.total()} did not reach the collector."
     )
-    lost = outcome.with_a_killed
+    lost = outcome.lost_to_kill
     yield (
-        f"- With killed gateways went {lost['spans']} spans and {lost['log events']} log events "
-        "that had not been exported yet."
+        f"- Killed gateways lost {lost['spans']} spans and {lost['log events']} log events "
+        "that they had not yet exported."
     )
     if outcome.undelivered:
-        most = ", ".join(f"{name} {count}" for name, count in outcome.undelivered.most_common(10))
-        yield f"- What did not arrive: {most}."
+        top = ", ".join(f"{name} {count}" for name, count in outcome.undelivered.most_common(10))
+        yield f"- Most frequent undelivered items: {top}."

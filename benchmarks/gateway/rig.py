@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A gateway with a database behind it, both of which a test or a demonstration may take away."""
+"""A test rig: a gateway process that polls simulated devices and exports to VictoriaMetrics.
+
+The caller stops and restarts the gateway and the database to simulate failures. The gateway logs
+every reading to a file that survives SIGKILL, and `Rig.find` compares that log with the contents
+of the database and the disk buffer.
+"""
 
 from __future__ import annotations
 
@@ -16,52 +21,53 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
-from benchmarks.gateway.database import Database, kept
+from benchmarks.gateway.database import Database, buffered_readings
 from benchmarks.gateway.load import MAPPINGS, ROOT, plant
-from benchmarks.gateway.tally import noted
+from benchmarks.gateway.reading_log import read_log
 from heliograph.apps.free_ports import reserve_ports
 
 if TYPE_CHECKING:
     from benchmarks.gateway.database import Reading
 
-__all__ = ["PATIENCE", "Found", "Rig"]
+__all__ = ["PATIENCE", "ReadingCounts", "Rig"]
 
-# Seconds in which something must have happened: a busy machine may need minutes for a start.
+# Default timeout in seconds. It is generous because startup can take minutes on a busy machine.
 PATIENCE = 600.0
 
 
-class Found(NamedTuple):
-    """Where the readings are once the gateway has ended.
+class ReadingCounts(NamedTuple):
+    """Where each reading is after the gateway has stopped.
 
     Attributes:
-        taken: How often the gateway has reported each one, in all its lives.
-        there: How often the database has it.
-        waiting: How often the gateway has left it on the disk for its next life.
+        taken: How many times the gateway reported each reading, across all restarts.
+        stored: How many times each reading is stored in the database.
+        waiting: How many times each reading remains in the disk buffer.
     """
 
     taken: Counter[Reading]
-    there: Counter[Reading]
+    stored: Counter[Reading]
     waiting: Counter[Reading]
 
     @property
     def missing(self) -> Counter[Reading]:
-        """The readings that are nowhere."""
-        return self.taken - self.there - self.waiting
+        """The readings that are in neither the database nor the disk buffer."""
+        return self.taken - self.stored - self.waiting
 
 
 class Rig:
-    """A gateway that notes each reading, devices that answer at once, and a database.
+    """A gateway that logs every reading, with simulated devices and a database.
 
-    The gateway and the database are started and ended by the user; the devices are always there.
+    The devices run for the duration of the `with` block. The caller starts and stops the gateway
+    and the database.
 
     Args:
-        folder: For all files.
-        devices: How many.
-        every: Seconds between two readings of a device.
-        keep: The section `keep` of the gateway's file.
-        mappings: Values of a device.
-        interval: Seconds between two exports of the gateway's own metrics.
-        database: The database, if it is not one in the folder.
+        folder: Directory for all files.
+        devices: Number of devices.
+        every: Polling interval, in seconds.
+        keep: Disk buffer settings (the `keep` section of the gateway's configuration).
+        mappings: Number of values per device.
+        interval: Export interval of the gateway's own metrics, in seconds.
+        database: Database to export to. By default, one is created in `folder`.
     """
 
     def __init__(
@@ -75,11 +81,11 @@ class Rig:
         database: Database | None = None,
     ) -> None:
         self.folder = folder
-        # It keeps a reading that comes twice as often as it comes: each one has to be the same.
+        # Deduplication is off, so a resent reading is stored again and can be compared.
         self.database = database or Database(folder / "database")
         self.gateway: subprocess.Popen[str] | None = None
         self.log = folder / "gateway.log"
-        self._tally = folder / "taken"
+        self._reading_log = folder / "taken"
         self._devices, self._every, self._mappings = devices, every, mappings
         self._keep = keep
         self._interval = interval
@@ -88,7 +94,7 @@ class Rig:
     def __enter__(self) -> Self:
         [self.port] = self._stack.enter_context(reserve_ports(1))
         ports = self._stack.enter_context(plant(self._devices))
-        self._write(ports)
+        self._write_config(ports)
         return self
 
     def __exit__(self, *exc: object) -> None:
@@ -96,7 +102,7 @@ class Rig:
         self.database.stop(kill=True)
         self._stack.close()
 
-    def _write(self, ports: list[str]) -> None:
+    def _write_config(self, ports: list[str]) -> None:
         mappings = {
             f"value_{number:02}": {"address": number, "codec": "int16", "scale": 0.1, "unit": "Cel"}
             for number in range(self._mappings)
@@ -117,10 +123,10 @@ class Rig:
             "health": f"127.0.0.1:{self.port}",
             "handlers": [
                 {
-                    "id": "tally",
+                    "id": "reading_log",
                     "events": "gateway.device.value",
-                    "handler": "benchmarks.gateway.tally:note",
-                    "config": {"file": str(self._tally)},
+                    "handler": "benchmarks.gateway.reading_log:record",
+                    "config": {"file": str(self._reading_log)},
                 }
             ],
         }
@@ -129,69 +135,74 @@ class Rig:
     # -- The gateway ------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the gateway, and wait until it reads devices."""
+        """Start the gateway and wait for its first reading."""
         assert self.gateway is None
-        before = self._noted()
+        before = self._reading_log_size()
         environment = {key: text for key, text in os.environ.items() if not key.startswith("OTEL_")}
-        # The database takes metrics alone.
-        none = {"OTEL_TRACES_EXPORTER": "none", "OTEL_LOGS_EXPORTER": "none"}
+        # The database only accepts metrics.
+        metrics_only = {"OTEL_TRACES_EXPORTER": "none", "OTEL_LOGS_EXPORTER": "none"}
         with self.log.open("ab") as log:
             self.gateway = subprocess.Popen(
                 [sys.executable, "-m", "heliograph", "gateway", str(self.folder / "gateway.yaml")],
                 stdout=log,
                 stderr=log,
                 text=True,
-                env={**environment, **none, "PYTHONPATH": str(ROOT)},
+                env={**environment, **metrics_only, "PYTHONPATH": str(ROOT)},
             )
         gateway = self.gateway
-        self.wait(lambda: self._noted() > before or gateway.poll() is not None, "it reads devices")
-        assert gateway.poll() is None, f"the gateway has ended; {self.log.read_text()[-2000:]}"
+        self.wait(
+            lambda: self._reading_log_size() > before or gateway.poll() is not None,
+            "the first reading",
+        )
+        assert gateway.poll() is None, f"the gateway exited: {self.log.read_text()[-2000:]}"
 
-    def _noted(self) -> int:
-        return self._tally.stat().st_size if self._tally.exists() else 0
+    def _reading_log_size(self) -> int:
+        return self._reading_log.stat().st_size if self._reading_log.exists() else 0
 
     def end(self, number: int = signal.SIGTERM) -> None:
-        """End the gateway, by a signal."""
+        """Send the signal `number` to the gateway and wait for it to exit."""
         gateway, self.gateway = self.gateway, None
         if gateway is not None:
             gateway.send_signal(number)
             gateway.wait(PATIENCE)
 
     def state(self) -> dict[str, Any]:
-        """What the gateway says at `/readyz`; nothing if it does not answer."""
+        """Return the gateway's `/health` response, or an empty dict if the request fails."""
         try:
             url = f"http://127.0.0.1:{self.port}/health"
-            with urllib.request.urlopen(url, timeout=5) as answer:
-                found: dict[str, Any] = json.load(answer)
+            with urllib.request.urlopen(url, timeout=5) as response:
+                found: dict[str, Any] = json.load(response)
                 return found
         except (OSError, ValueError):
             return {}
 
     def reported(self) -> int:
-        """How many readings the gateway has reported, in all its lives."""
-        return self._tally.read_bytes().count(b"\n") if self._tally.exists() else 0
+        """Return the number of readings that the gateway has reported, across all restarts."""
+        return self._reading_log.read_bytes().count(b"\n") if self._reading_log.exists() else 0
 
     def taken(self) -> Counter[Reading]:
-        """How often the gateway has reported each reading, in all its lives."""
-        return noted(self._tally) if self._tally.exists() else Counter()
+        """Return how many times the gateway has reported each reading, across all restarts."""
+        return read_log(self._reading_log) if self._reading_log.exists() else Counter()
 
     def waiting(self) -> Counter[Reading]:
-        """The readings that the gateway has left for its next life, once it has ended."""
+        """Return the readings in the disk buffer. The gateway must be stopped."""
         if isinstance(self._keep, bool):
-            return kept(self.folder / "gateway.kept")
-        return kept(self.folder / self._keep["folder"], self.folder / self._keep["journal"])
+            return buffered_readings(self.folder / "gateway.kept")
+        return buffered_readings(
+            self.folder / self._keep["folder"], self.folder / self._keep["journal"]
+        )
 
-    def find(self) -> Found:
-        """Look for each reading, once the gateway has ended.
+    def find(self) -> ReadingCounts:
+        """Locate every reading. The gateway must be stopped.
 
-        The database confirms a reading some time before a query finds it: while it rearranges its
-        latest data, queries pass them over, on a busy machine for seconds. So this looks again
-        until no reading is missing, for three minutes at most.
+        VictoriaMetrics acknowledges a sample before queries can see it, and the delay can reach
+        several seconds on a busy machine. The query is therefore repeated until no reading is
+        missing, for up to three minutes.
         """
         taken, waiting = self.taken(), self.waiting()
         end = time.monotonic() + 180
         while True:
-            found = Found(taken, self.database.readings(), waiting)
+            found = ReadingCounts(taken, self.database.readings(), waiting)
             if not found.missing or time.monotonic() > end:
                 return found
             time.sleep(0.5)
@@ -203,20 +214,20 @@ class Rig:
         patience: float = PATIENCE,
         progress: Callable[[], object] = lambda: None,
     ) -> None:
-        """Look again and again until something is true.
+        """Poll until a condition is true.
 
         Args:
-            until: Says whether it is.
-            what: Describes it.
-            patience: Seconds until it must be.
-            progress: If what this returns changes, they begin anew.
+            until: The condition.
+            what: Description of the condition, for the error message.
+            patience: Timeout, in seconds.
+            progress: The timeout resets whenever the return value of this function changes.
 
         Raises:
-            AssertionError: It is not, in time.
+            AssertionError: The timeout expired.
         """
         end, state = time.monotonic() + patience, progress()
         while not until():
             if (now := progress()) != state:
                 end, state = time.monotonic() + patience, now
-            assert time.monotonic() < end, f"{what}; {self.log.read_text()[-2000:]}"
+            assert time.monotonic() < end, f"timed out: {what}; {self.log.read_text()[-2000:]}"
             time.sleep(0.1)

@@ -1,8 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The soak's devices, which move, cross their limits all the time, and fail when they are told to.
+"""Simulated Modbus devices for the soak test, with fault injection.
 
-`python -m benchmarks.gateway.soak_plant FOLDER NUMBER` writes the device file into the folder, says
-where each device is, and obeys JSON lines: `{"device": NAME, "fault": KIND, "seconds": S}`.
+Usage: `python -m benchmarks.gateway.soak_plant DIRECTORY COUNT`.
+
+The process writes the schema file to `DIRECTORY`, starts one server per device, and prints a JSON
+object that maps device names to URLs. Analog values follow sine waves, and the temperature keeps
+crossing its alarm limits. Each line on standard input injects a temporary fault into the reads of
+one device: `{"device": NAME, "fault": KIND, "seconds": DURATION}`.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ from heliograph.modboss.virtual import (
     sine,
 )
 
-FILE = "soak.yaml"
+SCHEMA_FILE = "soak.yaml"
 FAULTS: dict[str, Fault] = {
     "busy": Refuse(6),
     "broken": Refuse(4),
@@ -53,15 +57,15 @@ coils:
 
 
 def device_names(number: int) -> list[str]:
-    """What so many devices are called."""
+    """Return the names of the first `number` devices."""
     return [f"device-{each:02}" for each in range(number)]
 
 
-def _device(number: int, schema: type[Schema]) -> VirtualDevice:
+def _create_device(number: int, schema: type[Schema]) -> VirtualDevice:
     return VirtualDevice(
         schema,
         {
-            # Beyond one of its limits every few seconds, each device at times of its own.
+            # Crosses an alarm limit every few seconds, with a different period per device.
             "temperature": sine(70.0, 8.0, 9.0 + 0.7 * number),
             "pressure": sine(1.5, 0.3, 7.0, phase=number),
             "power": sine(40.0 + number, 12.0, 11.0, phase=2 * number),
@@ -70,21 +74,21 @@ def _device(number: int, schema: type[Schema]) -> VirtualDevice:
     )
 
 
-def main(folder: Path, number: int) -> None:
-    """Serve until standard input ends."""
-    file = folder / FILE
+def main(directory: Path, number: int) -> None:
+    """Serve `number` devices until standard input is closed."""
+    file = directory / SCHEMA_FILE
     file.write_text(SCHEMA, encoding="utf-8")
     schema = Schema.from_file(file)
-    devices = {name: _device(n, schema) for n, name in enumerate(device_names(number))}
+    devices = {name: _create_device(n, schema) for n, name in enumerate(device_names(number))}
     with ExitStack() as stack:
         urls = {
             name: stack.enter_context(VirtualServer(device)).url for name, device in devices.items()
         }
         print(json.dumps(urls), flush=True)
         for line in sys.stdin:
-            order = json.loads(line)
-            rule = devices[order["device"]].inject(FAULTS[order["fault"]], only="read")
-            threading.Timer(order["seconds"], rule.lift).start()
+            command = json.loads(line)
+            rule = devices[command["device"]].inject(FAULTS[command["fault"]], only="read")
+            threading.Timer(command["seconds"], rule.lift).start()
 
 
 if __name__ == "__main__":

@@ -116,14 +116,14 @@ def test_the_soak_finds_a_fleet_that_loses_nothing(tmp_path: Path) -> None:
         *("--report", str(report)),
     )
 
-    assert done.stderr.count(" is killed, and started again after ") >= 1, done.stderr
+    assert done.stderr.count(" killed and restarted after ") >= 1, done.stderr
     text = report.read_text(encoding="utf-8")
     assert text == done.stdout
     # Whether each reading came within its period depends on what else this machine does.
     rows = [line for line in text.splitlines() if line.endswith("| **missed** |")]
     assert [row for row in rows if "readings missed" not in row] == []
-    assert "| processes that crashed | 0 | 0 | met |" in text
-    assert "| memory, growth in ten minutes |" in text
+    assert "| process crashes | 0 | 0 | met |" in text
+    assert "| memory growth per 10 minutes |" in text
     assert done.returncode in {0, int(bool(rows))}
 
 
@@ -135,7 +135,7 @@ class TestMessages:
             runs, [(5.0, "1", "b", 0), (6.0, "1", "b", 1)], [("2", "b", "1", 0)]
         )
 
-        assert (found.sent, found.received, found.lost, found.with_a_killed) == (2, 1, 1, 0)
+        assert (found.sent, found.received, found.lost, found.lost_to_kill) == (2, 1, 1, 0)
 
     @pytest.mark.parametrize(("at", "lost"), [(9.5, 0), (8.5, 1), (10.5, 1)])
     @pytest.mark.parametrize("victim", ["a", "b"])
@@ -149,7 +149,7 @@ class TestMessages:
 
         found = judging.messages(runs, [(at, "1", "b", 0)], [])
 
-        assert (found.lost, found.with_a_killed) == (lost, 1 - lost)
+        assert (found.lost, found.lost_to_kill) == (lost, 1 - lost)
 
     def test_a_later_run_may_receive_it_and_the_same_one_must_not_twice(
         self, judging: ModuleType
@@ -160,7 +160,7 @@ class TestMessages:
         received = [("2", "b", "1", 0), ("3", "b", "1", 0), ("3", "b", "1", 1), ("3", "b", "1", 1)]
         found = judging.messages(runs, [(3.9, "1", "b", 0), (4.5, "1", "b", 1)], received)
 
-        assert (found.received, found.lost, found.twice) == (2, 0, 1)
+        assert (found.received, found.lost, found.duplicates) == (2, 0, 1)
 
 
 class TestValues:
@@ -232,15 +232,15 @@ class TestValues:
 
         assert found.missed == {kind: 2}
         assert found.failovers == [pytest.approx(9.01 - 6.5)]
-        assert found.doubled == 0.0
+        assert found.longest_overlap == 0.0
 
     def test_two_that_read_one_device_are_seen_however_near_they_are(
         self, judging: ModuleType
     ) -> None:
         other = [judging.Reading(at + 0.1, at + 0.2, "d", "2", ok=True) for at in (6.0, 7.0)]
 
-        assert self.judged(judging, [*self.readings(judging), *other]).doubled == 2.0
-        assert self.judged(judging, [*self.readings(judging), other[0]]).doubled == 1.0
+        assert self.judged(judging, [*self.readings(judging), *other]).longest_overlap == 2.0
+        assert self.judged(judging, [*self.readings(judging), other[0]]).longest_overlap == 1.0
 
 
 class TestAlarms:
