@@ -146,11 +146,11 @@ class EventReceiver:
             context = self._context_for(pid, *callers) or self._default_context
             context.run(self._execute, route.names[0], measurements, metadata)
         elif kind == "start":
-            raw_value = values[-1]
+            header_values = values[-1]
             headers = {
                 name: value.decode("latin-1")
                 for name, value in zip(
-                    HEADERS, raw_value if type(raw_value) is list else (), strict=False
+                    HEADERS, header_values if type(header_values) is list else (), strict=False
                 )
                 if type(value) is bytes
             }
@@ -223,13 +223,13 @@ class EventReceiver:
         process.span_contexts[route.span, metadata[SPAN_CONTEXT]] = process.context.copy()
 
     def _emit_start(
-        self, headers: Mapping[str, str], event: str, *start_metadata: Mapping[str, Any]
+        self, headers: Mapping[str, str], event: str, *arguments: Mapping[str, Any]
     ) -> None:
         if not headers:
-            self._execute(event, *start_metadata)
+            self._execute(event, *arguments)
             return
         with self._telemetry.propagator.extract(headers):
-            self._execute(event, *start_metadata)
+            self._execute(event, *arguments)
 
     def ended(self, pid: bytes, time: int, reason: BaseException) -> None:
         """Record that a process crashed while it had open spans.
@@ -309,16 +309,16 @@ class EventReceiver:
                 # The exception has no Python traceback, so attach the node's stack trace as a note.
                 text = "".join(frames.format()).rstrip()
                 reason.add_note(f"On the node (most recent call last):\n{text}")
-        raw_value = metadata.get(SPAN_CONTEXT)
+        span_context = metadata.get(SPAN_CONTEXT)
         # A span may be ended by another process, even after the one that started it has exited.
-        ending_pid, pid = pid, self._owners.get((route.span, raw_value), pid)
+        ending_pid, pid = pid, self._owners.get((route.span, span_context), pid)
         process = self.processes.get(pid)
         if process is None:
             metadata.setdefault(SPAN_CONTEXT, None)  # the start event wasn't observed
             self._default_context.run(self._execute, route.names[0], measurements, metadata)
             return
         for each in reversed(process.open):
-            if each.span == route.span and raw_value in {None, each.context}:
+            if each.span == route.span and span_context in {None, each.context}:
                 metadata[SPAN_CONTEXT] = each.context
                 # Emitters don't have to repeat the start event's metadata in the end event.
                 for key, _, _ in route.metadata:

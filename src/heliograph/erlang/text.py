@@ -431,13 +431,13 @@ class _Writer:
         elif isinstance(term, Atom):
             self._add(_format_atom(term))
         elif isinstance(term, str):
-            self._parse_binary(term.encode("utf-8", "surrogatepass"))
+            self._write_binary(term.encode("utf-8", "surrogatepass"))
         elif isinstance(term, int):
             self._add(str(term) if term.bit_length() < _MAX_DECIMAL_BITS else _format_hex(term))
         elif isinstance(term, float):
             self._add(_format_float(term))
         elif isinstance(term, bytes):
-            self._parse_binary(term)
+            self._write_binary(term)
         elif isinstance(term, tuple):
             self._write_sequence("{", term, "}")
         elif isinstance(term, list):
@@ -449,7 +449,7 @@ class _Writer:
             else:
                 self._write_sequence("[", term, "]")
         elif isinstance(term, Mapping):
-            self._parse_map(term)
+            self._write_map(term)
         elif isinstance(term, ImproperList):
             self._write_sequence("[", term.elements, "|")
             self.write(term.tail)
@@ -466,7 +466,7 @@ class _Writer:
             separator = ","
         self._add(end)
 
-    def _parse_map(self, term: Mapping[Term, Term]) -> None:
+    def _write_map(self, term: Mapping[Term, Term]) -> None:
         separator = "#{"
         for key, value in term.items():
             self._add(separator)
@@ -476,7 +476,7 @@ class _Writer:
             separator = ","
         self._add("}" if term else "#{}")
 
-    def _parse_binary(self, data: bytes) -> None:
+    def _write_binary(self, data: bytes) -> None:
         if not data:
             self._add("<<>>")
             return

@@ -171,8 +171,6 @@ def _walk(
             for number, child in enumerate(reversed(following)):
                 connector, continuation = ("└─ ", "   ") if number == 0 else ("├─ ", "│  ")
                 if len(below) >= _MAX_INDENT_CHARS:
-                    connector, continuation = (
-                        "└┄ ",
-                        "",
-                    )  # marks a child that is not indented any further
+                    # The dotted connector marks a child that is not indented any further.
+                    connector, continuation = "└┄ ", ""
                 stack.append((child, below + connector, below + continuation))

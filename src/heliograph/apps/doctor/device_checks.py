@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks a gateway's devices by reading them as the gateway does, or from its own report."""
+"""Checks a gateway's devices by reading them directly, or from a running gateway's status."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def device_findings(
             yield Finding("device", subject, "failed", text, "give all gateways the same devices")
         elif implausible := state.get("doubts"):
             first, *others = implausible.values()
-            more = [f"{len(others)} other values are also implausible"] if others else []
+            more = [f"other implausible values: {len(others)}"] if others else []
             yield _implausible_finding(subject, [first, *more])
         elif "state" not in state:
             text = f"not checked, because {by} reads it"
@@ -128,7 +128,7 @@ async def _read_and_check(
         return _implausible_finding(subject, [text for _, text in summaries(implausible)])
     text = f"returned {len(values)} value{'' if len(values) == 1 else 's'} in {elapsed_ms:.0f} ms"
     if missing:
-        text += f", but not {len(missing)} more: {one_line(next(iter(missing.values())))}"
+        text += f", with {len(missing)} missing: {one_line(next(iter(missing.values())))}"
         fix = "compare its device file with the manual, which may count addresses from 1"
         return Finding("device", subject, "absent" if values else "failed", text, fix)
     if Plausibility(device.schema.mappings).numbers(values):
@@ -151,6 +151,6 @@ async def _responds(config: DeviceConfig, line: Sequence[DeviceConfig]) -> bool:
 def _implausible_finding(subject: str, texts: Iterable[str]) -> Finding:
     fix = (
         "compare with the device's display; then correct its device file or repair the sensor, "
-        "or write `meaning: other` if a value is right"
+        "or set `meaning: other` if the value is correct"
     )
     return Finding("device", subject, "failed", "; ".join(texts), fix)

@@ -170,7 +170,7 @@ def of_documents(documents: Iterable[Document]) -> Expectations:
 
 
 def scoped(metric: str, scope: str) -> str:
-    """Return the key in `Expectations.metrics` of a metric that an earlier catalog also has."""
+    """Return the `Expectations.metrics` key for a metric that an earlier catalog declares too."""
     return f"{metric} ({scope})"
 
 

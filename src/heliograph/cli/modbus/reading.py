@@ -78,7 +78,7 @@ def read(
         other = with_other_framing(target.transport)
         if isinstance(error, TimeoutError) and other is not None:
             scheme = str(other).partition(":")[0]
-            # Most converters also don't respond if no device on their line has the unit ID.
+            # A wrong unit ID has the same symptom, because most converters then don't respond.
             fix = f"`heliograph modbus scan {quote(url)}` finds the unit IDs on a line"
             text = f"{error}. Check --unit: {fix}. Or the server may use {scheme}: {other}"
             output.fail(ctx, ExitCode.TIMEOUT, text)

@@ -115,9 +115,8 @@ def _create_device(
         taken = Snapshot.load(snapshot)
         device = taken.virtual(found, unit=taken.device_id if unit is None else unit)
     elif found is not None:
-        default_unit = (
-            found.schema_settings.connection.unit
-        )  # the default of `read` for this schema
+        # Use the same default unit ID as `modbus read` does for this schema.
+        default_unit = found.schema_settings.connection.unit
         device = VirtualDevice(found, unit=(default_unit or 1) if unit is None else unit)
     else:
         raise click.UsageError("specify what to simulate: a dump's file, a --schema, or both", ctx)

@@ -90,9 +90,9 @@ class Part(IntegerBackedCodec[Any]):
         """Return the registers `held` with this part set to `value` and other bits unchanged."""
         size = 2 * len(held)
         data = b"".join([each.to_bytes(2, "big") for each in held])
-        struct_format = self.plain(len(held))
-        others = struct_format.from_bytes(data) & ~(self._mask << self._first_bit)
-        data = struct_format.to_bytes(others | self.to_number(value), size)
+        integer_codec = self.plain(len(held))
+        others = integer_codec.from_bytes(data) & ~(self._mask << self._first_bit)
+        data = integer_codec.to_bytes(others | self.to_number(value), size)
         return [int.from_bytes(data[at : at + 2], "big") for at in range(0, size, 2)]
 
 

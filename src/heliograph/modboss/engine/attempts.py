@@ -94,9 +94,8 @@ class Calls:
         self._max_attempts = options.attempts
         self._policy = options.retry
         self._origin = options.origin
-        self._splits_on_refusal = (
-            options.splits_on_refusal
-        )  # a rejected batch is then split instead of retried
+        # If set, a rejected batch is split instead of retried.
+        self._splits_on_refusal = options.splits_on_refusal
         self.attempts: int = 0
         self.batches: int = 0
 

@@ -67,4 +67,6 @@ def common_units(name: str, options: dict[str, Any]) -> str | None:
     options["unit"] = unit
     if scale != 1:
         options["scale"] = int(scale) if scale.denominator == 1 else float(scale)
-    return "the scale, which is too small for % and is taken to yield a ratio" if is_ratio else None
+    return (
+        "the scale, which is too small for % and is assumed to give a ratio" if is_ratio else None
+    )

@@ -140,7 +140,7 @@ class Collected:
             self.ask_for("unit", line, f"invalid unit ID {unit!r}; expected 0 to 255")
 
     def set_address(self, line: int, build_transport: Callable[[], Transport]) -> None:
-        """Set the device's address, or add a remark if it is invalid or contradicts the first."""
+        """Set the device's address, or report it if it is invalid or conflicts with another."""
         try:
             address = full_url(build_transport())
         except (TypeError, ValueError) as error:

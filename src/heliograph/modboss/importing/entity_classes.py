@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from heliograph.modboss.importing.configured_devices import Collected
     from heliograph.modboss.importing.foreign_yaml import YamlMapping
 
-# Each key's option and values. Later keys take precedence.
+# Entity key -> (mapping option, translation of its values). Later keys take precedence.
 _CLASSES: Final = {
     "device_class": ("quantity", {each: each for each in QUANTITY_NAMES}),
     "state_class": (
@@ -35,7 +35,7 @@ def class_options(entity: YamlMapping, name: str, device: Collected) -> dict[str
     for key, (option, values) in _CLASSES.items():
         declared = str(entity.get(key)).lower()
         if declared in values:
-            # A total must stay one, even if it is a diagnostic, or its statistics would be lost.
+            # A diagnostic total must remain a total; otherwise, its statistics would be lost.
             if not options.get(option, "").startswith("total"):
                 options[option] = values[declared]
         elif declared not in _IRRELEVANT_CLASSES:

@@ -211,12 +211,12 @@ def _find_component(top: YamlMapping, kind: str, wanted_id: Any) -> YamlMapping:
 
 
 def _copy_timing(controller: YamlMapping, bus: YamlMapping, device: Collected) -> None:
-    """Copy the delay between requests, which older releases set on the controller, and timeout."""
+    """Copy the timeout and the request spacing, which older releases set on the controller."""
     device.copy_timing("spacing", controller, "command_throttle", _parse_seconds)
     device.copy_timing("spacing", bus, "turnaround_time", _parse_seconds)
     if "command_throttle" not in controller and "turnaround_time" not in bus:
         device.set_timing("spacing", _DEFAULT_TURNAROUND_S)
-    # ESPHome only waits this long for a response to start, so a short time is no valid timeout.
+    # ESPHome only waits this long for a response to start, so it may be too short a timeout.
     if 0 < (_parse_seconds(bus.get("send_wait_time")) or 0) < DEFAULT_TIMEOUT:
         reason = f"heliograph waits up to {DEFAULT_TIMEOUT:g} s for the complete response"
         device.skip_item(bus.line_of("send_wait_time"), "send_wait_time", reason)
@@ -283,9 +283,8 @@ def _select_filters(
 ) -> list[tuple[str, YamlMapping]]:
     """Return the `known` filters in order. Raise if any other filter transforms the value."""
     configured, found = item.get("filters") or [], []
-    for each in (
-        configured if isinstance(configured, list) else [configured]
-    ):  # one filter needs no list
+    # A single filter may be written without a list.
+    for each in configured if isinstance(configured, list) else [configured]:
         key = next(iter(each), "") if isinstance(each, YamlMapping) else str(each)
         line = each.line if isinstance(each, YamlMapping) else item.line_of("filters")
         if key in known and isinstance(each, YamlMapping):

@@ -97,7 +97,7 @@ def read(text: str, path: Path) -> list[ConfiguredDevice] | None:
     elif not sections:
         return None
     for key in _OTHER_SECTIONS if sections else ():
-        reading.skip_item(tree.get(key), key)
+        reading.skip_section(tree.get(key), key)
     interval_s = seconds_in(tree.get("interval")) or _DEFAULT_INTERVAL_S
     return [_build_device(found, interval_s) for found in reading.devices.values()]
 
@@ -133,11 +133,11 @@ class _MeterWalker:
                     source, f"{attribute} {at}" if len(sources) > 1 else attribute, attribute
                 )
 
-    def skip_item(self, part: Any, path: str) -> None:
+    def skip_section(self, part: Any, path: str) -> None:
         """Record each Modbus source in a section that is not imported."""
         if isinstance(part, YamlList):
             for at, each in enumerate(part, 1):
-                self.skip_item(each, f"{path} {at}")
+                self.skip_section(each, f"{path} {at}")
         elif isinstance(part, YamlMapping) and _source_kind(part) in _SOURCES:
             found = self._device_of(part)
             # Don't rename a device that a meter already reads.
@@ -145,7 +145,7 @@ class _MeterWalker:
             found.left_out[path, "only meters and chargers are imported"] = part.line
         elif isinstance(part, YamlMapping):
             for key, each in part.items():
-                self.skip_item(each, f"{path} {key}")
+                self.skip_section(each, f"{path} {key}")
 
     def _device_of(self, source: YamlMapping) -> _DeviceEntries:
         place = next((source[key] for key in ("uri", "device", "host") if source.get(key)), "")

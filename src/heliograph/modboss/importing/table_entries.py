@@ -104,20 +104,20 @@ def _join_halves(found: ParsedTable) -> None:
 def _merge_if_halves(last: TableEntry, entry: TableEntry) -> bool:
     """If two entries are the halves of one number, merge them into `last` and return True."""
     for first, second, order in ((_HIGH, _LOW, "big"), (_LOW, _HIGH, "little")):
-        first_item, second_item = first.fullmatch(last.title), second.fullmatch(entry.title)
+        first_half, second_half = first.fullmatch(last.title), second.fullmatch(entry.title)
         if (
-            first_item
-            and second_item
-            and re.sub(r"[\W_]", "", first_item[1].lower())
-            == re.sub(r"[\W_]", "", second_item[1].lower())
+            first_half
+            and second_half
+            and re.sub(r"[\W_]", "", first_half[1].lower())
+            == re.sub(r"[\W_]", "", second_half[1].lower())
             # `Vac low` and `Vac high` are thresholds, because a voltage fits in 16 bits.
             and not (
-                first_item[2].lower() in {"low", "high"}
+                first_half[2].lower() in {"low", "high"}
                 and last.options.get("unit") in FINE_RESOLUTION_UNITS
             )
         ):
             signed = (last.codec or "uint16").startswith("int")
-            last.title, last.count, last.has_width = first_item[1].strip(" [("), 2, True
+            last.title, last.count, last.has_width = first_half[1].strip(" [("), 2, True
             last.codec = "int32" if signed else "uint32"
             if re.search(r"\bfloat", f"{last.title} {last.notes}", re.IGNORECASE):
                 last.codec = "float32"
@@ -196,15 +196,14 @@ def fill_sizes(found: ParsedTable, *, has_short_type: bool, signed: bool) -> Non
             ] = None
         if entry.can_be_negative and entry.codec and entry.codec.startswith("uint"):
             entry.codec = entry.codec.removeprefix("u")
-            entry.add_review_note("the sign, since the type is unsigned but the minimum negative")
+            entry.add_review_note(
+                "the sign, since the type is unsigned but the minimum is negative"
+            )
 
 
 def _address_step(entries: list[TableEntry]) -> int:
     """Return the smallest address step if it divides all other steps, or else 1."""
-    steps = {
-        second_item.address - first_item.address
-        for first_item, second_item in itertools.pairwise(entries)
-    }
+    steps = {after.address - before.address for before, after in itertools.pairwise(entries)}
     step = min((each for each in steps if each > 0), default=1)
     return 1 if any(each % step for each in steps) else step
 

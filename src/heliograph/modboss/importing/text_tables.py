@@ -153,9 +153,8 @@ def _find_headings(rows: list[list[_Cell]], columns: list[_Cell]) -> tuple[int, 
             ]
             titles = [" ".join(filter(None, each)) for each in zip(*assigned, strict=True)]
             extra_roles = len(roles_of(titles)) - len(roles_of(best[1]))
-            if (
-                count_header_rows(titles, []) and extra_roles >= least
-            ):  # a lone cell must add a role
+            # A line with a single cell only joins the header if it identifies another column.
+            if count_header_rows(titles, []) and extra_roles >= least:
                 best = size, titles
     return best
 

@@ -185,9 +185,8 @@ def _register_options(
     options: dict[str, Any] = {"codec": f"{kind}{size}"}
     if size > 16 and _parse_order("wordOrder", value, settings) == "LITTLE":
         options["word_order"] = "little"
-    if (
-        size == 8 or _parse_order("byteOrder", value, settings) == "LITTLE"
-    ):  # 8 bits use the high byte
+    # An 8-bit value is in the register's high byte.
+    if size == 8 or _parse_order("byteOrder", value, settings) == "LITTLE":
         options["byte_order"] = "little"
     if divider := float(str(value.get("divider") or 0)):
         options["scale"] = 1 / divider

@@ -148,7 +148,7 @@ class Plausibility:
         verdict = self._evaluate(read)
         if not verdict.problems:
             return []
-        # These need no other value's support, and would only mislead the search for a change.
+        # Wrapped temperatures need no confirmation, and would mislead the search for a change.
         if unsigned := [name for name, why in verdict.problems.items() if why == REASON_UNSIGNED]:
             others = {name: each for name, each in values.items() if name not in unsigned}
             warnings = [self._unsigned_warning(name, read) for name in unsigned]
@@ -303,10 +303,8 @@ class Plausibility:
             (1, "currents", self._evaluate(now).strong_evidence + 1),
             (0, "voltages", after.strong_evidence),
         ):
-            for chosen in (
-                circuits,
-                power_circuits,
-            ):  # all phases or PV strings first, then only this one
+            # Try all phases or PV strings first, and then only this one.
+            for chosen in (circuits, power_circuits):
                 names = {pair[place] for each in chosen for pair in each.pairs} & now.keys()
                 outcome = self._evaluate(now | {each: now[each] * other.factor for each in names})
                 # Ten times a typical current may just be a larger site, but not a thousand times.

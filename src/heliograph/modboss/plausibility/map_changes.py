@@ -231,7 +231,7 @@ class UnsignedRange(NamedTuple):
 
     highest: float
     size: float
-    """How much too large a negative number reads."""
+    """The modulus: a negative number reads this much too high."""
     step: float
 
 

@@ -143,7 +143,7 @@ def _derive_role(mapping: Mapping, found: Meaning | None) -> Role | None:
     )
     rule = _RATIO_RULES.get(classified or "")
     if rule and not (found or misnamed) and (measured, kind) == ("1", "measurement"):
-        # The name as its part keeps the value out of the circuits, because its place is unknown.
+        # Its phase is unknown, so use its name as `part` to exclude it from every circuit.
         return role._replace(quantity=rule, part=mapping.name)
     if found is None or known != measured:
         return role._replace(quantity="misnamed" if misnamed else "")
@@ -249,8 +249,8 @@ def flows_of(roles: MappingOf[str, Role]) -> Iterator[tuple[str, Flow]]:
             continue
         if quantity == "energy_produced" and has_battery:
             continue  # a battery stores part of the production and releases it later
-        sign, is_directional = _FLOWS[quantity]
-        if power := names.get((is_directional, part, None)):
+        sign, one_way_power = _FLOWS[quantity]
+        if power := names.get((one_way_power, part, None)):
             yield name, Flow(power, 1, possible_ratios(roles[name].units, roles[power].units))
         elif power := names.get(("power", part, None)):
             phases = [names.get(("power", part, phase)) for phase in PHASES]

@@ -37,8 +37,8 @@ _MAX_FRACTION: Final = 1.2
 """Some devices report a state of charge or health slightly above 100%."""
 _MIN_TEMPERATURE_C: Final = -100
 _MAX_TEMPERATURE_C: Final = 400
-_MAX_FROST_C: Final = 60
-"""How far below zero a temperature that is read as an unsigned integer is recognized."""
+_MAX_BELOW_ZERO_C: Final = 60
+"""How far below zero a wrapped unsigned temperature may be and still be recognized."""
 _TENFOLD_VOLTAGE_MAX_RATIO: Final = 0.11
 """The highest ratio of active to apparent power that a voltage 10 times too large can produce."""
 _FAR_BELOW_RATIO: Final = 0.2
@@ -160,7 +160,7 @@ def _is_wrapped_temperature(role: Role, value: float) -> bool:
     if role.unsigned is None or value <= _MAX_TEMPERATURE_C:
         return False
     # A register without a scale may count tenths of a degree.
-    return role.unsigned.highest - value < _MAX_FROST_C * max(1, 10 * role.unsigned.step)
+    return role.unsigned.highest - value < _MAX_BELOW_ZERO_C * max(1, 10 * role.unsigned.step)
 
 
 def _cases_of_circuit(

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Determines what a value is, for Home Assistant, the gateway's page and the plausibility rules.
 
-A mapping's `quantity`, `kind` and `meaning` always win. Whatever it doesn't declare is guessed here
-from its unit and its name.
+A mapping's `quantity`, `kind` and `meaning` always take precedence. Undeclared ones are inferred
+from the mapping's unit and name.
 """
 
 from __future__ import annotations

@@ -203,9 +203,8 @@ class Composer:
                 (base_mapping.object_type, address) in self._unsafe
                 for address in base_mapping.addresses
             ):
-                base_mapping = replace(
-                    base_mapping, gap_safe=False
-                )  # it shares addresses with an unsafe one
+                # It shares addresses with a mapping that is not gap-safe.
+                base_mapping = replace(base_mapping, gap_safe=False)
             self._built[name] = base_mapping
         return self._built[name]
 
@@ -276,7 +275,7 @@ class Composer:
         """Resolve a reference to another mapping (by name) or to a register (by address)."""
         if type(reference_spec) is int and option in _CODECS and 0 <= reference_spec <= 0xFFFF:
             codec = _CODECS[option]
-            combined = Mapping(
+            register = Mapping(
                 name=f"{check.definition.name}: {option}",
                 object_type=check.definition.object_type,
                 starting_address=reference_spec,
@@ -288,7 +287,7 @@ class Composer:
                 decoder=codec.decode,
                 decoder_takes_metadata=True,
             )
-            return combined, combined.addresses
+            return register, register.addresses
         other = self._checks.get(reference_spec) if isinstance(reference_spec, str) else None
         if other is None:
             fix = did_you_mean(str(reference_spec), self._checks)

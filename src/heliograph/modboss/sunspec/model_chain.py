@@ -208,7 +208,7 @@ async def _read_manufacturer(fetch: Fetch, found: FoundModel, base: int) -> str 
         if not await is_register_specific(error, fetch, base):
             raise
         return None
-    if {*registers} == {_STARTUP_VALUE}:  # the signs of some values depend on the maker
+    if {*registers} == {_STARTUP_VALUE}:  # the signs of some values depend on the vendor
         raise DeviceError("the device is starting: it has not identified itself yet")
     manufacturer: str | None = decoded(point, registers)
     return manufacturer

@@ -53,7 +53,7 @@ class Stamp(NamedTuple):
 
 
 class RepairRequest(NamedTuple):
-    """Asks for the messages `first` to `last` of a stream, and earlier ones sent from `since`."""
+    """Requests a stream's messages `first` to `last`, and earlier ones sent since `since`."""
 
     incarnation: bytes
     began: int

@@ -17,7 +17,7 @@ from heliograph.partisan.protocol.broadcast_ids import EVICTED, RepairRequest
 if TYPE_CHECKING:
     from heliograph.partisan.protocol.broadcast_ids import Stamp
 
-_UNREACHABLE_LIMIT: Final = 2**63 - 1
+_MAX_INT64: Final = 2**63 - 1
 """Greater than any sequence number or timestamp."""
 _MAX_RANGES: Final = 4_096
 """Maximum number of separate ranges of received messages. Beyond it, the oldest hole is a gap."""
@@ -72,10 +72,10 @@ class Stream:
         self._started = started
         self._bounds: list[int] = []  # the start and exclusive end of each received range
         # The sequence number of the first expected message.
-        self._first = 1 if stamp.began >= started else _UNREACHABLE_LIMIT
+        self._first = 1 if stamp.began >= started else _MAX_INT64
         self._before_start = 0  # the last message known to precede this node's start
         self._reported = 0  # messages up to this one are no longer expected
-        self._overrun = 0  # expected messages that were given up because of `_MAX_RANGES`
+        self._overrun = 0  # expected messages that were abandoned because of `_MAX_RANGES`
         self._target = 0  # the last message of the current repair round
         self._remaining = 0  # how many messages of the round were missing on the previous tick
         self._stalled_ticks = 0
@@ -132,7 +132,7 @@ class Stream:
         """Advance the repair by one tick, and return a request to send or a gap to report.
 
         Args:
-            patience: The number of ticks without progress after which a round is given up.
+            patience: The number of ticks without progress after which a round is abandoned.
         """
         if self._overrun:
             overrun, self._overrun = self._overrun, 0
@@ -153,7 +153,7 @@ class Stream:
             return Missed(remaining, _count(recent))
         first = holes[0].start
         # More messages may precede the first expected one, and only timestamps identify them.
-        since = self._started if first == self._first else _UNREACHABLE_LIMIT
+        since = self._started if first == self._first else _MAX_INT64
         return RepairRequest(self.head.incarnation, self.head.began, first, holes[-1][-1], since)
 
     def _holes(self, first: int) -> list[range]:

@@ -372,7 +372,7 @@ class OverlayCore(BaseCore):
             return [mismatch, *connection.hangup("protocol_error")]
         run = run_of(connection.state)
         effects = self._close_stale_connections(partner, run, now)
-        retransmissions = self.delivery.met(name, run)
+        renumbered = self.delivery.met(name, run)
         known = partner.connected
         if not known:
             # The handshake takes two round trips: one for the hello and one for the state.
@@ -399,8 +399,8 @@ class OverlayCore(BaseCore):
         if not known:
             effects += self.trees.reached(name, now)
         effects += self._connect(partner, now)
-        if first or retransmissions:
-            effects += self._resend(name, None if retransmissions else channel, now)
+        if first or renumbered:
+            effects += self._resend(name, None if renumbered else channel, now)
         return effects
 
     def _schedule_reconnect(self, peer: Peer, reason: str, now: int) -> list[Effect]:

@@ -2,7 +2,7 @@
 """The topics of a node: its message cache, anti-entropy and the repair of gaps.
 
 A node relays every topic, whether it subscribes or not. It caches the encoded messages for
-`PlumtreeConfig.retention`, within node-wide limits at which the largest topic is evicted first.
+`PlumtreeConfig.retention`, within a node-wide size limit that evicts from the largest topic first.
 
 The latest ID of each stream outlives its message, so that a node that was unreachable for longer
 than the retention still learns that it has missed something. Each neighbor is only offered what has
@@ -115,7 +115,7 @@ class Topic(BroadcastHandler):
         if self._is_known(message_id, stamp, arrived=True):
             return False
         encoded = encode(payload)
-        # Caching old messages again would pass them on from each new node to the next, forever.
+        # Re-caching old messages would propagate them from each new node to the next, forever.
         if stamp is None or stamp.sent >= owner.started - owner.config.retention // 2:
             self._store(_Entry(message_id, stamp, encoded, owner.now))
         owner.listener.deliver(self.name, encoded, message_id, stamp)
@@ -178,7 +178,7 @@ class Topic(BroadcastHandler):
             stream.evicted = stamp, arrived
 
     def evict_records(self) -> None:
-        """Evict the older half of the foreign IDs or of the streams, whichever are more."""
+        """Evict the older half of the foreign IDs or the streams, whichever set is larger."""
         records: dict[Any, Any] = self._foreign_ids
         oldest_first = [*records]
         if len(self._streams) > len(records):
@@ -251,7 +251,7 @@ class Topics:
         self.size: int = 0
         self.listener: Listener = Listener()
         self._handlers = handlers
-        self._topics: OrderedDict[Atom, Topic] = OrderedDict()  # the longest idle comes first
+        self._topics: OrderedDict[Atom, Topic] = OrderedDict()  # least recently used first
         self._subscribed: dict[Atom, Atom] = {}  # the channel of each subscribed topic
         self._repairs: dict[Stream, Atom] = {}
         self._records = 0  # an upper bound, which is corrected when it reaches the limit
@@ -300,8 +300,9 @@ class Topics:
         Args:
             name: The topic.
             channel: Its channel, unless it already has one.
-            announced: The ID of an announced message. One that may belong to an evicted topic
-                doesn't create it again, or nodes at the limit would keep exchanging old messages.
+            announced: The ID of an announced message. If it may belong to an evicted topic, the
+                topic is not recreated, because nodes at the limit would then keep exchanging old
+                messages.
         """
         topic = self._topics.get(name)
         if topic is None:
@@ -393,7 +394,7 @@ class Topics:
         return [] if topic is None else [(name, each) for each in topic.find(request)]
 
     def start_repair(self, stream: Stream, name: Atom) -> None:
-        """Include an incomplete stream in the following calls of `repair`."""
+        """Include an incomplete stream in subsequent calls to `repair`."""
         self._repairs[stream] = name
 
     @property

@@ -29,7 +29,7 @@ class CallThread:
     def __init__(self, name: str) -> None:
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._run_jobs, name=name, daemon=True)
-        # Calls wait for this lock instead of in the queue, so that one that times out is discarded.
+        # Calls wait on this lock rather than in the queue, so a call that times out never runs.
         self._idle = asyncio.Lock()
 
     async def call(self, function: Callable[..., Any], *arguments: object) -> Any:

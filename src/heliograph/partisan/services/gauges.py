@@ -34,7 +34,7 @@ _TOTALS: Final = (
 
 
 def _count_members(driver: Driver) -> dict[str, int]:
-    """Count the members by state, with this node as up. A node that has stopped counts none."""
+    """Count the members by state, with this node as up. All counts are 0 once it is stopping."""
     counts = {"up": 0, "partial": 0, "down": 0}
     if not driver.stopping:
         for member in members_of(driver.core):

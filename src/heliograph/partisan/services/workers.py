@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 _SCAN_INTERVAL_S: Final = 0.5
 _JOIN_TIMEOUT_S: Final = 2.0
-"""The timeout of each attempt, and thus the longest that a frozen worker delays a new one."""
+"""The timeout of each join attempt, which bounds how long a hung worker delays a new one."""
 _MAX_ADDRESS_BYTES: Final = 256
 _CLAIM_FLAGS: Final = os.O_RDWR | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0)
 _log: Final = logging.getLogger("heliograph.partisan")

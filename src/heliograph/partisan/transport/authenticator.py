@@ -130,7 +130,7 @@ class FailureLog:
         self._reset_at = 0.0
 
     def warn(self, link: Link, error: AuthenticationError) -> None:
-        """Log a failure, unless it is a repetition or too many were logged recently."""
+        """Log a failure, unless it is a duplicate or too many were logged recently."""
         now = time.monotonic()
         if now >= self._reset_at:
             self._logged.clear()

@@ -125,7 +125,7 @@ def entities(
         entity = _sensor_entity(device, mapping, series, value, unit)
     else:
         entity = _number_entity(mapping, series, value, unit, rule)
-    # Dashboards omit entities with a category, so a setting only gets one if it is declared.
+    # Dashboards omit entities with a category, so only declared settings get one.
     if mapping is not None and mapping.kind == "setting":
         # Home Assistant rejects a sensor in the `config` category.
         entity["entity_category"] = "diagnostic" if "sensor" in entity["p"] else "config"

@@ -338,7 +338,7 @@ class PageState:
                 isinstance(group.failure, WrongCountError | CorruptReplyError | DesyncError)
                 for group in groups
             ):
-                found["refused"] = "invalid"  # it responds too, but without an exception code
+                found["refused"] = "invalid"  # the device responds, but with no exception code
         if status.doubts_since is not None:
             found["doubted_since"] = _to_ms(status.doubts_since)
             found |= {"doubt": next(iter(status.doubts.values())), "doubted": len(status.doubts)}
@@ -355,9 +355,8 @@ class PageState:
         return (None, None, None) if device is None else address_of(device.unit.operation)
 
     def _layout(self, device: DeviceConfig) -> ValueLayout:
-        polled = self._polls.device(
-            device.name
-        )  # a SunSpec device's schema changes once it is read
+        # Prefer the polled device's schema, because a SunSpec device's changes once it is read.
+        polled = self._polls.device(device.name)
         schema = device.schema if polled is None else polled.schema
         if schema not in self._layouts:
             self._layouts[schema] = ValueLayout(schema)

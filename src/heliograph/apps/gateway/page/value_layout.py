@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from heliograph.modboss import Schema
 
 _LEADING_QUANTITIES: Final = ("power", "battery", "energy", "temperature")
-"""A card leads with one value of each of these quantities."""
+"""A device's card starts with one value of each of these quantities."""
 _SECONDARY_KINDS: Final = ("setting", "diagnostic")
 """The kinds of values that come last, in this order."""
 _PRIORITY_NAMES: Final = ("energy_import", "energy_export", "state", "voltage")
@@ -57,7 +57,7 @@ class ValueLayout:
                 self._candidates[quantity].append(name)
 
         def specificity(name: str) -> int:
-            """Prefer the device's own total to that of a part, and both to a single phase."""
+            """Rank the device's overall value before a component's, and both before a phase's."""
             if (found := standard[name]) is None:
                 return 4 if is_qualified(name) else 2
             if found.quantity in {"reactive_power", "apparent_power"}:

@@ -7,7 +7,7 @@ import { switches } from "./words.js";
 const HEIGHT = 30;
 // A limit is only drawn within this multiple of the chart's range, because a distant one would flatten the line.
 const MAX_LIMIT_DISTANCE = 1.2;
-// A chart spans at least this share of its values' magnitude, so that noise looks flat. For a 50 Hz grid, that is 1 Hz.
+// A chart spans at least this fraction of its values' magnitude, so that noise looks flat. For a 50 Hz grid, that is 1 Hz.
 const MIN_RELATIVE_SPAN = 0.02;
 // Near zero, noise is large compared to the value, so common units also have an absolute minimum.
 const MIN_SPANS = { Cel: 1, "°C": 1, "%": 1, W: 10, kW: 0.01, A: 0.1, V: 0.1 };
@@ -28,7 +28,7 @@ export function curve(value, { area = false } = {}) {
   if (!known.length) return s("svg", picture);
   const near = limitsNear(value, Math.min(...known), Math.max(...known));
   const [least, most] = [Math.min(...known, ...near), Math.max(...known, ...near)];
-  // A meter's total only grows by a tiny share, but its slope is not noise.
+  // A meter's total only grows by a tiny fraction, but that slope is not noise.
   const floor = value.total || switches(value) ? 0 : Math.max(MIN_RELATIVE_SPAN * Math.max(-least, most), MIN_SPANS[value.unit] ?? 0);
   const span = Math.max(most - least, floor);
   const low = (least + most - span) / 2;

@@ -8,7 +8,7 @@ const DAY = 24 * 60 * MINUTE;
 
 const two = (value) => String(value).padStart(2, "0");
 
-/** Formats a number with four significant digits, which tell 50.02 Hz from 50, or as an integer from 1,000 up. */
+/** Formats a number with four significant digits, enough to distinguish 50.02 Hz from 50, or as an integer from 1,000 up. */
 export function digits(value) {
   const size = Math.abs(value);
   const rounded = size >= 1000 ? Math.round(value) : Number(value.toPrecision(4));
