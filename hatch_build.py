@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the package has beside its sources: copies of the catalogs that need no checking."""
+"""A build hook that caches the validated built-in catalogs, so that they load quickly."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 
 class CheckedCatalogs(BuildHookInterface[Any]):
-    """Writes the copies, which a wheel and an editable install have."""
+    """Writes the catalog cache for wheels and editable installs."""
 
-    def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002 - hatchling's
-        """Write them before the wheel is put together."""
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002 - an override
+        """Write the cache before the wheel is built."""
         sys.path.insert(0, str(Path(self.root, "src")))
         from heliograph.catalog.document_cache import write_cache
 

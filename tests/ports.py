@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ports for tests."""
+"""TCP port allocation for tests."""
 
 from __future__ import annotations
 
@@ -11,5 +11,5 @@ _KEPT = ExitStack()
 
 
 def free_port() -> int:
-    """Find a port where nobody listens, and keep it for the tests, whatever they do with it."""
+    """Return a free port, which stays reserved until the test process exits."""
     return _KEPT.enter_context(reserve_ports(1))[0]
