@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The core, over floors written by hand and over blinker."""
+"""Measure the overhead of events, spans and the import of the core.
+
+The baselines are blinker and minimal hand-written code with the same effect (a "floor"). Each
+module describes the method of its cases.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +19,12 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "The core"
+TITLE = "Core"
 DISTRIBUTIONS = ("blinker",)
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Run the core benchmarks and yield their rows in table order."""
     for module in (executing, spanning):
         for case in module.cases():
             yield from measure(case, effort)

@@ -1,5 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`execute` with no, one and ten handlers, and the guard that builds nothing without handlers."""
+"""Measure `execute()` with 0, 1 and 10 handlers, and the `if event.handlers` guard.
+
+The dispatch cases reuse one payload and call no-op handlers, so they measure only the dispatch.
+Their baselines are a minimal hand-written dispatcher and a blinker signal with the same number of
+receivers.
+
+The guard case emits an event that has no handlers. It compares checking `event.handlers` first,
+which skips building the payload, with building the payload and calling `execute()` unconditionally.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +29,15 @@ Payload = Mapping[str, Any]
 
 
 def ignore(event: str, measurements: Payload, metadata: Payload, config: Any) -> None:
-    """Take what a handler takes, and do nothing."""
+    """Handle an event by doing nothing."""
 
 
-TABLE: dict[str, tuple[tuple[Callable[..., object], Any], ...]] = {}
+FLOOR_HANDLERS: dict[str, tuple[tuple[Callable[..., object], Any], ...]] = {}
 
 
 def floor(event: str, measurements: Payload, metadata: Payload = EMPTY) -> None:
-    """Do the least one could: one look-up and, for each handler, one call inside `try`."""
-    handlers = TABLE.get(event)
+    """Dispatch an event with minimal work: one lookup, and one call in a `try` per handler."""
+    handlers = FLOOR_HANDLERS.get(event)
     if handlers:
         for handler, config in handlers:
             try:
@@ -38,8 +46,8 @@ def floor(event: str, measurements: Payload, metadata: Payload = EMPTY) -> None:
                 pass
 
 
-def calling(execute: Callable[..., None], event: str) -> Side:
-    """Execute with a payload that is there already: what is measured is the dispatch."""
+def execute_loop(execute: Callable[..., None], event: str) -> Side:
+    """Return a loop that calls `execute` with a prebuilt payload."""
     measurements, metadata = {"count": 1}, {"who": "x"}
 
     def side(times: int) -> None:
@@ -49,8 +57,8 @@ def calling(execute: Callable[..., None], event: str) -> Side:
     return side
 
 
-def sending(signal: blinker.Signal) -> Side:
-    """Send the same payload with blinker, without a sender, which is its fastest way."""
+def blinker_loop(signal: blinker.Signal) -> Side:
+    """Return a loop that sends the same payload through blinker, without a sender."""
     measurements, metadata = {"count": 1}, {"who": "x"}
     send = signal.send
 
@@ -61,20 +69,20 @@ def sending(signal: blinker.Signal) -> Side:
     return side
 
 
-def signal(receivers: int) -> blinker.Signal:
-    """Make a signal with so many receivers that do nothing."""
-    made = blinker.Signal()
+def create_signal(receivers: int) -> blinker.Signal:
+    """Create a blinker signal with the given number of no-op receivers."""
+    signal = blinker.Signal()
     for _ in range(receivers):
 
         def receive(sender: object, **payload: object) -> None:
-            """Be an object of its own: blinker calls one only once."""
+            """Do nothing. Each receiver is a new function, because blinker ignores duplicates."""
 
-        made.connect(receive, weak=False)
-    return made
+        signal.connect(receive, weak=False)
+    return signal
 
 
 class Socket:
-    """What a component knows of a connection when it sends a frame."""
+    """The connection state from which the guard case builds its payload."""
 
     def __init__(self) -> None:
         self.node = "sender@127.0.0.1"
@@ -84,23 +92,23 @@ class Socket:
 
 
 def cases() -> Iterator[Case]:
-    """Give the cases of dispatching and of the guard."""
+    """Yield the dispatch cases and the guard case."""
     telemetry = Telemetry()
     for count, threshold, blinker_threshold in ((0, 1.60, 0.38), (1, 1.50, 0.12), (10, 1.50, 0.09)):
         event = f"benchmark.handlers{count}"
         for number in range(count):
             telemetry.attach((event, number), event, ignore)
         if count:
-            TABLE[event] = ((ignore, None),) * count
-        plural = "s" if count > 1 else ""
+            FLOOR_HANDLERS[event] = ((ignore, None),) * count
+        plural = "" if count == 1 else "s"
         yield Case(
-            f"execute, {count or 'no'} handler{plural}",
-            calling(telemetry.execute, event),
+            f"execute(), {count or 'no'} handler{plural}",
+            execute_loop(telemetry.execute, event),
             [
-                Baseline("floor", calling(floor, event), threshold),
+                Baseline("floor (minimal dispatcher)", execute_loop(floor, event), threshold),
                 Baseline(
                     f"blinker, {count or 'no'} receiver{plural}",
-                    sending(signal(count)),
+                    blinker_loop(create_signal(count)),
                     blinker_threshold,
                 ),
             ],
@@ -119,7 +127,7 @@ def cases() -> Iterator[Case]:
                     {"node": socket.node, "peer": socket.peer, "channel": socket.channel},
                 )
 
-    def built(times: int) -> None:
+    def unguarded(times: int) -> None:
         for _ in repeat(None, times):
             execute(
                 "partisan.socket.send",
@@ -128,8 +136,8 @@ def cases() -> Iterator[Case]:
             )
 
     yield Case(
-        "guard around an unbuilt payload",
+        "event skipped by an `if event.handlers` guard",
         guarded,
-        [Baseline("execute, built payload", built, 0.10)],
+        [Baseline("build the payload and call execute()", unguarded, 0.10)],
         times=40_000,
     )

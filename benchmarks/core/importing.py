@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`import heliograph` as a whole process, over `python -c pass`."""
+"""Measure the import time of heliograph.
+
+Each repetition starts a new interpreter and waits for it to exit. The wall-clock time of
+`python -c 'import heliograph'` is compared with that of `python -c pass`.
+"""
 
 from __future__ import annotations
 
@@ -17,24 +21,24 @@ if TYPE_CHECKING:
     from benchmarks.harness import Side
 
 
-def process(code: str) -> Side:
-    """Run the code in a process of its own."""
+def process_loop(code: str) -> Side:
+    """Return a loop that runs `code` in a new interpreter."""
     command = [sys.executable, "-c", code]
-    # As installed, modules are compiled once, not each time they are imported.
-    plain = {key: text for key, text in os.environ.items() if key != "PYTHONDONTWRITEBYTECODE"}
+    # Allow bytecode caching, because an installed package is not recompiled on every import.
+    env = {key: value for key, value in os.environ.items() if key != "PYTHONDONTWRITEBYTECODE"}
 
     def side(times: int) -> None:
         for _ in repeat(None, times):
-            subprocess.run(command, check=True, env=plain)
+            subprocess.run(command, check=True, env=env)
 
     return side
 
 
 def cases() -> Iterator[Case]:
-    """Give the case of importing."""
+    """Yield the import case."""
     yield Case(
         "python -c 'import heliograph'",
-        process("import heliograph"),
-        [Baseline("python -c pass", process("pass"), 2.0)],
+        process_loop("import heliograph"),
+        [Baseline("python -c pass", process_loop("pass"), 2.0)],
         times=2,
     )

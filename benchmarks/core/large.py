@@ -1,12 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A hundred thousand events and ten thousand handlers: executing one, and attaching them all."""
+"""Measure how the dispatcher scales to 100,000 events and 10,000 handlers.
+
+The first case executes an event with one handler on that large dispatcher, and on a dispatcher with
+10 events and 10 handlers. The other two measure the total time to attach 10,000 handlers to a new
+dispatcher, either to separate events or all to the same event. They have no baseline, so their
+threshold is an absolute time.
+"""
 
 from __future__ import annotations
 
 from statistics import median
 from typing import TYPE_CHECKING
 
-from benchmarks.core.executing import calling, ignore
+from benchmarks.core.executing import execute_loop, ignore
 from benchmarks.harness import Baseline, Case, Row, measure, run
 from heliograph import Telemetry
 
@@ -15,13 +21,13 @@ if TYPE_CHECKING:
 
     from benchmarks.harness import Effort
 
-EVENTS = 100_000
-HANDLERS = 10_000
-SECOND = 1e9
+EVENT_COUNT = 100_000
+HANDLER_COUNT = 10_000
+MAX_ATTACH_NS = 1e9
 
 
-def registered(events: int, handlers: int) -> Telemetry:
-    """Make a dispatcher with so many handles, and so many handlers on the first of them."""
+def create_dispatcher(events: int, handlers: int) -> Telemetry:
+    """Create a dispatcher with `events` events, and assign `handlers` handlers round-robin."""
     telemetry = Telemetry()
     names = [f"benchmark.event{number}" for number in range(events)]
     for name in names:
@@ -32,15 +38,21 @@ def registered(events: int, handlers: int) -> Telemetry:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure the large table against a small one, and what attaching takes."""
-    events, handlers = effort.times(EVENTS), effort.times(HANDLERS)
-    # The event that is executed has one handler in both.
-    small, large = registered(10, 10), registered(events, handlers)
+    """Compare dispatch on a large and a small dispatcher, then measure `attach()`."""
+    events, handlers = effort.times(EVENT_COUNT), effort.times(HANDLER_COUNT)
+    # The executed event has one handler on both dispatchers.
+    small, large = create_dispatcher(10, 10), create_dispatcher(events, handlers)
     yield from measure(
         Case(
-            f"execute, {events:,} events, {handlers:,} handlers",
-            calling(large.execute, "benchmark.event0"),
-            [Baseline("10 events", calling(small.execute, "benchmark.event0"), 1.60)],
+            f"execute() with {events:,} events and {handlers:,} handlers registered",
+            execute_loop(large.execute, "benchmark.event0"),
+            [
+                Baseline(
+                    "10 events and 10 handlers",
+                    execute_loop(small.execute, "benchmark.event0"),
+                    1.60,
+                )
+            ],
             times=40_000,
         ),
         effort,
@@ -56,7 +68,9 @@ def rows(effort: Effort) -> Iterator[Row]:
         for number in range(count):
             telemetry.attach(number, "benchmark.event", ignore)
 
-    # However many rounds there are: seven of these are enough, they take long.
-    for side, what in ((attach, "over as many events"), (attach_to_one, "all on one event")):
-        taken = median(run(side, handlers) for _ in range(min(effort.rounds, 7)))
-        yield Row(f"{handlers:,} attaches, {what}", taken, None, None, None, SECOND)
+    # These cases are slow, so they run for at most seven rounds.
+    for side, target in ((attach, "separate events"), (attach_to_one, "the same event")):
+        elapsed = median(run(side, handlers) for _ in range(min(effort.rounds, 7)))
+        yield Row(
+            f"attach {handlers:,} handlers to {target}", elapsed, None, None, None, MAX_ATTACH_NS
+        )

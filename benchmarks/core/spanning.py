@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`with span(...)` without handlers, and with one handler."""
+"""Measure an empty `with span(...)` block, without handlers and with one no-op handler per event.
+
+Without handlers, the baseline is an empty context manager between two clock reads. With handlers,
+it is a hand-written context manager that emits the same events through the minimal dispatcher in
+`executing`. All cases reuse prebuilt metadata.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +12,7 @@ from itertools import count, repeat
 from time import monotonic_ns, time_ns
 from typing import TYPE_CHECKING, Any, Self
 
-from benchmarks.core.executing import TABLE, floor, ignore
+from benchmarks.core.executing import FLOOR_HANDLERS, floor, ignore
 from benchmarks.harness import Baseline, Case
 from heliograph import Telemetry
 
@@ -19,8 +24,8 @@ if TYPE_CHECKING:
 CONTEXT = "telemetry_span_context"
 
 
-class Nothing:
-    """The floor without a handler: an empty context manager, between two clock reads."""
+class EmptyContext:
+    """A context manager that does nothing."""
 
     __slots__ = ()
 
@@ -31,11 +36,11 @@ class Nothing:
         pass
 
 
-def timed_nothing(times: int) -> None:
-    """Be the floor without a handler."""
+def empty_context_loop(times: int) -> None:
+    """Run the baseline for a span without handlers."""
     for _ in repeat(None, times):
         monotonic_ns()
-        with Nothing():
+        with EmptyContext():
             pass
         monotonic_ns()
 
@@ -43,10 +48,10 @@ def timed_nothing(times: int) -> None:
 next_context = count(1).__next__
 
 
-class Written:
-    """The floor with a handler: what somebody would write who needs just this one span.
+class HandWrittenSpan:
+    """A minimal context manager that implements one specific span.
 
-    The same events with the same contents, dispatched by the floor of `execute`.
+    It emits the same events and payloads as `span()`, through the minimal dispatcher.
     """
 
     __slots__ = ("metadata", "started")
@@ -73,16 +78,16 @@ class Written:
             floor("benchmark.span.exception", measurements, {**self.metadata, "reason": exc})
 
 
-def written(times: int) -> None:
-    """Be the floor with a handler."""
+def hand_written_loop(times: int) -> None:
+    """Run the baseline for a span with a handler."""
     metadata = {"who": "x"}
     for _ in repeat(None, times):
-        with Written(metadata):
+        with HandWrittenSpan(metadata):
             pass
 
 
-def spanning(telemetry: Telemetry) -> Side:
-    """Open spans of one prefix with metadata that is there already."""
+def span_loop(telemetry: Telemetry) -> Side:
+    """Return a loop that opens and closes a span with prebuilt metadata."""
     span, metadata = telemetry.span, {"who": "x"}
 
     def side(times: int) -> None:
@@ -94,19 +99,19 @@ def spanning(telemetry: Telemetry) -> Side:
 
 
 def cases() -> Iterator[Case]:
-    """Give the two cases of spans."""
+    """Yield the span cases."""
     yield Case(
-        "with span(...), no handler",
-        spanning(Telemetry()),
-        [Baseline("two clock reads, empty manager", timed_nothing, 1.80)],
+        "with span(...), no handlers",
+        span_loop(Telemetry()),
+        [Baseline("empty context manager and two clock reads", empty_context_loop, 1.80)],
     )
-    heard = Telemetry()
+    with_handlers = Telemetry()
     for end in ("start", "stop", "exception"):
-        TABLE[f"benchmark.span.{end}"] = ((ignore, None),)
-        heard.attach(end, f"benchmark.span.{end}", ignore)
+        FLOOR_HANDLERS[f"benchmark.span.{end}"] = ((ignore, None),)
+        with_handlers.attach(end, f"benchmark.span.{end}", ignore)
     yield Case(
-        "with span(...), one handler",
-        spanning(heard),
-        [Baseline("written by hand", written, 1.60)],
+        "with span(...), 1 handler",
+        span_loop(with_handlers),
+        [Baseline("hand-written context manager", hand_written_loop, 1.60)],
         times=10_000,
     )

@@ -1,5 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The cost of one span and one histogram in a library's standalone module."""
+"""Measure one span and one histogram in a library's generated standalone module.
+
+Each case runs in a new process and measures CPU time with `timeit`, after one warm-up round:
+
+- No telemetry package is imported. There is no baseline, so the threshold is an absolute time.
+- heliograph and the OpenTelemetry API are imported, but not configured.
+- The OpenTelemetry SDK is configured, with an in-memory metric reader and no span processor.
+
+The baseline of the last two records the same span and histogram through the OpenTelemetry API.
+"""
 
 from __future__ import annotations
 
@@ -89,15 +98,23 @@ metrics.set_meter_provider(MeterProvider([InMemoryMetricReader()]))
 def rows(effort: Effort) -> Iterator[Row]:
     """Measure the span without telemetry packages, with idle ones, and under the plain SDK."""
     unused = median(each[0] for each in _measure("", effort.rounds, effort.times(20_000)))
-    yield Row("standalone span, nothing imported", unused, None, None, None, MAX_UNUSED_NS)
+    yield Row(
+        "standalone module span, no telemetry package imported",
+        unused,
+        None,
+        None,
+        None,
+        MAX_UNUSED_NS,
+    )
     for case, setup, times, threshold in (
-        ("heliograph and OpenTelemetry idle", "import heliograph", 5_000, MAX_IDLE_RATIO),
-        ("OpenTelemetry SDK", SDK, 500, MAX_SDK_RATIO),
+        ("heliograph and OpenTelemetry unconfigured", "import heliograph", 5_000, MAX_IDLE_RATIO),
+        ("OpenTelemetry SDK configured", SDK, 500, MAX_SDK_RATIO),
     ):
         rounds = _measure(setup + BY_HAND, effort.rounds, effort.times(times))
         ours, theirs = map(median, zip(*rounds, strict=True))
         ratio = median(generated / by_hand for generated, by_hand in rounds)
-        yield Row(f"standalone span, {case}", ours, "written by hand", theirs, ratio, threshold)
+        name = f"standalone module span, {case}"
+        yield Row(name, ours, "hand-written OpenTelemetry", theirs, ratio, threshold)
 
 
 def _measure(setup: str, rounds: int, times: int) -> list[list[float]]:

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Modbus devices by name, over raw calls of pymodbus."""
+"""Measure Modbus reads, read planning and polling.
+
+Reads and polling are compared with raw pymodbus calls. A *mapping* is a named value in a device's
+schema. Each module describes the method of its cases.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,12 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "Modbus devices by name"
+TITLE = "Modbus"
 DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Run the Modbus benchmarks and yield their rows in table order."""
     yield from reading.rows(effort)
     yield from planning.rows(effort)
     yield from polling.rows(effort)

@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Planning a read of ten thousand mappings, over a thousand; and finding a plan, over making it.
+"""Measure how read planning scales, and how much the plan cache saves.
 
-The mappings lie scattered over the four object types, with gaps of up to eight addresses, some of
-them mapped; gaps of up to eight are bridged. Cold is all that the first read of a schema costs
-before its first request: names checked, addresses that are safe to read found, batches made, and
-their decoding compiled.
+The mappings are scattered over the four object types, with gaps of up to eight addresses, and reads
+use `max_gap=8`. No requests are sent. Planning covers all the work that precedes the first request
+of a schema's first read: validating the names, finding the addresses that are safe to read,
+building the batches and compiling their decoders.
+
+Planning 10,000 mappings is compared with planning 1,000 mappings ten times, so a ratio of 1 means
+linear scaling. A cache lookup is compared with planning the same read from scratch.
 """
 
 from __future__ import annotations
@@ -27,14 +30,14 @@ __all__ = ["rows"]
 MAX_GAP = 8
 
 
-def scattered(count: int) -> type[Schema]:
-    """A schema of so many mappings, the same in every run."""
-    chance = random.Random(count)
+def scattered_schema(count: int) -> type[Schema]:
+    """Create a schema of `count` scattered mappings that is identical in every run."""
+    rng = random.Random(count)
     address = dict.fromkeys(OBJECT_TYPES, 0)
     mappings: list[dict[str, Any]] = []
     for number in range(count):
         object_type = OBJECT_TYPES[number % len(OBJECT_TYPES)]
-        address[object_type] += chance.choice([0, 0, 0, 2, 8])
+        address[object_type] += rng.choice([0, 0, 0, 2, 8])
         mapping = {
             "name": f"mapping_{number}",
             "type": object_type,
@@ -47,45 +50,52 @@ def scattered(count: int) -> type[Schema]:
 
 
 class Planning:
-    """The sides of one schema."""
+    """The uncached and cached planning loops for one schema."""
 
     def __init__(self, count: int) -> None:
-        self._schema = scattered(count)
+        self._schema = scattered_schema(count)
         self._names = tuple(self._schema.mappings)
-        self._planner = self._made()
-        self._planned(self._planner)
+        self._planner = self._create_planner()
+        self._plan(self._planner)
 
-    def _made(self) -> Planner:
+    def _create_planner(self) -> Planner:
         schema = self._schema
         return Planner("Scattered", schema.mappings, schema.read_limits, schema.write_limits)
 
-    def _planned(self, planner: Planner) -> ReadPlan:
+    def _plan(self, planner: Planner) -> ReadPlan:
         mappings = planner.readable(self._names)
         return planner.reads.put((self._names, MAX_GAP), planner.read_plan(mappings, MAX_GAP))
 
-    def cold(self, times: int) -> None:
-        """Plan with nothing kept."""
+    def uncached(self, times: int) -> None:
+        """Plan the read from scratch, with a new planner each time."""
         for _ in repeat(None, times):
-            self._planned(self._made())
+            self._plan(self._create_planner())
 
-    def kept(self, times: int) -> None:
-        """Find the plan."""
+    def cached(self, times: int) -> None:
+        """Look up the cached plan."""
         for _ in repeat(None, times):
             self._planner.cached_by_identity(self._names, MAX_GAP)
 
 
 def cases() -> Iterator[Case]:
-    """Give the cases in the order of the table."""
+    """Yield the planning cases in table order."""
     small, large = Planning(1_000), Planning(10_000)
-    # The threshold is twelve times what a thousand take. Ten of those at once are disturbed as often.
-    ten = Baseline("10 times 1,000 mappings", lambda times: small.cold(10 * times), 1.6)
-    yield Case("plan 10,000 mappings", large.cold, [ten], 2)
+    # Ten small plans take about as long as one large plan, so noise affects both sides equally.
+    ten_small = Baseline(
+        "plan 10 reads of 1,000 mappings", lambda times: small.uncached(10 * times), 1.6
+    )
+    yield Case("plan a read of 10,000 mappings", large.uncached, [ten_small], 2)
     for name, planning, times in (("10,000", large, 2), ("1,000", small, 20)):
-        replanning = Baseline("replanning", planning.cold, 0.005)
-        yield Case(f"find the plan of {name} mappings", planning.kept, [replanning], times)
+        replanning = Baseline("plan the read from scratch", planning.uncached, 0.005)
+        yield Case(
+            f"look up the cached read plan for {name} mappings",
+            planning.cached,
+            [replanning],
+            times,
+        )
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Measure the planning cases."""
     for case in cases():
         yield from measure(case, effort)

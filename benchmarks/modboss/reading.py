@@ -1,12 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads by name, over the pymodbus calls that fetch the same registers.
+"""Measure the latency of reads by name, compared with raw pymodbus calls for the same registers.
 
-Both sides are on one loop, with a connection each to the same device, which is a process of its
-own. A raw call gives registers; ours gives values by name, decoded. The device answers as fast as
-Python can; where it is said it is a virtual device, a server with a schema.
+Both clients run on the same event loop, and each has its own loopback TCP connection to the same
+simulated device in a separate process. pymodbus returns raw registers, whereas heliograph returns
+decoded values by name. By default, the device is the minimal server in `server` and the event loop
+is asyncio's. The rows marked "VirtualDevice" or "uvloop" use those instead.
 
-By hand means what `benchmarks.otel` means by it: two nested spans and nine observations, here
-around the raw call. Exporters discard.
+The rows marked "with telemetry" also record spans and metrics, with exporters that discard the
+data. Their second baseline wraps the raw call in the hand-written OpenTelemetry instrumentation of
+`benchmarks.otel`: two nested spans and nine metric measurements.
+
+The scattered case reads 200 registers that are separated by gaps of up to eight addresses.
+heliograph batches them with `max_gap=8`, whereas the baseline sends one request per register.
 """
 
 from __future__ import annotations
@@ -39,13 +44,13 @@ if TYPE_CHECKING:
 
 __all__ = ["rows"]
 
-# (on asyncio, on uvloop) of the cases without handlers and of the exporting ones.
+# The maximum ratios to the raw call, as (without telemetry, with telemetry).
 THRESHOLDS = {"1 mapping": (1.30, 2.40), "50 mappings": (1.30, 2.40)}
 UVLOOP_THRESHOLDS = {"1 mapping": (1.30, 2.70), "50 mappings": (1.30, 2.70)}
 
 
-def registers(number: int) -> type[Schema]:
-    """A schema of so many neighbours."""
+def register_schema(number: int) -> type[Schema]:
+    """Create a schema of `number` consecutive holding registers."""
     return Schema.from_mappings(
         "Registers",
         [
@@ -60,8 +65,8 @@ def registers(number: int) -> type[Schema]:
     )
 
 
-class Peers:
-    """The sides, on one loop and against one device."""
+class Clients:
+    """A pymodbus client and an `AsyncDevice` that share an event loop and a server."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, port: int, schema: type[Schema]) -> None:
         self._loop = loop
@@ -75,7 +80,7 @@ class Peers:
         return client
 
     def repeated(self, call: Callable[[], Awaitable[object]]) -> Side:
-        """A side of one coroutine function, awaited again and again in one task."""
+        """Return a loop that awaits `call` repeatedly in a single task."""
 
         async def calls(times: int) -> None:
             for _ in repeat(None, times):
@@ -84,7 +89,7 @@ class Peers:
         return lambda times: self._loop.run_until_complete(calls(times))
 
     def block(self, count: int) -> Callable[[], Awaitable[object]]:
-        """The raw call of a block."""
+        """Return a function that reads `count` holding registers with pymodbus."""
         return lambda: self.raw.read_holding_registers(0, count=count, device_id=1)
 
     def close(self) -> None:
@@ -93,17 +98,19 @@ class Peers:
 
 
 @contextmanager
-def peers(loop: asyncio.AbstractEventLoop, port: int, schema: type[Schema]) -> Iterator[Peers]:
-    found = Peers(loop, port, schema)
+def open_clients(
+    loop: asyncio.AbstractEventLoop, port: int, schema: type[Schema]
+) -> Iterator[Clients]:
+    clients = Clients(loop, port, schema)
     try:
-        yield found
+        yield clients
     finally:
-        found.close()
+        clients.close()
 
 
 @contextmanager
 def exporting() -> Iterator[None]:
-    """What `heliograph.otel.configure` attaches, to an exporter that discards."""
+    """Attach the span and metric handlers of `otel.configure()`, and discard their output."""
     catalog = load("modboss")
     telemetry = heliograph.default()
     spans = own_spans(catalog, telemetry)
@@ -117,8 +124,8 @@ def exporting() -> Iterator[None]:
             heliograph.detach(attached)
 
 
-class ByHand:
-    """The raw call with spans and observations, written by hand."""
+class HandInstrumentedRead:
+    """A raw pymodbus call with hand-written OpenTelemetry spans and metrics."""
 
     def __init__(self, call: Callable[[], Awaitable[Any]], names: list[str]) -> None:
         self._call = call
@@ -127,7 +134,7 @@ class ByHand:
         self._on = Instruments(metrics.provider().get_meter(*SCOPE))
 
     async def read(self) -> object:
-        """Read, make the spans, and observe the read."""
+        """Perform the read, and record its spans and metrics."""
         read, on = self._read, self._on
         names = [*read.names]
         server: Any = {
@@ -187,56 +194,65 @@ class ByHand:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure reads on asyncio, then on uvloop."""
-    for name, make, thresholds, virtual in (
+    """Measure block reads for each server and event loop, then the scattered read."""
+    for name, create_loop, thresholds, virtual in (
         ("", asyncio.new_event_loop, THRESHOLDS, False),
-        (", virtual device", asyncio.new_event_loop, THRESHOLDS, True),
+        (", VirtualDevice server", asyncio.new_event_loop, THRESHOLDS, True),
         (", uvloop", uvloop.new_event_loop, UVLOOP_THRESHOLDS, False),
     ):
         with ExitStack() as stack:
             [port] = stack.enter_context(serving(virtual=virtual))
-            loop = make()
+            loop = create_loop()
             stack.callback(loop.close)
-            side = stack.enter_context(peers(loop, port, registers(50)))
-            yield from blocks(name, side, thresholds, effort)
+            clients = stack.enter_context(open_clients(loop, port, register_schema(50)))
+            yield from block_rows(name, clients, thresholds, effort)
     with ExitStack() as stack:
         [port] = stack.enter_context(serving())
         loop = asyncio.new_event_loop()
         stack.callback(loop.close)
-        yield from scattered(stack.enter_context(peers(loop, port, registers(2000))), effort)
+        yield from scattered_rows(
+            stack.enter_context(open_clients(loop, port, register_schema(2000))), effort
+        )
 
 
-def blocks(
-    name: str, side: Peers, thresholds: dict[str, tuple[float, float]], effort: Effort
+def block_rows(
+    name: str, clients: Clients, thresholds: dict[str, tuple[float, float]], effort: Effort
 ) -> Iterator[Row]:
-    """One mapping, and fifty neighbours."""
+    """Measure reads of 1 and 50 consecutive mappings, without and with telemetry."""
     wanted: dict[str, Any] = {
         "1 mapping": "register_0",
         "50 mappings": [f"register_{address}" for address in range(50)],
     }
-    raw = {"1 mapping": side.block(1), "50 mappings": side.block(50)}
+    raw = {"1 mapping": clients.block(1), "50 mappings": clients.block(50)}
     ours: dict[str, Callable[[], Awaitable[object]]] = {
-        what: lambda names=names: side.device.read(names)  # type: ignore[misc]  # bound now
-        for what, names in wanted.items()
+        size: lambda names=names: clients.device.read(names)  # type: ignore[misc]  # binds `names`
+        for size, names in wanted.items()
     }
-    for what, (alone, _) in thresholds.items():
-        baseline = Baseline("the raw call", side.repeated(raw[what]), alone)
-        case = Case(f"{what}{name}", side.repeated(ours[what]), [baseline], times=200)
+    for size, (threshold, _) in thresholds.items():
+        baseline = Baseline("raw pymodbus", clients.repeated(raw[size]), threshold)
+        case = Case(f"read {size}{name}", clients.repeated(ours[size]), [baseline], times=200)
         yield from measure(case, effort)
     with exporting():
-        for what, (_, exported) in thresholds.items():
-            names = wanted[what]
-            hand = ByHand(raw[what], [names] if isinstance(names, str) else names)
+        for size, (_, threshold) in thresholds.items():
+            names = wanted[size]
+            hand = HandInstrumentedRead(raw[size], [names] if isinstance(names, str) else names)
             baselines = [
-                Baseline("the raw call", side.repeated(raw[what]), exported),
-                Baseline("it and OpenTelemetry by hand", side.repeated(hand.read), 1.0),
+                Baseline("raw pymodbus", clients.repeated(raw[size]), threshold),
+                Baseline(
+                    "raw pymodbus with hand-written OpenTelemetry", clients.repeated(hand.read), 1.0
+                ),
             ]
-            case = Case(f"{what}, exporting{name}", side.repeated(ours[what]), baselines, times=200)
+            case = Case(
+                f"read {size} with telemetry{name}",
+                clients.repeated(ours[size]),
+                baselines,
+                times=200,
+            )
             yield from measure(case, effort)
 
 
-def scattered(side: Peers, effort: Effort) -> Iterator[Row]:
-    """Two hundred mappings with gaps of up to eight between them."""
+def scattered_rows(clients: Clients, effort: Effort) -> Iterator[Row]:
+    """Measure the request count and the latency of a read of 200 scattered mappings."""
     gaps = random.Random(8)
     addresses, address = [], 0
     for _ in range(200):
@@ -246,20 +262,23 @@ def scattered(side: Peers, effort: Effort) -> Iterator[Row]:
 
     async def one_by_one() -> None:
         for each in addresses:
-            await side.raw.read_holding_registers(each, count=1, device_id=1)
+            await clients.raw.read_holding_registers(each, count=1, device_id=1)
 
-    read = side.repeated(lambda: side.device.read(names, max_gap=8))
+    read = clients.repeated(lambda: clients.device.read(names, max_gap=8))
     requests: list[str] = []
-    with _counting(requests):
+    with _record_requests(requests):
         read(1)
-    case = "200 scattered mappings, requests"
-    yield Row(case, len(requests), "a raw call each", 200, len(requests) / 200, 1 / 20, "")
-    baseline = Baseline("a raw call each", side.repeated(one_by_one), 1 / 10)
-    yield from measure(Case("200 scattered mappings", read, [baseline], times=4), effort)
+    case = "read 200 scattered mappings: number of requests"
+    baseline_name = "raw pymodbus, one request per mapping"
+    yield Row(case, len(requests), baseline_name, 200, len(requests) / 200, 1 / 20, "")
+    baseline = Baseline(baseline_name, clients.repeated(one_by_one), 1 / 10)
+    yield from measure(
+        Case("read 200 scattered mappings: total time", read, [baseline], times=4), effort
+    )
 
 
 @contextmanager
-def _counting(requests: list[str]) -> Iterator[None]:
+def _record_requests(requests: list[str]) -> Iterator[None]:
     heliograph.attach(
         "requests", "modboss.read_callback.start", lambda name, *_: requests.append(name)
     )

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Devices in a process of their own, which answer as fast as Python can.
+"""Minimal Modbus TCP servers that run in a separate process.
 
     with serving(300) as ports:
         ...
 
-Not a `VirtualDevice`, which takes longer than a client does: most of each side of a ratio would be
-the server's time, and hide the client's. `virtual` asks for one all the same: a real device takes
-longer still.
+A `VirtualDevice` spends more time on a request than a client does, so it would dominate both sides
+of a ratio and hide the client's overhead. Pass `virtual=True` to use one anyway, which is closer to
+a real device.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ from contextlib import contextmanager
 
 __all__ = ["serving"]
 
-# Registers 0, 1, 2, ...; the first one counts the requests, so that something changes.
+# Each register holds its own address. Responses replace register 0 with a request counter, so that
+# every poll sees a change.
 REGISTERS = b"".join(address.to_bytes(2, "big") for address in range(0x1000))
 
 
 class Device(asyncio.Protocol):
-    """Answers functions 3 and 4."""
+    """Responds to every request as a register read (function code 3 or 4), without validation."""
 
     def __init__(self) -> None:
         self._transport: asyncio.Transport | None = None
-        self._asked = 0
+        self._request_count = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -36,18 +37,18 @@ class Device(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
-        self._asked += 1
+        self._request_count += 1
         start, count = int.from_bytes(data[8:10], "big"), int.from_bytes(data[10:12], "big")
         values = REGISTERS[2 * start : 2 * (start + count)]
         if not start:
-            values = (self._asked & 0xFFFF).to_bytes(2, "big") + values[2:]
+            values = (self._request_count & 0xFFFF).to_bytes(2, "big") + values[2:]
         size = (3 + len(values)).to_bytes(2, "big")
         self._transport.write(data[:4] + size + data[6:8] + len(values).to_bytes(1, "big") + values)
 
 
 @contextmanager
 def serving(number: int = 1, *, virtual: bool = False) -> Iterator[list[int]]:
-    """Start so many devices, or one virtual device; give their ports."""
+    """Start `number` minimal servers, or one `VirtualDevice`, and yield their ports."""
     process = subprocess.Popen(
         [sys.executable, __file__, "virtual" if virtual else str(number)],
         stdin=subprocess.PIPE,
@@ -59,7 +60,7 @@ def serving(number: int = 1, *, virtual: bool = False) -> Iterator[list[int]]:
     try:
         yield [int(port) for port in process.stdout.readline().split()]
     finally:
-        process.stdin.close()  # at which it ends
+        process.stdin.close()  # the server exits on EOF
         process.stdout.close()
         process.wait()
 
@@ -75,7 +76,7 @@ async def serve_virtual() -> None:
 
 
 async def serve(number: int) -> None:
-    """Serve until standard input is closed."""
+    """Run `number` minimal servers until standard input is closed."""
     loop = asyncio.get_running_loop()
     servers = [await loop.create_server(Device, "127.0.0.1", 0) for _ in range(number)]
     print(*(server.sockets[0].getsockname()[1] for server in servers), flush=True)

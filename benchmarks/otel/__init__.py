@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The OpenTelemetry bridge, over the same instrumentation written by hand with the SDK."""
+"""Measure the overhead of the OTLP bridge, compared with hand-written OpenTelemetry SDK code.
+
+In the row names, `configure()` is heliograph's own export pipeline, and `instrument()` is the
+bridge to the application's SDK providers. All exporters discard their data, so encoding and network
+I/O are not measured. Each module describes the method of its cases.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +19,12 @@ if TYPE_CHECKING:
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
-TITLE = "The OpenTelemetry bridge"
+TITLE = "OTLP bridge"
 DISTRIBUTIONS = ("opentelemetry-sdk",)
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure everything in the order of the table."""
+    """Run the bridge benchmarks and yield their rows in table order."""
     for module in (metrics, spans, everything, logs, bound):
         for case in module.cases():
             yield from measure(case, effort)

@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans and log events within bound fields, over the same where nothing is bound."""
+"""Measure the overhead that bound fields add to spans and log records.
+
+Each repetition emits one span that contains one log event, through `otel.configure("none")`, which
+discards the data. The case runs inside `heliograph.bind()` with two fields. The baseline runs the
+same code as if the process had never bound a field.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
-SHOP = """\
+CATALOG = """\
 catalog: shop
 version: 1.0.0
 brief: A shop
@@ -27,13 +32,13 @@ spans: {shop.checkout: {brief: Paid, metadata: [order]}}
 
 
 def cases() -> Iterator[Case]:
-    """One operation with one event in it."""
+    """Yield the bound fields case."""
     telemetry = Telemetry()
-    otel.configure("none", catalogs=Catalog([load_text(SHOP)]), telemetry=telemetry)
+    otel.configure("none", catalogs=Catalog([load_text(CATALOG)]), telemetry=telemetry)
     span, event = telemetry.spanning("shop.checkout"), telemetry.event("shop.order.placed")
     order = {"order": "A-17"}
 
-    def sell(times: int) -> None:
+    def checkout(times: int) -> None:
         for _ in repeat(None, times):
             with span(order):
                 event.execute({}, order)
@@ -41,12 +46,12 @@ def cases() -> Iterator[Case]:
     def unbound(times: int) -> None:
         before = [*ever_bound]
         ever_bound.clear()
-        sell(times)
+        checkout(times)
         ever_bound.extend(before)
 
     def bound(times: int) -> None:
         with heliograph.bind(tenant="acme", user=7):
-            sell(times)
+            checkout(times)
 
-    name = "a span with a log event, within two bound fields"
-    yield Case(name, bound, [Baseline("nothing bound", unbound, 1.5)], times=2000)
+    name = "span and log record with two fields bound by bind()"
+    yield Case(name, bound, [Baseline("no bound fields", unbound, 1.5)], times=2000)

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A span that a library makes by OpenTelemetry's API: `configure(everything=True)` over the SDK.
+"""Measure a third-party library's span under auto-instrumentation (`everything=True`).
 
-Both are a current span with three attributes. The SDK has its batch processor. Exporters discard.
+Each repetition calls `start_as_current_span()` of the OpenTelemetry API and sets three attributes.
+The case uses heliograph's global tracer provider, and the baseline uses the SDK's provider with a
+`BatchSpanProcessor`. Both exporters discard the spans.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ if TYPE_CHECKING:
 __all__ = ["cases"]
 
 
-def _spans(tracer: trace.Tracer) -> Side:
+def _span_loop(tracer: trace.Tracer) -> Side:
     attributes: dict[str, Any] = {"http.request.method": "GET", "http.route": "/order/{order}"}
 
     def side(times: int) -> None:
@@ -44,11 +46,16 @@ def _spans(tracer: trace.Tracer) -> Side:
 
 
 def cases() -> Iterator[Case]:
-    """What is measured here."""
+    """Yield the auto-instrumentation case."""
     settings = with_shared_resource(resolve_settings(Options(signals=["traces"]), {}))
-    numbers = LibraryMetrics(settings)
+    library_metrics = LibraryMetrics(settings)
     bound = BoundFields(Catalog([]))
-    GlobalProviders(settings, own_queue, numbers, None, None, Counter, bound=bound).attach()
+    GlobalProviders(settings, own_queue, library_metrics, None, None, Counter, bound=bound).attach()
     ours, theirs = trace.get_tracer("library"), tracer_provider().get_tracer("library")
-    baselines = [Baseline("SDK with batching", _spans(theirs), 0.6)]
-    yield Case("span by OpenTelemetry's API: everything", _spans(ours), baselines, times=1000)
+    baselines = [Baseline("SDK with BatchSpanProcessor", _span_loop(theirs), 0.6)]
+    yield Case(
+        "OpenTelemetry API span, configure(everything=True)",
+        _span_loop(ours),
+        baselines,
+        times=1000,
+    )

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What observing costs in a program: after other work, which leaves nothing in the caches.
+"""Measure the overhead of telemetry with cold CPU caches, as in a real application.
 
     python -m benchmarks.otel.in_place
 
-The tables of `python -m benchmarks` repeat one thing in a tight loop, where code and data stay in
-the processor's caches. Here every call comes after some work of another kind, and what is shown is
-the median of single calls. No thresholds: such figures say more about the caches than about the code.
+The cases of `python -m benchmarks` run in tight loops, which keep their code and data in the CPU
+caches. This script runs unrelated work before every call, times each call separately, and prints
+the medians. It has no thresholds, because the results depend more on the caches than on the code.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ _DATA = [{"id": number, "name": f"name {number}", "tags": ["a"] * 5} for number 
 
 
 def other_work() -> None:
-    """Something that goes through a few hundred kilobytes."""
+    """Displace the contents of the CPU caches with a JSON round trip."""
     json.loads(json.dumps(_DATA))
 
 
-def single(call: Callable[[], object]) -> int:
-    """Nanoseconds of one call after other work."""
+def time_cold_call(call: Callable[[], object]) -> int:
+    """Return the duration of one call after unrelated work, in nanoseconds."""
     other_work()
     began = perf_counter_ns()
     call()
@@ -35,10 +35,10 @@ def single(call: Callable[[], object]) -> int:
 
 
 def compare(ours: Callable[[], object], theirs: Callable[[], object], rounds: int) -> str:
-    """Let both take turns; say the medians and the ratio."""
+    """Time both calls alternately, and format their median durations and the median ratio."""
     gc.disable()
     try:
-        pairs = [(single(ours), single(theirs)) for _ in range(rounds)]
+        pairs = [(time_cold_call(ours), time_cold_call(theirs)) for _ in range(rounds)]
     finally:
         gc.enable()
     ratio = median(mine / other for mine, other in pairs)
@@ -49,12 +49,12 @@ def compare(ours: Callable[[], object], theirs: Callable[[], object], rounds: in
 def main(rounds: int = 400) -> None:
     """Print the table."""
     own, given, by_hand = metrics.calls()
-    print(f"{'one read, in place':48} {'ours':>11} {'by hand':>11} {'ratio':>7}")
-    print(f"{'metrics, configure':48} {compare(own, by_hand, rounds)}")
-    print(f"{'metrics, given MeterProvider':48} {compare(given, by_hand, rounds)}")
-    found = spans.calls()
+    print(f"{'cold CPU caches':56} {'heliograph':>11} {'SDK':>11} {'ratio':>7}")
+    print(f"{'metrics of a Modbus read, configure()':56} {compare(own, by_hand, rounds)}")
+    print(f"{'metrics of a Modbus read, instrument()':56} {compare(given, by_hand, rounds)}")
+    calls = spans.calls()
     for name, (baseline, _) in spans.THRESHOLDS.items():
-        print(f"{name:48} {compare(found[name], found[baseline], rounds)}")
+        print(f"{name:56} {compare(calls[name], calls[baseline], rounds)}")
 
 
 if __name__ == "__main__":

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Log events: what one costs, over a hand-written `emit` of the same.
+"""Measure the cost of exporting an event as a log record.
 
-Measured is one `execute` with mappings made anew, the bridge, and the queue with its worker; by
-hand one `emit` with attributes made anew and the SDK's batch processor. Exporters discard.
+The case covers one `execute()` call, the bridge, and the export queue with its thread. The baseline
+covers one `Logger.emit()` call with the same attributes, and the SDK's `BatchLogRecordProcessor`.
+Both build their payload on every call, and both exporters discard the records.
 """
 
 from __future__ import annotations
@@ -33,13 +34,13 @@ NODE, PEER, ADDRESSES = "n1@127.0.0.1", "n2@127.0.0.1", ("127.0.0.1:10200",)
 
 
 class Emitted:
-    """A node joins, as a library instrumented for heliograph says it."""
+    """Reports that a peer has joined, as a heliograph event."""
 
     def __init__(self, telemetry: Telemetry) -> None:
         self._joined = telemetry.event(EVENT)
 
     def join(self, node: str, peer: str, addresses: Sequence[str]) -> None:
-        """Say it."""
+        """Emit the event."""
         self._joined.execute(
             {"count": 1}, {"node": node, "name": peer, "listen_addrs": [*addresses]}
         )
@@ -50,13 +51,13 @@ class Emitted:
 
 
 class LogByHand:
-    """A node joins, said by a log event of OpenTelemetry."""
+    """Reports that a peer has joined, as an OpenTelemetry log record."""
 
     def __init__(self, logger: Logger) -> None:
         self._emit = logger.emit
 
     def join(self, node: str, peer: str, addresses: Sequence[str]) -> None:
-        """Say it."""
+        """Emit the log record."""
         now = time_ns()
         self._emit(
             timestamp=now,
@@ -77,11 +78,13 @@ class LogByHand:
 
 
 def cases() -> Iterator[Case]:
-    """What is measured here."""
+    """Yield the log record case."""
     catalog = load("partisan")
     telemetry = Telemetry()
     own = OwnLogging(Resource.create(), own_queue("logs"))
     LogBridge(catalog, own=own, telemetry=telemetry).attach()
     by_hand = LogByHand(logger_provider().get_logger("partisan", "1.0.0")).side
-    baselines = [Baseline("emit by hand", by_hand, 0.5)]
-    yield Case("log event: configure", Emitted(telemetry).side, baselines, times=500)
+    baselines = [Baseline("SDK Logger.emit()", by_hand, 0.5)]
+    yield Case(
+        "event exported as a log record, configure()", Emitted(telemetry).side, baselines, times=500
+    )

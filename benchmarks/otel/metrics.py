@@ -1,9 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Metrics: what one read of a Modbus device costs, over OpenTelemetry's instruments by hand.
+"""Measure the cost of recording the metrics of one Modbus read, without any I/O.
 
-One read executes four events: start and stop of `modboss.read`, and of one `modboss.read_callback`
-in it. From them come nine observations, two of which are histograms'. By hand the same nine are
-`add`, `set` and `record` on instruments of the SDK. Neither side builds its dictionaries anew.
+A read emits four events: the start and stop of `modboss.read`, and of one nested
+`modboss.read_callback`. They produce nine measurements, two of which go to histograms. The baseline
+records the same nine by calling `add()`, `set()` and `record()` on SDK instruments. Both sides
+reuse prebuilt dictionaries. Each case also runs inside a sampled span, which enables exemplars.
+
+The cardinality case records one histogram value per event. It compares cycling through 100,000 tag
+values, far above the default cardinality limit of 2,000, with cycling through 1,900.
 """
 
 from __future__ import annotations
@@ -37,8 +41,8 @@ if TYPE_CHECKING:
 Call = Callable[[], object]
 
 
-class Discarding(MetricExporter):
-    """Takes everything and keeps nothing."""
+class DiscardingMetrics(MetricExporter):
+    """A metric exporter that discards all data."""
 
     def export(self, metrics_data: Any, timeout_millis: float = 0, **_: Any) -> MetricExportResult:
         return MetricExportResult.SUCCESS
@@ -51,13 +55,13 @@ class Discarding(MetricExporter):
 
 
 def provider() -> MeterProvider:
-    """A provider as an application sets it up, but for the exporter."""
-    reader = PeriodicExportingMetricReader(Discarding(), export_interval_millis=60_000)
+    """Create a typical `MeterProvider`, except that its exporter discards the data."""
+    reader = PeriodicExportingMetricReader(DiscardingMetrics(), export_interval_millis=60_000)
     return MeterProvider([reader], shutdown_on_exit=False)
 
 
 class ByHand:
-    """The metrics of one read on instruments of the SDK."""
+    """Records the metrics of one read directly on SDK instruments."""
 
     def __init__(self, meter: Meter) -> None:
         bounds = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.075]
@@ -76,7 +80,7 @@ class ByHand:
         self.kind = {"modboss.schema": "Thermostat", "modbus.object.type": "holding_register"}
 
     def read(self) -> None:
-        """Observe one read."""
+        """Record the nine measurements of one read."""
         self.requests.add(1, self.kind)
         self.request.record(3_100_000 / 1e9, self.kind)
         schema = self.schema
@@ -90,7 +94,7 @@ class ByHand:
 
 
 class Emitted:
-    """The events of one read on a dispatcher."""
+    """Emits the four events of one read, with prebuilt payloads."""
 
     def __init__(self, telemetry: Telemetry) -> None:
         base = {"schema": "Thermostat", "names": ["outdoor_temp", "setpoint"], "context": {}}
@@ -136,21 +140,21 @@ class Emitted:
 
 
 def own_pipeline(catalog: Catalog) -> Call:
-    """One read with metrics as `configure` keeps them."""
+    """Return a read whose metrics are aggregated by heliograph, as with `configure()`."""
     telemetry = Telemetry()
     Aggregate(from_catalog(catalog), telemetry=telemetry, exemplar=sampled_span()).attach()
     return Emitted(telemetry).read
 
 
 def given_provider(catalog: Catalog) -> Call:
-    """One read with metrics fed to a provider of the application's."""
+    """Return a read whose metrics go to an SDK `MeterProvider`, as with `instrument()`."""
     telemetry = Telemetry()
     MeterBridge(catalog, provider(), telemetry).attach()
     return Emitted(telemetry).read
 
 
-def series(offered: int) -> Call:
-    """An event of each of as many series as there are, again and again, in one histogram."""
+def high_cardinality(tag_values: int) -> Call:
+    """Return a function that records a histogram value, cycling through `tag_values` tags."""
     telemetry = Telemetry()
     definition = metrics.histogram(
         "shop.sizes", event="shop.order.placed", measurement="size", tags=["id"]
@@ -158,24 +162,24 @@ def series(offered: int) -> Call:
     Aggregate([definition], telemetry=telemetry).attach()
     placed = telemetry.event("shop.order.placed")
 
-    def identities() -> Iterator[str]:
+    def order_ids() -> Iterator[str]:
         while True:
-            for number in range(offered):
+            for number in range(tag_values):
                 yield f"order-{number}"
 
-    following = identities().__next__
+    next_order_id = order_ids().__next__
 
     def place() -> None:
-        # Made anew, as an emitter does.
-        placed.execute({"size": 7}, {"id": following()})
+        # Build the payload on every call, as real instrumentation does.
+        placed.execute({"size": 7}, {"id": next_order_id()})
 
-    for _ in range(offered):
+    for _ in range(tag_values):
         place()
     return place
 
 
 def repeated(call: Call, *, sampled: bool = False) -> Side:
-    """A call as the harness takes it, in a sampled span or in none."""
+    """Return a loop that repeats `call`, optionally inside a sampled span."""
     span = NonRecordingSpan(SpanContext(1, 2, False, TraceFlags(1)))
 
     def side(times: int) -> None:
@@ -187,30 +191,30 @@ def repeated(call: Call, *, sampled: bool = False) -> Side:
 
 
 def calls() -> tuple[Call, Call, Call]:
-    """One read: with our own pipeline, with a given provider, and by hand."""
+    """Return the read for `configure()`, for `instrument()` and for the hand-written baseline."""
     catalog = load("modboss")
     by_hand = ByHand(provider().get_meter("modboss", "0.2.1")).read
     return own_pipeline(catalog), given_provider(catalog), by_hand
 
 
 def cases() -> Iterator[Case]:
-    """What is measured here."""
+    """Yield the Modbus read cases and the cardinality case."""
     own, given, by_hand = calls()
     for sampled, span in ((False, ""), (True, ", in a sampled span")):
         hand = repeated(by_hand, sampled=sampled)
         for call, name, threshold in (
-            (own, "configure", 0.10),
-            (given, "given MeterProvider", 0.47),
+            (own, "configure()", 0.10),
+            (given, "instrument()", 0.47),
         ):
             yield Case(
-                f"metrics of one read: {name}{span}",
+                f"metrics of a Modbus read, {name}{span}",
                 repeated(call, sampled=sampled),
-                [Baseline("SDK instruments by hand", hand, threshold)],
+                [Baseline("hand-written SDK metrics", hand, threshold)],
                 times=200,
             )
     yield Case(
-        "100,000 series offered to one metric",
-        repeated(series(100_000)),
-        [Baseline("1,900 series", repeated(series(1_900)), 1.60)],
+        "histogram with 100,000 tag values (over the cardinality limit)",
+        repeated(high_cardinality(100_000)),
+        [Baseline("1,900 tag values (under the limit)", repeated(high_cardinality(1_900)), 1.60)],
         times=10_000,
     )

@@ -1,9 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What an outage of the collector costs: `python -m benchmarks.otel.outage [SECONDS]`.
+"""Measure the effects of a collector outage: `python -m benchmarks.otel.outage [SECONDS]`.
 
-An application reads 1000 times a second. Its collector goes away, for so many seconds, and comes
-back. Then it hangs, and the application is asked to flush and to exit. At the end the SDK, with its
-own exporter, is asked to flush to a collector that refuses connections.
+The script runs three scenarios against local sockets:
+
+1. An application emits 1,000 spans per second while its collector stops for SECONDS (default: 10)
+   and then restarts. The script reports the cost per span, the recovery time and the dropped spans.
+2. The collector accepts connections but never responds. The script times a flush, a shutdown and
+   the exit of a process.
+3. The collector refuses connections. The script times a flush of the SDK's OTLP exporter and a
+   flush of heliograph's.
 """
 
 from __future__ import annotations
@@ -27,9 +32,9 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 import heliograph
 from heliograph import otel
 
-RATE = 1000
+SPANS_PER_SECOND = 1000
 CATALOGS = ["modboss", "heliograph"]
-EXITING = """
+EXIT_SCRIPT = """
 import sys, time
 import heliograph
 from heliograph import otel
@@ -42,7 +47,7 @@ print(time.monotonic(), flush=True)
 
 
 class Collector:
-    """Counts the spans it gets."""
+    """An OTLP/HTTP server that counts spans and can be restarted on the same port."""
 
     def __init__(self) -> None:
         self.spans = 0
@@ -93,12 +98,12 @@ class Collector:
                     connection.shutdown(socket.SHUT_RDWR)
 
 
-def read_for(seconds: float) -> tuple[int, float]:
-    """Read at the rate for a while; return how often, and the median nanoseconds of one."""
+def emit_spans(seconds: float) -> tuple[int, float]:
+    """Emit spans at a fixed rate, and return their count and median cost in nanoseconds."""
     times: list[int] = []
     began = time.monotonic()
     while (now := time.monotonic()) - began < seconds:
-        for _ in range(int((now - began) * RATE) - len(times)):
+        for _ in range(int((now - began) * SPANS_PER_SECOND) - len(times)):
             started = time.perf_counter_ns()
             with heliograph.span("modboss.read", {"schema": "pump", "names": ["a"]}):
                 pass
@@ -111,30 +116,30 @@ def print_outage(seconds: float) -> None:
     collector = Collector()
     with collector.listening():
         bridge = otel.configure(f"http://127.0.0.1:{collector.port}", catalogs=CATALOGS)
-        offered, up = read_for(3)
+        before, up = emit_spans(3)
         bridge.flush(10)
         delivered = collector.spans
-    kept_from = time.monotonic()
-    lost, away = read_for(seconds)
+    outage_start = time.monotonic()
+    during, down_ns = emit_spans(seconds)
     state = bridge.health().signals["traces"]
     with collector.listening():
-        back = time.monotonic()
+        outage_end = time.monotonic()
         while collector.spans == delivered:
             time.sleep(0.01)
-        resumed = time.monotonic() - back
-        after, _ = read_for(2)
+        resumed = time.monotonic() - outage_end
+        after, _ = emit_spans(2)
         result = bridge.flush(10)
     final = bridge.health().signals["traces"]
     bridge.shutdown()
-    print(f"outage                                  {back - kept_from:8.1f} s")
-    print(f"one read, collector there / away        {up / 1000:8.1f} / {away / 1000:.1f} µs")
-    print(f"spans before / during / after           {offered:8} / {lost} / {after}")
+    print(f"outage                                  {outage_end - outage_start:8.1f} s")
+    print(f"time per span, collector up / down      {up / 1000:8.1f} / {down_ns / 1000:.1f} µs")
+    print(f"spans before / during / after           {before:8} / {during} / {after}")
     print(f"queued when the collector came back     {state.queued:8}")
     print(f"dropped, by reason                      {dict(final.dropped)}")
-    print(f"sending resumed by itself after         {resumed:8.1f} s")
+    print(f"export resumed automatically after      {resumed:8.1f} s")
     print(f"delivered after the outage              {collector.spans - delivered:8}")
-    total = offered + lost + after
-    print(f"offered = delivered + dropped           {total} = {collector.spans} + ", end="")
+    total = before + during + after
+    print(f"emitted = delivered + dropped           {total} = {collector.spans} + ", end="")
     print(f"{sum(final.dropped.values())}, flush: {result.status}")
 
 
@@ -142,7 +147,7 @@ def print_hanging() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listening:
         endpoint = f"http://127.0.0.1:{listening.getsockname()[1]}"
         bridge = otel.configure(endpoint, catalogs=CATALOGS)
-        read_for(0.5)
+        emit_spans(0.5)
         began = time.monotonic()
         status = bridge.flush(1.0).status
         flushed = time.monotonic()
@@ -152,7 +157,10 @@ def print_hanging() -> None:
         dropped = ended.dropped["traces"]
         print(f"hanging: shutdown(1.0) took             {shut - flushed:8.3f} s, dropped {dropped}")
         child = subprocess.run(
-            [sys.executable, "-c", EXITING, endpoint], check=True, capture_output=True, text=True
+            [sys.executable, "-c", EXIT_SCRIPT, endpoint],
+            check=True,
+            capture_output=True,
+            text=True,
         )
         exit_time = time.monotonic() - float(child.stdout)
         print(f"hanging: the process exited in          {exit_time:8.3f} s")

@@ -18,18 +18,22 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 
 CORE = {
-    ("execute, no handler", "floor", 1.60),
-    ("execute, no handler", "blinker, no receiver", 0.38),
-    ("execute, 1 handler", "floor", 1.50),
-    ("execute, 1 handler", "blinker, 1 receiver", 0.12),
-    ("execute, 10 handlers", "floor", 1.50),
-    ("execute, 10 handlers", "blinker, 10 receivers", 0.09),
-    ("guard around an unbuilt payload", "execute, built payload", 0.10),
-    ("with span(...), no handler", "two clock reads, empty manager", 1.80),
-    ("with span(...), one handler", "written by hand", 1.60),
-    ("standalone span, nothing imported", None, 2_000),
-    ("standalone span, heliograph and OpenTelemetry idle", "written by hand", 1.0),
-    ("standalone span, OpenTelemetry SDK", "written by hand", 1.4),
+    ("execute(), no handlers", "floor (minimal dispatcher)", 1.60),
+    ("execute(), no handlers", "blinker, no receivers", 0.38),
+    ("execute(), 1 handler", "floor (minimal dispatcher)", 1.50),
+    ("execute(), 1 handler", "blinker, 1 receiver", 0.12),
+    ("execute(), 10 handlers", "floor (minimal dispatcher)", 1.50),
+    ("execute(), 10 handlers", "blinker, 10 receivers", 0.09),
+    ("event skipped by an `if event.handlers` guard", "build the payload and call execute()", 0.10),
+    ("with span(...), no handlers", "empty context manager and two clock reads", 1.80),
+    ("with span(...), 1 handler", "hand-written context manager", 1.60),
+    ("standalone module span, no telemetry package imported", None, 2_000),
+    (
+        "standalone module span, heliograph and OpenTelemetry unconfigured",
+        "hand-written OpenTelemetry",
+        1.0,
+    ),
+    ("standalone module span, OpenTelemetry SDK configured", "hand-written OpenTelemetry", 1.4),
     ("python -c 'import heliograph'", "python -c pass", 2.0),
 }
 
@@ -61,9 +65,11 @@ def test_the_core_is_measured_case_by_case_with_the_bars_of_its_promise() -> Non
 
     found = {(row["case"], row["baseline"], row["threshold"]) for row in core["rows"]}
     assert found >= CORE
-    large = [row["threshold"] for row in core["rows"] if row["baseline"] == "10 events"]
+    large = [
+        row["threshold"] for row in core["rows"] if row["baseline"] == "10 events and 10 handlers"
+    ]
     assert large == [1.60]
-    attaches = [row["threshold"] for row in core["rows"] if "attaches" in row["case"]]
+    attaches = [row["threshold"] for row in core["rows"] if row["case"].startswith("attach ")]
     assert attaches == [1e9, 1e9]
     assert core["rounds"] == 1
     assert core["facts"].keys() == {"machine", "python", "heliograph", "blinker"}
@@ -78,7 +84,7 @@ def test_a_table_is_printed_for_reading() -> None:
 
     assert done.returncode == 0, done.stderr
     lines = done.stdout.splitlines()
-    assert lines[0] == "The core"
+    assert lines[0] == "Core"
     assert "CPython" in lines[1]
     assert lines[3].split() == [
         "case",

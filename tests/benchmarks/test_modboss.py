@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The benchmarks of modboss run, and measure what its promise has thresholds for."""
+"""The Modbus benchmarks run and report the expected cases and thresholds."""
 
 from __future__ import annotations
 
@@ -15,15 +15,19 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 
 THRESHOLDS = {
-    ("1 mapping", "the raw call", 1.30),
-    ("50 mappings", "the raw call", 1.30),
-    ("1 mapping, exporting", "the raw call", 2.40),
-    ("50 mappings, exporting", "the raw call", 2.40),
-    ("1 mapping, virtual device", "the raw call", 1.30),
-    ("1 mapping, uvloop", "the raw call", 1.30),
-    ("50 mappings, uvloop", "the raw call", 1.30),
-    ("200 scattered mappings, requests", "a raw call each", 0.05),
-    ("200 scattered mappings", "a raw call each", 0.1),
+    ("read 1 mapping", "raw pymodbus", 1.30),
+    ("read 50 mappings", "raw pymodbus", 1.30),
+    ("read 1 mapping with telemetry", "raw pymodbus", 2.40),
+    ("read 50 mappings with telemetry", "raw pymodbus", 2.40),
+    ("read 1 mapping, VirtualDevice server", "raw pymodbus", 1.30),
+    ("read 1 mapping, uvloop", "raw pymodbus", 1.30),
+    ("read 50 mappings, uvloop", "raw pymodbus", 1.30),
+    (
+        "read 200 scattered mappings: number of requests",
+        "raw pymodbus, one request per mapping",
+        0.05,
+    ),
+    ("read 200 scattered mappings: total time", "raw pymodbus, one request per mapping", 0.1),
 }
 
 
@@ -41,8 +45,8 @@ def test_every_threshold_is_measured() -> None:
     rows = json.loads(done.stdout)["modboss"]["rows"]
 
     assert {(row["case"], row["baseline"], row["threshold"]) for row in rows} >= THRESHOLDS
-    # Three of the 300 devices; the threshold is on the processor's time beside two ways of polling.
-    polled = [row for row in rows if row["case"].startswith("3 devices x 40 mappings")]
+    # `--share 0.01` polls 3 of the 300 devices. There are two CPU rows and one for missed polls.
+    polled = [row for row in rows if row["case"].startswith("poll 3 devices x 40 mappings")]
     assert [row["threshold"] for row in polled] == [1.4, 2.1, 0]
     [requests] = [row for row in rows if row["case"].endswith("requests")]
-    assert requests["ratio"] <= requests["threshold"]  # the one that is no matter of time
+    assert requests["ratio"] <= requests["threshold"]  # a count, so independent of timing

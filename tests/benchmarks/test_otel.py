@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bridge is measured case by case with the thresholds of its promise."""
+"""The OTLP bridge benchmarks run and report the expected cases and thresholds."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 THRESHOLDS = {
-    "metrics of one read: configure": 0.10,
-    "metrics of one read: given MeterProvider": 0.47,
-    "spans of one read: configure": 0.6,
-    "spans of one read: given TracerProvider": 1.6,
-    "spans and metrics of one read: configure": 0.35,
-    "spans and metrics of one read: given providers": 1.1,
-    "log event: configure": 0.5,
-    "100,000 series offered to one metric": 1.60,
+    "metrics of a Modbus read, configure()": 0.10,
+    "metrics of a Modbus read, instrument()": 0.47,
+    "spans of a Modbus read, configure()": 0.6,
+    "spans of a Modbus read, instrument()": 1.6,
+    "spans and metrics of a Modbus read, configure()": 0.35,
+    "spans and metrics of a Modbus read, instrument()": 1.1,
+    "event exported as a log record, configure()": 0.5,
+    "histogram with 100,000 tag values (over the cardinality limit)": 1.60,
 }
 
 
