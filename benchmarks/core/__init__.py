@@ -25,9 +25,9 @@ DISTRIBUTIONS = ("blinker",)
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Run the core benchmarks and yield their rows in table order."""
-    for module in (executing, spanning):
-        for case in module.cases():
-            yield from measure(case, effort)
+    yield from executing.rows(effort)
+    for case in spanning.cases():
+        yield from measure(case, effort)
     yield from standalone.rows(effort)
     yield from large.rows(effort)
     for case in importing.cases():

@@ -3,7 +3,7 @@
 
 The dispatch cases reuse one payload and call no-op handlers, so they measure only the dispatch.
 Their baselines are a minimal hand-written dispatcher and a blinker signal with the same number of
-receivers.
+receivers. If blinker is not installed, its rows are reported as not measured.
 
 The guard case emits an event that has no handlers. It compares checking `event.handlers` first,
 which skips building the payload, with building the payload and calling `execute()` unconditionally.
@@ -12,18 +12,19 @@ which skips building the payload, with building the payload and calling `execute
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from importlib.util import find_spec
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
-import blinker
-
-from benchmarks.harness import Baseline, Case
+from benchmarks.harness import Baseline, Case, Row, measure
 from heliograph import EMPTY, Telemetry
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from benchmarks.harness import Side
+    from blinker import Signal
+
+    from benchmarks.harness import Effort, Side
 
 Payload = Mapping[str, Any]
 
@@ -57,7 +58,7 @@ def execute_loop(execute: Callable[..., None], event: str) -> Side:
     return side
 
 
-def blinker_loop(signal: blinker.Signal) -> Side:
+def blinker_loop(signal: Signal) -> Side:
     """Return a loop that sends the same payload through blinker, without a sender."""
     measurements, metadata = {"count": 1}, {"who": "x"}
     send = signal.send
@@ -69,8 +70,10 @@ def blinker_loop(signal: blinker.Signal) -> Side:
     return side
 
 
-def create_signal(receivers: int) -> blinker.Signal:
+def create_signal(receivers: int) -> Signal:
     """Create a blinker signal with the given number of no-op receivers."""
+    import blinker
+
     signal = blinker.Signal()
     for _ in range(receivers):
 
@@ -91,8 +94,9 @@ class Socket:
         self.frame = b"frame" * 20
 
 
-def cases() -> Iterator[Case]:
-    """Yield the dispatch cases and the guard case."""
+def rows(effort: Effort) -> Iterator[Row]:
+    """Measure the dispatch cases and the guard case."""
+    has_blinker = find_spec("blinker") is not None
     telemetry = Telemetry()
     for count, threshold, blinker_threshold in ((0, 1.60, 0.38), (1, 1.50, 0.12), (10, 1.50, 0.09)):
         event = f"benchmark.handlers{count}"
@@ -101,19 +105,17 @@ def cases() -> Iterator[Case]:
         if count:
             FLOOR_HANDLERS[event] = ((ignore, None),) * count
         plural = "" if count == 1 else "s"
-        yield Case(
-            f"execute(), {count or 'no'} handler{plural}",
-            execute_loop(telemetry.execute, event),
-            [
-                Baseline("floor (minimal dispatcher)", execute_loop(floor, event), threshold),
-                Baseline(
-                    f"blinker, {count or 'no'} receiver{plural}",
-                    blinker_loop(create_signal(count)),
-                    blinker_threshold,
-                ),
-            ],
-            times=80_000 // (1 + count),
-        )
+        name = f"execute(), {count or 'no'} handler{plural}"
+        blinker_name = f"blinker, {count or 'no'} receiver{plural}"
+        baselines = [Baseline("floor (minimal dispatcher)", execute_loop(floor, event), threshold)]
+        if has_blinker:
+            send = blinker_loop(create_signal(count))
+            baselines.append(Baseline(blinker_name, send, blinker_threshold))
+        ours = execute_loop(telemetry.execute, event)
+        measured = list(measure(Case(name, ours, baselines, times=80_000 // (1 + count)), effort))
+        yield from measured
+        if not has_blinker:
+            yield Row(name, measured[0].ours, blinker_name, None, None, blinker_threshold)
 
     sent = telemetry.event("partisan.socket.send")
     socket = Socket()
@@ -135,9 +137,10 @@ def cases() -> Iterator[Case]:
                 {"node": socket.node, "peer": socket.peer, "channel": socket.channel},
             )
 
-    yield Case(
+    case = Case(
         "event skipped by an `if event.handlers` guard",
         guarded,
         [Baseline("build the payload and call execute()", unguarded, 0.10)],
         times=40_000,
     )
+    yield from measure(case, effort)
