@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Run the benchmarks: `python -m benchmarks [--only core] [--json] [--check]`.
 
-A package beside this module is one part: its `TITLE` heads the table, its `DISTRIBUTIONS` are the
-libraries it compares with, its `rows(effort)` gives the lines.
+Each subpackage that defines `TITLE` is one part, with its own table. Its `DISTRIBUTIONS` are the
+libraries whose versions are reported, and `rows(effort)` runs the measurements.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ if TYPE_CHECKING:
 
 
 class Part(Protocol):
-    """What a package has that is run from here."""
+    """The interface of a benchmark package."""
 
     TITLE: str
     DISTRIBUTIONS: tuple[str, ...]
 
     def rows(self, effort: Effort) -> Iterator[Row]:
-        """Measure, and give the lines in the order of the table."""
+        """Run the measurements and yield their rows."""
 
 
 def parts() -> list[str]:
-    """Find the packages that can be run from here; none is imported before it is wanted."""
+    """List the benchmark packages without importing them."""
     found = []
     for each in pkgutil.iter_modules(benchmarks.__path__):
         source = Path(benchmarks.__path__[0], each.name, "__init__.py")
@@ -54,7 +54,7 @@ def load(name: str) -> Part:
 
 
 def measured(name: str, effort: Effort) -> tuple[dict[str, Any], list[Row]]:
-    """Measure a part; one that fails is told of, and the others are measured all the same."""
+    """Measure a part. A failure is recorded instead of raised, so that the other parts run."""
     began, others = time.monotonic(), Others()
     found: dict[str, Any] = {"title": name, "facts": {}}
     rows: list[Row] = []
@@ -72,21 +72,21 @@ def measured(name: str, effort: Effort) -> tuple[dict[str, Any], list[Row]]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print; 1 if a part fails, or `--check` is given and a threshold is missed."""
+    """Run the benchmarks. Return 1 if a part fails, or if `--check` finds a missed threshold."""
     known = parts()
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
-    parser.add_argument("--only", action="append", choices=known, help="this part; may be repeated")
-    parser.add_argument("--json", action="store_true", help="print JSON in place of tables")
+    parser.add_argument("--only", action="append", choices=known, help="run this part (repeatable)")
+    parser.add_argument("--json", action="store_true", help="print JSON instead of tables")
     parser.add_argument("--check", action="store_true", help="exit with 1 if a threshold is missed")
     parser.add_argument(
-        "--results", type=Path, help="of all parts: write this file, and the page of it beside it"
+        "--results", type=Path, help="write the results to this JSON file, and a page next to it"
     )
     parser.add_argument("--rounds", type=int, default=Effort.rounds, help="default: %(default)s")
     parser.add_argument(
         "--share",
         type=float,
         default=Effort.share,
-        help="do only this share of the repetitions of each round, 0 to 1",
+        help="fraction of each round's repetitions to run, from 0 to 1",
     )
     options = parser.parse_args(arguments)
     try:
@@ -105,7 +105,9 @@ def main(arguments: list[str] | None = None) -> int:
         print(json.dumps(report, indent=2))
     if options.results is not None:
         if options.only:
-            print(f"{options.results} is about all parts, so it is left as it was", file=sys.stderr)
+            print(
+                f"{options.results} was not updated, because of --only", file=sys.stderr
+            )
         else:
             results = {"run": {**run, "seconds": time.monotonic() - began}, "parts": report}
             write(options.results, results)
@@ -115,7 +117,7 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 def write(path: Path, results: dict[str, Any]) -> None:
-    """Write what a run has found, and the page of it."""
+    """Write the results of a run as JSON and as a Markdown page."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(json.dumps(results, indent=2) + "\n", "utf-8")
     path.with_suffix(".md").write_text(markdown(results), "utf-8")

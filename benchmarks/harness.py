@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How everything here is measured, and how it is shown.
+"""Measure benchmark cases and format their results.
 
-A case compares something of ours with baselines: a floor written by hand, another library. All sides
-run in turns, in rounds, so that whatever else the machine does hits them alike; each round gives
-one ratio, and the median of the rounds' ratios is the case's. A side is a function of the number of
-repetitions with its own loop, `for _ in repeat(None, times)`, so that the loop's share is the same
-on every side and is not taken off. The garbage collector is off while a side runs.
+A case compares heliograph with baselines: minimal hand-written code, or another library. The sides
+run in alternating rounds, so that other activity on the machine affects them equally. Each round
+yields one ratio, and the result is the median of those ratios.
+
+A side is a function that takes the number of repetitions and contains its own loop,
+`for _ in repeat(None, times)`. The loop's overhead is the same on every side and is not subtracted.
+The garbage collector is disabled while a side runs.
 """
 
 from __future__ import annotations
@@ -17,6 +19,7 @@ import subprocess
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
+from decimal import Decimal
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median, quantiles
@@ -33,16 +36,17 @@ __all__ = [
     "conditions",
     "machine",
     "measure",
+    "rounded",
     "table",
 ]
 
 Side = Callable[[int], object]
-"""Does what is measured so many times."""
+"""A function that runs the measured operation the given number of times."""
 
 
 @dataclass(frozen=True)
 class Baseline:
-    """What a case is compared with, and the threshold: at most so many times what this takes."""
+    """The code that a case is compared with, and the maximum acceptable ratio to its time."""
 
     name: str
     side: Side
@@ -51,10 +55,10 @@ class Baseline:
 
 @dataclass(frozen=True)
 class Case:
-    """Something of ours, and whom it is compared with.
+    """An operation of heliograph, with its baselines.
 
-    `times` is how often a side repeats what it does in one round, at full effort: enough for ten
-    milliseconds or so, which is short beside what disturbs and long beside the clock's grain.
+    `times` is the number of repetitions per round at full effort. It should add up to about ten
+    milliseconds: shorter than most disturbances, and much longer than the clock's resolution.
     """
 
     name: str
@@ -72,19 +76,23 @@ class Effort:
 
     def __post_init__(self) -> None:
         if self.rounds < 1 or not 0 < self.share <= 1:
-            raise ValueError("an effort takes at least one round and a share above 0, up to 1")
+            raise ValueError("rounds must be at least 1, and share must be above 0 and at most 1")
 
     def times(self, times: int) -> int:
-        """Say how many of a case's repetitions one round gets."""
+        """Return the number of repetitions to run in one round."""
         return max(1, round(times * self.share))
 
 
 @dataclass(frozen=True)
 class Row:
-    """One line of a table. Without a baseline the threshold is on our own time, in nanoseconds.
+    """One result in a table.
 
-    With a `unit`, which may be empty, the amounts are no times but numbers of these. Half of the
-    rounds gave a ratio within `middle`. A baseline without `theirs` is not installed.
+    Attributes:
+        ours: heliograph's result, in nanoseconds unless `unit` is set.
+        theirs: The baseline's result, or `None` if it is not installed or there is no baseline.
+        threshold: The maximum ratio, or the maximum of `ours` if there is no baseline.
+        unit: The unit of results that are not times. It is empty for counts.
+        middle: The first and third quartile of the rounds' ratios.
     """
 
     case: str
@@ -108,7 +116,7 @@ class Row:
         return self.baseline is None or self.theirs is not None
 
     def to_json(self) -> dict[str, object]:
-        """Give everything, and the verdict."""
+        """Return the fields, and whether the threshold is met."""
         return {**asdict(self), "met": self.met}
 
 
@@ -130,10 +138,10 @@ def measure(case: Case, effort: Effort) -> Iterator[Row]:
     times = effort.times(case.times)
     sides = [case.ours, *(baseline.side for baseline in case.baselines)]
     for side in sides:
-        side(1)  # what happens on first use only is not what is measured
+        side(1)  # warm up, to exclude the cost of first use
     taken: list[list[int]] = [[] for _ in sides]
     for number in range(effort.rounds):
-        # The first side in a round meets colder caches, so that they take turns at that too.
+        # The first side in a round runs with colder caches, so the order rotates.
         for offset in range(len(sides)):
             turn = (number + offset) % len(sides)
             taken[turn].append(run(sides[turn], times))
@@ -146,7 +154,7 @@ def measure(case: Case, effort: Effort) -> Iterator[Row]:
 def compared(
     case: str, ours: Sequence[float], baseline: str, theirs: Sequence[float], threshold: float
 ) -> Row:
-    """Make a row of what each round took of either."""
+    """Build a row from both sides' results in each round."""
     ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
     middle = quantiles(ratios, n=4, method="inclusive")[::2] if len(ratios) > 1 else None
     return Row(
@@ -155,9 +163,9 @@ def compared(
 
 
 def machine(*distributions: str) -> dict[str, str]:
-    """Say on what was measured, and which versions of what."""
+    """Describe the machine, and the versions of Python and of the given distributions."""
     facts = {
-        "machine": f"{platform.machine()}, {os.cpu_count()} processors, {platform.system()}",
+        "machine": f"{platform.machine()}, {os.cpu_count()} CPUs, {platform.system()}",
         "python": f"{platform.python_implementation()} {platform.python_version()}",
     }
     for name in ("heliograph", *distributions):
@@ -169,7 +177,7 @@ def machine(*distributions: str) -> dict[str, str]:
 
 
 def conditions() -> dict[str, object]:
-    """Say when and where this is, and of which commit."""
+    """Return the start time, the hardware and the commit of this run."""
     return {
         "began": datetime.now(UTC).isoformat(timespec="seconds"),
         "processor": _processor(),
@@ -189,7 +197,7 @@ def _processor() -> str:
 
 
 def _commit() -> str:
-    """The commit, with a mark if what is measured differs from it."""
+    """Return the commit, marked as dirty if there are uncommitted changes."""
     git = ["git", "describe", "--always", "--dirty"]
     try:
         done = subprocess.run(
@@ -201,14 +209,14 @@ def _commit() -> str:
 
 
 def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
-    """Lay the rows out for reading."""
-    head = ("case", "ours", "baseline", "theirs", "ratio", "threshold", "verdict")
+    """Format the rows as a plain-text table."""
+    head = ("case", "ours", "baseline", "theirs", "ratio", "threshold", "result")
     lines = [head, *(amounts(row) for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
     text = [title, ", ".join(f"{name} {value}" for name, value in facts.items()), ""]
     for line in lines:
         cells = [
-            # Names to the left, numbers to the right.
+            # Align names left and numbers right.
             cell.ljust(width) if column in {0, 2, 6} else cell.rjust(width)
             for column, (cell, width) in enumerate(zip(line, widths, strict=True))
         ]
@@ -217,34 +225,31 @@ def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
 
 
 def amounts(row: Row) -> tuple[str, ...]:
-    """Lay one row out: case, ours, baseline, theirs, ratio, threshold and verdict."""
-    verdict = "met" if row.met else "MISSED"
-    if not row.is_measured:
-        ours = _amount(row.ours, row.unit)
-        return (row.case, ours, str(row.baseline), "-", "-", f"{row.threshold:.2f}", "not measured")
-    if row.baseline is None or row.theirs is None or row.ratio is None:
-        ours, threshold = _amount(row.ours, row.unit), _amount(row.threshold, row.unit)
-        return (row.case, ours, "-", "-", "-", threshold, verdict)
-    return (
-        row.case,
-        _amount(row.ours, row.unit),
-        row.baseline,
-        _amount(row.theirs, row.unit),
-        f"{row.ratio:.3f}",
-        f"{row.threshold:.2f}" if row.threshold >= 0.01 else f"{row.threshold:g}",
-        verdict,
-    )
+    """Format the cells of a row, in the order of the table's columns."""
+    result = "met" if row.met else "MISSED"
+    ours = _amount(row.ours, row.unit)
+    if row.baseline is None:
+        return (row.case, ours, "-", "-", "-", _amount(row.threshold, row.unit), result)
+    threshold = rounded(row.threshold)
+    if row.theirs is None or row.ratio is None:
+        return (row.case, ours, row.baseline, "-", "-", threshold, "not measured")
+    theirs = _amount(row.theirs, row.unit)
+    return (row.case, ours, row.baseline, theirs, rounded(row.ratio), threshold, result)
+
+
+def rounded(value: float) -> str:
+    """Format a number with at most three significant digits, and never with an exponent."""
+    return f"{Decimal(f'{value:.3g}'):f}"
 
 
 def _amount(value: float, unit: str | None) -> str:
     if unit is None:
         return _time(value)
-    rounded = f"{value:.3g}" if abs(value) < 100 else f"{value:.0f}"
-    return f"{rounded} {unit}".rstrip()
+    return f"{rounded(value)} {unit}".rstrip()
 
 
 def _time(nanoseconds: float) -> str:
     for unit, size in (("s", 1e9), ("ms", 1e6), ("µs", 1e3)):
         if nanoseconds >= size:
-            return f"{nanoseconds / size:.2f} {unit}"
+            return f"{rounded(nanoseconds / size)} {unit}"
     return f"{nanoseconds:.0f} ns"

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What else a machine did while something was measured, as Linux counts it.
+"""Measure the CPU use of other processes during a benchmark, on Linux.
 
-A load average tells of the minute before and of what merely waits. What counts for a measurement is
-how much of the processors other programs had while it ran: all that was busy, from `/proc/stat`,
-less what this process and its children had.
+The load average describes the previous minute and includes waiting processes, so it is not used.
+Instead, the CPU time of this process and its children is subtracted from the total in `/proc/stat`.
 """
 
 from __future__ import annotations
@@ -19,16 +18,16 @@ from typing import Self
 __all__ = ["QUIET", "Bystander", "Others", "percent"]
 
 QUIET = 0.05
-"""Of all processors; more than that taken by others, and figures prove little. Our choice."""
+"""The fraction of all CPUs that other processes may use before a run counts as noisy."""
 
-# In the order of the line: user, nice, system, idle, iowait, irq, softirq, steal. All but the time
-# in which nothing was to be done; what the machine's host took away is others', too.
+# The columns are user, nice, system, idle, iowait, irq, softirq and steal. All except idle and
+# iowait count, so time stolen by the hypervisor is attributed to other processes.
 _BUSY = (0, 1, 2, 5, 6, 7)
 _TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def _busy() -> float | None:
-    """Seconds that all processors have worked since the machine began; None if unknown."""
+    """Return the busy seconds of all CPUs since boot, or `None` if unknown."""
     try:
         numbers = Path("/proc/stat").read_text("ascii").partition("\n")[0].split()[1:]
     except OSError:
@@ -37,48 +36,48 @@ def _busy() -> float | None:
 
 
 def _ours() -> float:
-    """Of these, what this process had, and those of its children that have ended."""
+    """Return the CPU seconds of this process and of its children that have exited."""
     used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
     return sum(each.ru_utime + each.ru_stime for each in used)
 
 
 class Others:
-    """What other programs take from now on."""
+    """The CPU use of other processes since this object was created."""
 
     def __init__(self) -> None:
         self._began, self._busy, self._ours = time.monotonic(), _busy(), _ours()
 
     def share(self) -> float | None:
-        """The share of all processors that they have taken so far; None if unknown.
+        """Return the fraction of all CPUs that other processes used, or `None` if unknown.
 
-        Children that have not ended by now count as others.
+        Children that are still running count as other processes.
         """
         busy = _busy()
         if busy is None or self._busy is None:
             return None
         took = (busy - self._busy) - (_ours() - self._ours)
-        # The kernel counts a processor's time in ticks and that of a process exactly.
+        # The total is counted in ticks and is less precise, so the difference can be negative.
         return max(0.0, took / ((time.monotonic() - self._began) * (os.cpu_count() or 1)))
 
 
 def percent(share: float | None) -> str:
-    """A share for readers."""
+    """Format a fraction as a percentage."""
     return "unknown" if share is None else f"{100 * share:.1f} %"
 
 
 @dataclass
 class Bystander:
-    """A thread that only sleeps, and notes when it is woken late.
+    """A thread that detects stalls of the machine by recording its late wake-ups.
 
-    It does nothing that could make it late, so that whoever was late at the same time may have been
-    so for the same reason: somebody else had the processors.
+    The thread only sleeps, so a late wake-up means that it was not scheduled. The same stall may
+    explain other delays at that time.
 
     Args:
-        late: Seconds beyond which it notes it.
+        late: The delay in seconds above which a wake-up counts as a stall.
 
     Attributes:
-        longest: By how many seconds it was ever woken late.
-        stalls: When it should have been woken and when it was, in seconds of the monotonic clock.
+        longest: The longest delay, in seconds.
+        stalls: The due time and the actual time of each late wake-up, on the monotonic clock.
     """
 
     late: float
@@ -108,5 +107,5 @@ class Bystander:
             due = now + nap
 
     def stalled(self, began: float, ended: float) -> bool:
-        """Whether it was late at any time between these."""
+        """Return whether a stall overlaps the given interval."""
         return any(due <= ended and woken >= began for due, woken in self.stalls)

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.harness import Row, amounts
+from benchmarks.harness import Row, amounts, rounded
 from benchmarks.others import QUIET, percent
 
 __all__ = ["markdown"]
@@ -45,7 +45,7 @@ Results = dict[str, Any]
 def markdown(results: Results) -> str:
     """Render the results of a run as Markdown."""
     run, parts = results["run"], results["parts"]
-    sections = [ABOUT, *_conditions(run, parts), *_verdict(parts), *map(_part, parts.values())]
+    sections = [ABOUT, *_conditions(run, parts), *_summary(parts), *map(_part, parts.values())]
     return "\n".join(sections)
 
 
@@ -82,14 +82,15 @@ def _others(parts: Results) -> str:
     return f"{percent(mean)}, peak {percent(max(part['others'] for part in known))}"
 
 
-def _verdict(parts: Results) -> Iterator[str]:
+def _summary(parts: Results) -> Iterator[str]:
     rows = [(part["title"], row) for part in parts.values() for row in part["rows"]]
+    skipped = [row["baseline"] for _, row in rows if not _row(row).is_measured]
     rows = [(title, row) for title, row in rows if _row(row).is_measured]
     missed = [(title, *_cells(row)[:-1]) for title, row in rows if not row["met"]]
     summary = f"Thresholds met: {len(rows) - len(missed)} of {len(rows)}."
     failed = [part["title"] for part in parts.values() if "failure" in part]
-    if failed:
-        summary += f" Not measured: {', '.join(failed)}."
+    if failed or skipped:
+        summary += f" Not measured: {', '.join(dict.fromkeys(failed + skipped))}."
     yield f"{summary} Missed:\n" if missed else f"{summary}\n"
     if missed:
         yield _table(("section", *HEAD[:-1]), ("---", *ALIGN[:-1]), missed)
@@ -99,7 +100,11 @@ def _part(part: Results) -> str:
     title = f"## {part['title']}\n\n"
     if failure := part.get("failure"):
         return f"{title}Not measured: `{failure}`\n"
-    facts = [f"{name} {value}" for name, value in part["facts"].items() if name != "machine"]
+    facts = [
+        value if name == "python" else f"{name} {value}"
+        for name, value in part["facts"].items()
+        if name != "machine"
+    ]
     about = f"{', '.join(facts)}; measured in {part['seconds']:.0f} s.\n\n"
     return title + about + _table(HEAD, ALIGN, map(_cells, part["rows"]))
 
@@ -111,14 +116,14 @@ def _row(row: Results) -> Row:
 def _cells(row: Results) -> tuple[str, ...]:
     made = _row(row)
     *before, threshold, result = amounts(made)
-    middle = "-" if made.middle is None else " to ".join(f"{each:.3f}" for each in made.middle)
+    middle = "-" if made.middle is None else " to ".join(map(rounded, made.middle))
     return (*before, middle, threshold, result if row["met"] else "**missed**")
 
 
 def main(arguments: list[str] | None = None) -> int:
     """Print the page of a run."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.page", description=__doc__)
-    parser.add_argument("results", type=Path, help="what `python -m benchmarks --results` wrote")
+    parser.add_argument("results", type=Path, help="file from `python -m benchmarks --results`")
     options = parser.parse_args(arguments)
     print(markdown(json.loads(options.results.read_text("utf-8"))), end="")
     return 0

@@ -93,7 +93,7 @@ def test_a_table_is_printed_for_reading() -> None:
         "theirs",
         "ratio",
         "threshold",
-        "verdict",
+        "result",
     ]
     assert all(line.endswith(("met", "MISSED")) for line in lines[4:] if line)
 
@@ -205,15 +205,15 @@ class TestHarness:
         assert not row.met
         assert harness.table("Title", [row], {"python": "3"}).splitlines()[-1].split() == [
             "attaching",
-            *("2.00", "s"),
+            *("2", "s"),
             *("-", "-", "-"),
-            *("1.00", "s"),
+            *("1", "s"),
             "MISSED",
         ]
 
     @pytest.mark.parametrize(
         ("nanoseconds", "text"),
-        [(12.4, "12 ns"), (1_500, "1.50 µs"), (2_000_000, "2.00 ms"), (3e9, "3.00 s")],
+        [(12.4, "12 ns"), (1_500, "1.5 µs"), (217_400_000, "217 ms"), (3.004e9, "3 s")],
     )
     def test_times_are_shown_in_a_fitting_unit(
         self, harness: ModuleType, nanoseconds: float, text: str

@@ -84,12 +84,12 @@ def test_each_part_has_its_versions_and_rows(page: ModuleType) -> None:
     text = page.markdown(results(part("The core", *rows), part("A gateway", row())))
 
     core = text.partition("## The core\n")[2].partition("\n## ")[0]
-    assert "python CPython 3.11.7, blinker 1.9.0; measured in 61 s." in core
+    assert "CPython 3.11.7, blinker 1.9.0; measured in 61 s." in core
     assert lines(core) == [
         "case | heliograph | baseline | its result | ratio | IQR | threshold | result",
         "--- | ---: | --- | ---: | ---: | ---: | ---: | ---",
-        "execute, 1 handler | 120 ns | floor | 100 ns | 1.200 | 1.100 to 1.234 | 1.15 | **missed**",
-        "guard | 5 ns | floor | 100 ns | 0.050 | 1.100 to 1.234 | 1.15 | met",
+        "execute, 1 handler | 120 ns | floor | 100 ns | 1.2 | 1.1 to 1.23 | 1.15 | **missed**",
+        "guard | 5 ns | floor | 100 ns | 0.05 | 1.1 to 1.23 | 1.15 | met",
     ]
     assert "## A gateway\n" in text
 
@@ -101,8 +101,8 @@ def test_missed_thresholds_come_first(page: ModuleType) -> None:
     before = text.partition("\n## ")[0]
     assert "Thresholds met: 1 of 3. Missed:" in before
     assert lines(before)[-2:] == [
-        "The core | execute, 1 handler | 120 ns | floor | 100 ns | 1.200 | 1.100 to 1.234 | 1.15",
-        "The core | idle | 2.00 s | - | - | - | - | 1.00 s",
+        "The core | execute, 1 handler | 120 ns | floor | 100 ns | 1.2 | 1.1 to 1.23 | 1.15",
+        "The core | idle | 2 s | - | - | - | - | 1 s",
     ]
 
 
@@ -120,6 +120,23 @@ def test_amounts_that_are_no_times_keep_their_unit(page: ModuleType) -> None:
 
     assert "readings missed | 3 | - | - | - | - | 0 | **missed**" in found
     assert "of one core | 12.5 % | - | - | - | - | 25 % | met" in found
+
+
+def test_figures_have_three_significant_digits_and_no_exponent(page: ModuleType) -> None:
+    tiny = row(ratio=0.000019049, middle=None, threshold=0.005)
+    cpu = alone(case="CPU", ours=9.39995, threshold=1234, unit="%")
+    found = lines(page.markdown(results(part("Gateway", tiny, cpu))))
+
+    assert "execute, 1 handler | 120 ns | floor | 100 ns | 0.000019 | - | 0.005 | met" in found
+    assert "CPU | 9.4 % | - | - | - | - | 1230 % | met" in found
+
+
+def test_missing_baseline_is_listed_as_not_measured(page: ModuleType) -> None:
+    missing = {**alone(case="request", baseline="NATS"), "met": True}
+    text = page.markdown(results(part("Cluster", row(ratio=1.0), missing, missing)))
+
+    assert "Thresholds met: 1 of 1. Not measured: NATS.\n" in text
+    assert "request | 120 ns | NATS | - | - | - | 1.15 | not measured" in lines(text)
 
 
 def test_parts_that_others_disturbed_are_named(page: ModuleType) -> None:
