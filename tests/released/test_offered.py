@@ -14,7 +14,7 @@ from heliograph.catalog.checks.diff import compare
 from heliograph.catalog.loading.loader import load_document
 from heliograph.handlers import JsonLines
 from tests.released.offered import call, missing, refused
-from tests.released.releases import RELEASES, ROOT, document
+from tests.released.releases import ROOT, document, latest_release
 
 COMMANDS = ("doctor", "completion")
 
@@ -30,9 +30,7 @@ def test_programs_find_what_they_use(release: Path) -> None:
 
 @pytest.mark.medium
 def test_a_catalog_that_has_changed_has_a_new_version() -> None:
-    # A folder that is named after a commit is of the time before the first release.
-    versions = [each for each in RELEASES if "." in each.name]
-    latest = max(versions, key=lambda each: [int(part) for part in each.name.split(".")])
+    latest = latest_release()
     for path in [*latest.glob("catalogs/*.yaml"), *latest.glob("catalogs/beam/*.yaml")]:
         found = compare(load_document(path), load_document(ROOT / path.relative_to(latest)))
         assert found.version_fits, f"{path.name}: write version {found.suggested_version}"
