@@ -41,13 +41,13 @@ DURATION_S = 30.0
 def rows_of(load: Load) -> Iterator[Row]:
     """Yield the result rows of a load test, each with its threshold."""
     case = f"polling {load.devices} devices x {MAPPINGS} registers at 1 Hz"
-    ours, theirs = 100 * load.share, 100 * processor(load.baseline_samples)
+    ours, theirs = 100 * load.cpu_share, 100 * processor(load.baseline_samples)
     ratio = ours / theirs if theirs else inf
     baseline = "hand-written poller (pymodbus + OpenTelemetry SDK)"
     yield Row(f"{case}: CPU (% of one core)", ours, baseline, theirs, ratio, 0.75, "%")
     memory = max(each.memory for each in load.samples)
     yield Row(f"{case}: peak memory (RSS)", memory, None, None, None, 80, "MiB")
-    yield Row(f"{case}: missed polls", load.lost, None, None, None, 0, "")
+    yield Row(f"{case}: missed polls", load.missed, None, None, None, 0, "")
     yield Row(f"{case}: dropped telemetry items", load.dropped, None, None, None, 0, "")
 
 

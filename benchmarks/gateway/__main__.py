@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One gateway under load for long: `python -m benchmarks.gateway [--minutes 30] [--json]`.
+"""Run a long load test of one gateway: `python -m benchmarks.gateway [--minutes 30] [--json]`.
 
-Exits with 1 if a threshold is missed, the one of its memory included.
+This is the gateway measurement of `make bench`, run for long enough to detect a memory leak.
+Memory growth is the least-squares slope of the RSS samples after the warm-up. The exit status is 1
+if a threshold is missed or the gateway exits with an error.
 """
 
 from __future__ import annotations
@@ -18,28 +20,28 @@ from benchmarks.gateway.page import page
 from benchmarks.gateway.parts import leave_nothing_behind
 from benchmarks.harness import Row, machine, table
 
-# MiB in ten minutes: below that, thirty minutes tell growth from noise.
-SLOPE = 1.0
+# MiB per 10 minutes. Shorter runs than the default may not distinguish this much from noise.
+MAX_MEMORY_GROWTH_MIB = 1.0
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print."""
+    """Run the load test, print the results and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway", description=__doc__)
     parser.add_argument("--minutes", type=float, default=30.0, help="default: %(default)s")
     parser.add_argument("--devices", type=int, default=DEVICES, help="default: %(default)s")
-    parser.add_argument("--json", action="store_true", help="print JSON in place of a table")
-    parser.add_argument("--report", type=Path, help="write a page of Markdown to this file")
+    parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
+    parser.add_argument("--report", type=Path, help="write a Markdown report to this file")
     options = parser.parse_args(arguments)
     leave_nothing_behind()
     load = measure(
         60 * options.minutes,
         devices=options.devices,
         baseline=True,
-        say=lambda text: print(text, file=sys.stderr, flush=True),
+        log=lambda text: print(text, file=sys.stderr, flush=True),
     )
     rows = list(rows_of(load))
-    growth = Row("memory, growth in ten minutes", load.slope, None, None, None, SLOPE, "MiB")
-    rows.append(growth)
+    case = "memory growth per 10 minutes"
+    rows.append(Row(case, load.memory_growth, None, None, None, MAX_MEMORY_GROWTH_MIB, "MiB"))
     first, last = load.samples[0], load.samples[-1]
     facts = {
         "minutes": load.seconds / 60,
@@ -47,13 +49,13 @@ def main(arguments: list[str] | None = None) -> int:
         "readings": load.readings,
         "expected": load.expected,
         "failed": load.failed,
-        "periods_left_out": load.missed,
+        "periods_left_out": load.skipped,
         "values": load.values,
         "memory": [first.memory, last.memory],
         "descriptors": [first.files, last.files],
         "threads": [first.threads, last.threads],
         "received": dict(load.received),
-        "exit_code": load.code,
+        "exit_code": load.exit_code,
         "others": load.others,
         "nice": os.nice(0),
         "longest_lag": load.lag,
@@ -69,7 +71,7 @@ def main(arguments: list[str] | None = None) -> int:
         print(table(TITLE, rows, machine(*DISTRIBUTIONS)))
         for name, value in facts.items():
             print(f"{name}: {value}")
-    return 0 if load.code == 0 and all(row.met for row in rows) else 1
+    return 0 if load.exit_code == 0 and all(row.met for row in rows) else 1
 
 
 if __name__ == "__main__":

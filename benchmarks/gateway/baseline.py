@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The gateway's baseline: the same polling, written by hand with pymodbus and the SDK.
+"""The gateway's baseline: the same polling, hand-written with pymodbus and the OpenTelemetry SDK.
 
 Usage: `python -m benchmarks.gateway.baseline ENDPOINT VALUES PORT...`
 
-It reads each device once a second, with the same two spans, and sets a gauge for each value. It
-does less than the gateway: the SDK exports only the last value of each 10-second interval, and
-there is no disk buffer.
+The baseline reads each device once per second, records the same two spans per poll as the gateway,
+and sets a gauge for each value. It does less work than the gateway: the SDK exports only the last
+value of each 10-second interval, and there is no disk buffer.
 """
 
 from __future__ import annotations

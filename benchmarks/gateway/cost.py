@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a gateway pays for keeping its data: `python -m benchmarks.gateway.cost [--rounds 6]`.
+"""Measure the overhead of the disk buffer: `python -m benchmarks.gateway.cost [--rounds 6]`.
 
-Two gateways read the same devices, one with `keep` and one without, and a collector takes all that
-they send. They work in turn: while one is measured, the other one is stopped. A shared machine's
-clock swings by more than keeping costs, so look at the ratio, too. Exits with 1 if a threshold is missed.
+Two gateways poll the same devices, one with the disk buffer (`keep`) and one without, and export to
+a collector that is always available. They run in alternating rounds: while one is measured, the
+other is suspended with SIGSTOP. CPU use is the median of the rounds, and memory is the RSS after
+the last round. The CPU speed of a shared machine varies by more than the overhead, so check the
+ratio as well as the difference. The exit status is 1 if the difference exceeds a threshold.
 """
 
 from __future__ import annotations
@@ -26,14 +28,14 @@ from heliograph.apps.collect import Receiver
 
 __all__ = ["main"]
 
-# Of a core, and MiB, that keeping may cost.
-PROCESSOR, MEMORY = 0.03, 64.0
-# Seconds in which a gateway that goes on catches up.
-CATCH_UP = 3.0
+# The maximum overhead of the disk buffer. CPU use is a fraction of one core.
+MAX_EXTRA_CPU, MAX_EXTRA_MEMORY_MIB = 0.03, 64.0
+# How long a resumed gateway may catch up before it is measured.
+CATCH_UP_S = 3.0
 
 
 class Gateway:
-    """A gateway that works for a while, and is stopped for a while."""
+    """A gateway process that is suspended except during its own rounds."""
 
     def __init__(self, folder: Path, ports: list[str], endpoint: str, *, keep: bool) -> None:
         folder.mkdir()
@@ -46,39 +48,39 @@ class Gateway:
                 stdout=log,
                 env=environment,
             )
-        self.shares: list[float] = []
+        self.cpu_shares: list[float] = []
         self.memory = 0.0
         end = time.monotonic() + PATIENCE
         while self._log.read_bytes().count(b"gateway.device.taken") < len(ports):
-            assert self.process.poll() is None, "the gateway has ended"
-            assert time.monotonic() < end, "the gateway has not begun"
+            assert self.process.poll() is None, "the gateway has exited"
+            assert time.monotonic() < end, "timed out waiting for the gateway to start"
             time.sleep(0.2)
         self.process.send_signal(signal.SIGSTOP)
 
-    def work(self, seconds: float) -> None:
-        """Go on, and note what that takes."""
+    def run_round(self, seconds: float) -> None:
+        """Resume the gateway, record its CPU and memory use over `seconds`, and suspend it."""
         self.process.send_signal(signal.SIGCONT)
-        time.sleep(CATCH_UP)
-        before = self._look()
+        time.sleep(CATCH_UP_S)
+        before = self._sample()
         time.sleep(seconds)
-        after = self._look()
+        after = self._sample()
         self.process.send_signal(signal.SIGSTOP)
-        self.shares.append(processor([before, after]))
+        self.cpu_shares.append(processor([before, after]))
         self.memory = after.memory
 
-    def _look(self) -> Sample:
+    def _sample(self) -> Sample:
         found = sample(self.process.pid)
-        assert found is not None, "the gateway has ended"
+        assert found is not None, "the gateway has exited"
         return found
 
-    def end(self) -> None:
-        """End it."""
+    def kill(self) -> None:
+        """Kill the process and wait for it to exit."""
         self.process.kill()
         self.process.wait()
 
 
 def measure(rounds: int, seconds: float, devices: int) -> tuple[Gateway, Gateway]:
-    """Let a gateway without `keep` and one with it work in turn."""
+    """Measure two gateways in alternating rounds. Return the one without `keep` first."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="heliograph-cost-")))
         ports = stack.enter_context(plant(devices))
@@ -86,34 +88,36 @@ def measure(rounds: int, seconds: float, devices: int) -> tuple[Gateway, Gateway
         gateways: list[Gateway] = []
         for name, keep in (("without", False), ("with", True)):
             gateway = Gateway(folder / name, ports, f"http://{receiver.http}", keep=keep)
-            stack.callback(gateway.end)
+            stack.callback(gateway.kill)
             gateways.append(gateway)
         for number in range(rounds):
-            for gateway in gateways[:: 1 if number % 2 else -1]:  # neither is always the first one
-                gateway.work(seconds)
+            for gateway in gateways[:: 1 if number % 2 else -1]:  # alternate the order
+                gateway.run_round(seconds)
     return gateways[0], gateways[1]
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print a table."""
+    """Run the benchmark, print a Markdown table and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.cost", description=__doc__)
     parser.add_argument("--rounds", type=int, default=6, help="default: %(default)s")
-    parser.add_argument("--seconds", type=float, default=10.0, help="of each; default: %(default)s")
+    parser.add_argument(
+        "--seconds", type=float, default=10.0, help="per gateway and round; default: %(default)s"
+    )
     parser.add_argument("--devices", type=int, default=DEVICES, help="default: %(default)s")
     options = parser.parse_args(arguments)
     leave_nothing_behind()
-    without, kept = measure(options.rounds, options.seconds, options.devices)
-    shares = median(without.shares), median(kept.shares)
-    memory = without.memory, kept.memory
+    unbuffered, buffered = measure(options.rounds, options.seconds, options.devices)
+    cpu_shares = median(unbuffered.cpu_shares), median(buffered.cpu_shares)
+    memory = unbuffered.memory, buffered.memory
     load = ", ".join(f"{each:.1f}" for each in os.getloadavg())
-    print(f"{options.devices} devices x {MAPPINGS} values each second; load of the machine: {load}")
-    print("\n| | of a core | memory |\n| --- | ---: | ---: |")
-    print(f"| without `keep` | {shares[0]:.1%} | {memory[0]:.0f} MiB |")
-    print(f"| with `keep` | {shares[1]:.1%} | {memory[1]:.0f} MiB |")
-    more = shares[1] - shares[0], memory[1] - memory[0]
-    print(f"| difference | {more[0]:+.1%} | {more[1]:+.0f} MiB |")
-    print(f"| ratio | {shares[1] / shares[0]:.2f} | {memory[1] / memory[0]:.2f} |")
-    return int(more[0] > PROCESSOR or more[1] > MEMORY)
+    print(f"{options.devices} devices x {MAPPINGS} registers at 1 Hz; load average: {load}")
+    print("\n| | CPU (% of one core) | memory (RSS) |\n| --- | ---: | ---: |")
+    print(f"| without `keep` | {cpu_shares[0]:.1%} | {memory[0]:.0f} MiB |")
+    print(f"| with `keep` | {cpu_shares[1]:.1%} | {memory[1]:.0f} MiB |")
+    overhead = cpu_shares[1] - cpu_shares[0], memory[1] - memory[0]
+    print(f"| difference | {overhead[0]:+.1%} | {overhead[1]:+.0f} MiB |")
+    print(f"| ratio | {cpu_shares[1] / cpu_shares[0]:.2f} | {memory[1] / memory[0]:.2f} |")
+    return int(overhead[0] > MAX_EXTRA_CPU or overhead[1] > MAX_EXTRA_MEMORY_MIB)
 
 
 if __name__ == "__main__":

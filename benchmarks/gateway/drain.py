@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Live readings beside a backlog: `python -m benchmarks.gateway.drain [--backlog 4000000]`.
+"""Measure how fast a gateway drains a backlog, and how much that delays live readings.
 
-A gateway reads 100 devices with 40 values each second, and finds what a dead process has left for
-the same database. All requests pass a server of this program, which notes when the database has
-confirmed each of them. Exits with 1 if live readings are late, or the backlog takes too long.
+`python -m benchmarks.gateway.drain [--backlog 4000000]` fills a disk buffer as if an earlier
+process had exited during an outage. A gateway then takes over that backlog while it polls 100
+devices with 40 registers once per second. It exports to VictoriaMetrics through a proxy that
+records when each request is acknowledged. The latency of a reading is the time from its timestamp
+to that acknowledgment. The exit status is 1 if the p99 latency of live readings is too high or the
+backlog drains too slowly.
 """
 
 from __future__ import annotations
@@ -31,18 +34,17 @@ from heliograph.apps.gateway import events
 __all__ = ["main"]
 
 DEVICES, VALUES = 100, 40
-# Seconds until a live reading is confirmed, at the 99th percentile; and readings a second of a
-# backlog of 12 hours that is drained within an hour.
-LATE, SPEED = 1.0, 12 * DEVICES * VALUES
-HEAD = struct.Struct("<QI")
+# The minimum rate, in readings per second, drains a 12-hour backlog within one hour.
+MAX_P99_LATENCY_S, MIN_DRAIN_RATE = 1.0, 12 * DEVICES * VALUES
+RECORD_HEADER = struct.Struct("<QI")  # acknowledgment time in nanoseconds, body size
 
 
-class Watched(Database):
-    """A database behind a server that notes when it has confirmed each request."""
+class ProxiedDatabase(Database):
+    """A database behind a proxy that records each acknowledged request and its time."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder / "database")
-        self._notes = folder / "notes"
+        self._request_log = folder / "notes"
         self._lock = threading.Lock()
         database = self
 
@@ -52,53 +54,53 @@ class Watched(Database):
 
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
-                status, answer = database.pass_on(self.path, body, dict(self.headers))
+                status, content = database.forward(self.path, body, dict(self.headers))
                 self.send_response(status)
-                self.send_header("Content-Length", str(len(answer)))
+                self.send_header("Content-Length", str(len(content)))
                 self.end_headers()
-                self.wfile.write(answer)
+                self.wfile.write(content)
 
             def log_message(self, *arguments: object) -> None:
-                """Say nothing."""
+                """Suppress the access log."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
 
     @property
     def endpoint(self) -> str:
-        """That of the server."""
+        """The OTLP endpoint of the proxy."""
         return f"http://127.0.0.1:{self._server.server_port}/opentelemetry"
 
-    def pass_on(self, path: str, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
-        """What the database answers to a request."""
-        to = http.client.HTTPConnection("127.0.0.1", self.port)
+    def forward(self, path: str, body: bytes, headers: dict[str, str]) -> tuple[int, bytes]:
+        """Forward a request to the database, and return the response's status and body."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port)
         try:
-            to.request("POST", path, body, headers)
-            response = to.getresponse()
-            status, answer = response.status, response.read()
-        except OSError:  # it is away
+            connection.request("POST", path, body, headers)
+            response = connection.getresponse()
+            status, content = response.status, response.read()
+        except OSError:  # the database is unreachable
             return 503, b""
         finally:
-            to.close()
+            connection.close()
         if status == 200:
-            with self._lock, self._notes.open("ab") as file:
-                file.write(HEAD.pack(time.time_ns(), len(body)) + body)
-        return status, answer
+            with self._lock, self._request_log.open("ab") as file:
+                file.write(RECORD_HEADER.pack(time.time_ns(), len(body)) + body)
+        return status, content
 
-    def confirmed(self) -> Iterator[tuple[int, int]]:
-        """When each reading was confirmed, and when it was taken."""
-        with self._notes.open("rb") as file:
-            while head := file.read(HEAD.size):
-                at, size = HEAD.unpack(head)
+    def acknowledged(self) -> Iterator[tuple[int, int]]:
+        """Yield the acknowledgment time and the timestamp of each reading, in nanoseconds."""
+        with self._request_log.open("rb") as file:
+            while head := file.read(RECORD_HEADER.size):
+                at, size = RECORD_HEADER.unpack(head)
                 body = file.read(size)
                 if body.startswith(b"\x1f\x8b"):
                     body = gzip.decompress(body)
-                for taken in times(ExportMetricsServiceRequest.FromString(body)):
+                for taken in timestamps(ExportMetricsServiceRequest.FromString(body)):
                     yield at, taken
 
 
-def times(request: ExportMetricsServiceRequest) -> Iterator[int]:
-    """When the readings of a request were taken."""
+def timestamps(request: ExportMetricsServiceRequest) -> Iterator[int]:
+    """Yield the timestamps of the readings in a request, in nanoseconds."""
     for resource in request.resource_metrics:
         for scope in resource.scope_metrics:
             for metric in scope.metrics:
@@ -107,7 +109,7 @@ def times(request: ExportMetricsServiceRequest) -> Iterator[int]:
 
 
 def fill(endpoint: str, folder: Path, count: int, until: int) -> None:
-    """Leave readings as a gateway does that has ended, the last of them from a given time."""
+    """Leave `count` readings in a disk buffer, with timestamps before `until` (nanoseconds)."""
     telemetry = Telemetry()
     bridge = otel.configure(
         endpoint, keep=folder, telemetry=telemetry, signals=["metrics"], service_name="gateway"
@@ -125,10 +127,15 @@ def fill(endpoint: str, folder: Path, count: int, until: int) -> None:
 
 
 def measure(backlog: int, settle: float) -> tuple[list[float], float, int]:
-    """Seconds until live readings were confirmed; seconds of the draining, and what it sent."""
+    """Drain `backlog` readings, then let the gateway run for another `settle` seconds.
+
+    Returns:
+        The latencies of the live readings taken during the drain and the duration of the drain,
+        both in seconds, and the number of backlog readings that were acknowledged.
+    """
     with tempfile.TemporaryDirectory(prefix="heliograph-drain-") as name:
         folder = Path(name)
-        database = Watched(folder)
+        database = ProxiedDatabase(folder)
         fill(database.endpoint, folder / "gateway.kept", backlog, time.time_ns())
         with Rig(folder, DEVICES, 1.0, database=database) as rig:
             database.start()
@@ -136,12 +143,12 @@ def measure(backlog: int, settle: float) -> tuple[list[float], float, int]:
             began = time.time_ns()
             rig.wait(
                 lambda: rig.state()["export"]["metrics"]["queued"] < 2 * DEVICES * VALUES,
-                "it drains",
+                "the backlog is drained",
                 progress=database.rows,
             )
             time.sleep(settle)
             rig.end()
-        found = list(database.confirmed())
+        found = list(database.acknowledged())
     old = [at for at, taken in found if taken < began]
     end = max(old)
     live = [(at - taken) / 1e9 for at, taken in found if began <= taken < end]
@@ -149,18 +156,18 @@ def measure(backlog: int, settle: float) -> tuple[list[float], float, int]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print a table."""
+    """Run the benchmark, print the results and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.drain", description=__doc__)
     parser.add_argument("--backlog", type=int, default=4_000_000, help="readings; default: 4000000")
     options = parser.parse_args(arguments)
     leave_nothing_behind()
     live, seconds, old = measure(options.backlog, 2.0)
     speed = old / seconds
-    cuts = quantiles(live, n=100)
-    print(f"a backlog of {old:,} readings was drained in {seconds:.1f} s: {speed:,.0f} a second")
-    print(f"{len(live):,} live readings beside it, seconds until the database confirmed them:")
-    print(f"median {cuts[49]:.2f}, 99th percentile {cuts[98]:.2f}, slowest {max(live):.2f}")
-    return int(speed < SPEED or cuts[98] > LATE)
+    percentiles = quantiles(live, n=100)
+    print(f"drained a backlog of {old:,} readings in {seconds:.1f} s ({speed:,.0f} per second)")
+    print(f"latency of {len(live):,} live readings during the drain, in seconds:")
+    print(f"p50 {percentiles[49]:.2f}, p99 {percentiles[98]:.2f}, max {max(live):.2f}")
+    return int(speed < MIN_DRAIN_RATE or percentiles[98] > MAX_P99_LATENCY_S)
 
 
 if __name__ == "__main__":

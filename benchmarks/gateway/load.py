@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One gateway under load: what it takes of a core and of memory, and whether it keeps up.
+"""Load test of one gateway: its CPU use, its memory use and whether it keeps up.
 
-The gateway is the command, as a process of its own, with all signals on; devices that answer at
-once are another. What it exports is received here and decoded, so that nothing is taken on trust:
-each reading of each device must have arrived as a span. Every value changes with every reading,
-which is the most work that there can be.
+`heliograph gateway` runs as a subprocess with traces, metrics and logs enabled, and polls simulated
+devices in a second subprocess. Every value changes on every poll, which is the worst case. CPU time
+and RSS are sampled from `/proc` after a warm-up. This process receives and decodes the OTLP export,
+so that the result doesn't rely on the gateway's own counters: a poll only counts if its span was
+received.
 """
 
 from __future__ import annotations
@@ -43,32 +44,31 @@ ROOT = Path(__file__).parents[2]
 DEVICES = 100
 MAPPINGS = 40
 PERIOD = 1.0
-# Seconds within which everything has begun, and between two looks at the process.
-PATIENCE = 180.0
-LOOK = 5.0
+PATIENCE = 180.0  # startup timeout, in seconds
+SAMPLE_INTERVAL_S = 5.0
 
 
 @dataclass
 class Load:
-    """What was measured.
+    """The results of a load test.
 
     Attributes:
-        devices: So many were polled,
-        seconds: for so long,
-        expected: which makes so many readings.
-        readings: How many there were: spans of readings that arrived, each with its values.
-        values: Values that the gateway told, by its own count.
-        missed: Periods that it left out, by its own count.
-        failed: Readings that gave no values.
-        samples: Looks at the process, without those of its warm-up.
+        devices: Number of polled devices.
+        seconds: Duration of the measurement, excluding the warm-up.
+        expected: Number of polls scheduled in that time.
+        readings: Number of those polls whose span was received and reports success.
+        values: Number of value changes since startup, according to the gateway's metrics.
+        skipped: Number of polls skipped since startup, according to the gateway's metrics.
+        failed: Number of scheduled polls whose span reports an error.
+        samples: Resource usage samples of the gateway process, taken after the warm-up.
         baseline_samples: Samples of the baseline process, which runs concurrently, if there is one.
-        warm_up: Seconds that were left out of these.
-        exported: Signal -> what it says at its end.
-        received: What arrived, by kind.
-        lag: By how many seconds at most the gateway began a reading late, by its own count.
-        others: The share of the processors that other programs had; None if unknown.
-        stall: By how many seconds a thread that only slept was ever woken late.
-        code: Its exit code.
+        warm_up: Duration of the warm-up, in seconds.
+        exported: The export statistics that the gateway prints at shutdown, by signal.
+        received: Number of received spans, log events and metric points.
+        lag: Maximum delay of a poll's start in seconds, according to the gateway's metrics.
+        others: Fraction of all CPUs that other processes used, or None if unknown.
+        stall: Maximum scheduling delay of an idle thread, in seconds.
+        exit_code: The gateway's exit code.
     """
 
     devices: int
@@ -76,7 +76,7 @@ class Load:
     expected: int = 0
     readings: int = 0
     values: int = 0
-    missed: int = 0
+    skipped: int = 0
     failed: int = 0
     samples: list[Sample] = field(default_factory=list)
     baseline_samples: list[Sample] = field(default_factory=list)
@@ -86,31 +86,31 @@ class Load:
     lag: float = 0.0
     others: float | None = None
     stall: float = 0.0
-    code: int | None = None
+    exit_code: int | None = None
 
     @property
-    def share(self) -> float:
-        """The share of one core that the gateway took."""
+    def cpu_share(self) -> float:
+        """The gateway's CPU use, as a fraction of one core."""
         return processor(self.samples)
 
     @property
-    def slope(self) -> float:
-        """MiB by which it grows in ten minutes."""
+    def memory_growth(self) -> float:
+        """The growth of the gateway's RSS, in MiB per 10 minutes."""
         return 600 * slope([(each.at, each.memory) for each in self.samples])
 
     @property
-    def lost(self) -> int:
-        """Readings that were left out, or failed, or of which nothing arrived."""
-        return max(self.missed, self.expected - self.readings, 0)
+    def missed(self) -> int:
+        """The number of polls that were skipped, failed or never received."""
+        return max(self.skipped, self.expected - self.readings, 0)
 
     @property
     def dropped(self) -> int:
-        """What it could not export."""
+        """The number of items that the exporter dropped, over all signals."""
         return sum(sum(each["dropped"].values()) for each in self.exported.values())
 
 
 class _Collector:
-    """Counts what arrives."""
+    """Aggregates the telemetry that the gateway exports."""
 
     def __init__(self) -> None:
         self.received: Counter[str] = Counter()
@@ -119,7 +119,7 @@ class _Collector:
         self.lag = 0.0
         self._lock = threading.Lock()
 
-    def take(self, batch: Batch) -> None:
+    def add_batch(self, batch: Batch) -> None:
         with self._lock:
             self.received["spans"] += len(batch.spans)
             self.received["log events"] += len(batch.logs)
@@ -140,20 +140,20 @@ class _Collector:
                             self.sums[key] = point.value
 
     def total(self, name: str) -> int:
-        """The present total of a counter over all its series."""
+        """Return the latest value of a counter, summed over all of its series."""
         return round(sum(value for (each, _), value in self.sums.items() if each == name))
 
 
 @contextmanager
 def plant(devices: int) -> Iterator[list[str]]:
-    """Run devices in a process of their own; gives their ports."""
+    """Run simulated devices in a subprocess, and yield their ports."""
     with counting_plant(devices) as (ports, _):
         yield ports
 
 
 @contextmanager
 def counting_plant(devices: int) -> Iterator[tuple[list[str], Callable[[], int]]]:
-    """Run such devices; gives their ports, and what tells how many values they have given."""
+    """Like `plant`, but also yield a function that returns the number of registers served."""
     process = subprocess.Popen(
         [sys.executable, "-m", "benchmarks.gateway.plant", str(devices)],
         stdin=subprocess.PIPE,
@@ -165,14 +165,14 @@ def counting_plant(devices: int) -> Iterator[tuple[list[str], Callable[[], int]]
     assert process.stdout is not None
     stdin, stdout = process.stdin, process.stdout
 
-    def given() -> int:
+    def registers_served() -> int:
         print(file=stdin, flush=True)
         return int(stdout.readline())
 
     try:
-        yield stdout.readline().split(), given
+        yield stdout.readline().split(), registers_served
     finally:
-        stdin.close()  # at which it ends
+        stdin.close()  # makes the subprocess exit
         stdout.close()
         process.wait()
 
@@ -198,7 +198,7 @@ def _baseline(devices: int, environment: dict[str, str]) -> Iterator[int]:
 
 
 def write_files(folder: Path, ports: list[str], endpoint: str, *, keep: bool = True) -> Path:
-    """Write a gateway's file, and that of its devices; returns the gateway's."""
+    """Write the gateway configuration and the device schema. Return the configuration's path."""
     mappings = {
         f"value_{number:02}": {"address": number, "codec": "int16", "unit": "Cel", "scale": 0.1}
         for number in range(MAPPINGS)
@@ -232,7 +232,7 @@ def measure(
     devices: int = DEVICES,
     warm_up: float | None = None,
     baseline: bool = False,
-    say: Callable[[str], object] = lambda _: None,
+    log: Callable[[str], object] = lambda _: None,
 ) -> Load:
     """Measure a gateway for `seconds`, optionally alongside the baseline.
 
@@ -245,7 +245,7 @@ def measure(
     with (
         tempfile.TemporaryDirectory(prefix="heliograph-load-") as name,
         plant(devices) as ports,
-        Receiver(collector.take) as receiver,
+        Receiver(collector.add_batch) as receiver,
         _baseline(devices, environment) if baseline else nullcontext() as baseline_pid,
         Bystander(PERIOD / 2) as bystander,
     ):
@@ -257,18 +257,18 @@ def measure(
             env=environment,
         )
         lines: list[dict[str, Any]] = []
-        reading = threading.Thread(target=_read, args=(process, lines))
-        reading.start()
+        reader = threading.Thread(target=_read, args=(process, lines))
+        reader.start()
         try:
-            _watch(load, process, baseline_pid, seconds, lines, say)
+            _monitor(load, process, baseline_pid, seconds, lines, log)
         finally:
             process.send_signal(signal.SIGTERM)
-            load.code = process.wait()
-            reading.join()
+            load.exit_code = process.wait()
+            reader.join()
             assert process.stdout is not None
             process.stdout.close()
     load.others, load.stall = others.share(), bystander.longest
-    _conclude(load, collector, lines)
+    _summarize(load, collector, lines)
     return load
 
 
@@ -277,63 +277,63 @@ def _read(process: subprocess.Popen[str], lines: list[dict[str, Any]]) -> None:
     lines.extend(json.loads(line) for line in process.stdout)
 
 
-def _taken(lines: list[dict[str, Any]]) -> int:
+def _count_acquired_devices(lines: list[dict[str, Any]]) -> int:
     return sum(each.get("event") == "gateway.device.taken" for each in [*lines])
 
 
-def _watch(
+def _monitor(
     load: Load,
     process: subprocess.Popen[str],
     baseline_pid: int | None,
     seconds: float,
     lines: list[dict[str, Any]],
-    say: Callable[[str], object],
+    log: Callable[[str], object],
 ) -> None:
     until = time.monotonic() + PATIENCE
-    while _taken(lines) < load.devices:
+    while _count_acquired_devices(lines) < load.devices:
         if process.poll() is not None or time.monotonic() > until:
-            raise RuntimeError(f"the gateway has not begun: {lines[-1:]}")
+            raise RuntimeError(f"the gateway failed to start: {lines[-1:]}")
         time.sleep(0.1)
-    say(f"{load.devices} devices x {MAPPINGS} mappings, each {PERIOD:g} s; warm-up")
+    log(f"{load.devices} devices x {MAPPINGS} registers every {PERIOD:g} s; warming up")
     time.sleep(load.warm_up)
     began = time.monotonic()
     while True:
-        look = sample(process.pid)
-        if look is None:
-            raise RuntimeError(f"the gateway has ended: {lines[-1:]}")
-        load.samples.append(look)
+        latest = sample(process.pid)
+        if latest is None:
+            raise RuntimeError(f"the gateway has exited: {lines[-1:]}")
+        load.samples.append(latest)
         if baseline_pid is not None:
             if (baseline := sample(baseline_pid)) is None or not baseline.memory:
                 raise RuntimeError("the baseline has exited")
             load.baseline_samples.append(baseline)
-        past = time.monotonic() - began
+        elapsed = time.monotonic() - began
         if len(load.samples) % 12 == 0:
-            say(
-                f"{past:6.0f} s  {100 * load.share:5.1f} % of a core  {look.memory:6.1f} MiB  "
-                f"{look.files} descriptors"
+            log(
+                f"{elapsed:6.0f} s  {100 * load.cpu_share:5.1f} % CPU  {latest.memory:6.1f} MiB  "
+                f"{latest.files} file descriptors"
             )
-        if past >= seconds:
+        if elapsed >= seconds:
             break
-        time.sleep(min(LOOK, max(0.0, seconds - past)))
+        time.sleep(min(SAMPLE_INTERVAL_S, max(0.0, seconds - elapsed)))
     load.seconds = load.samples[-1].at - load.samples[0].at
 
 
 def due_within(readings: list[tuple[int, bool]], begin: int, end: int) -> list[bool]:
-    """Return what became of a device's readings that were due in a span of time.
+    """Return the success flag of each poll of a device that was scheduled within a time window.
 
-    Each begins a little later than it is due, now more and now less, so that at the end one may be
-    due within the span and begin after it. Each counts for the time at which it was due.
+    Polls start with a varying delay, so one that is scheduled inside the window may start after it.
+    Each poll is therefore counted at its scheduled time rather than its start time.
 
     Args:
-        readings: When each began, in nanoseconds, and whether it gave values.
-        begin: When the time begins.
-        end: And when it ends, in whole periods after.
+        readings: The start time of each poll in nanoseconds, and whether it succeeded.
+        begin: The start of the window in nanoseconds, exclusive.
+        end: The end of the window, inclusive. It must be a whole number of periods after `begin`.
     """
     if not readings:
         return []
     period = round(1e9 * PERIOD)
     anchor = readings[0][0]
-    # Early they never are: who was the least late is the nearest to when all are due.
+    # Polls never start early, so the one with the least delay is the best estimate of the schedule.
     due = anchor + min(
         (start - anchor + period // 2) % period - period // 2 for start, _ in readings
     )
@@ -341,14 +341,14 @@ def due_within(readings: list[tuple[int, bool]], begin: int, end: int) -> list[b
     return [ok for at, ok in found.items() if begin < at <= end]
 
 
-def _conclude(load: Load, collector: _Collector, lines: list[dict[str, Any]]) -> None:
-    # By the clock of the spans: the last whole seconds of the run, before it was told to stop.
+def _summarize(load: Load, collector: _Collector, lines: list[dict[str, Any]]) -> None:
+    # The window uses span timestamps. It ends a second before the last poll, to exclude shutdown.
     end = max(start for each in collector.readings.values() for start, _ in each) - 1_000_000_000
     begin = end - round(load.seconds) * 1_000_000_000
     within = [ok for each in collector.readings.values() for ok in due_within(each, begin, end)]
     load.expected = load.devices * round(load.seconds / PERIOD)
     load.readings, load.failed = sum(within), within.count(False)
-    load.missed = collector.total("modboss.poll.misses")
+    load.skipped = collector.total("modboss.poll.misses")
     load.values = collector.total("modboss.poll.changes")
     load.received, load.lag = collector.received, collector.lag
     load.exported = lines[-1]["export"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one gateway under load came to, as a page of Markdown."""
+"""Render the results of a gateway load test as a Markdown report."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ __all__ = ["page"]
 
 
 def page(found: Mapping[str, Any]) -> str:
-    """The page of what `python -m benchmarks.gateway --json` prints."""
+    """Render the document that `python -m benchmarks.gateway --json` prints as Markdown."""
     return "\n".join(_lines(found)) + "\n"
 
 
@@ -21,16 +21,16 @@ def _lines(found: Mapping[str, Any]) -> Iterator[str]:
     facts = ", ".join(f"{name} {text}" for name, text in found["machine"].items())
     first, last = found["memory"]
     received = ", ".join(f"{count} {name}" for name, count in found["received"].items())
-    yield "# A gateway under load"
+    yield "# Gateway load test"
     yield ""
     yield (
         f"`make load` ran for {found['minutes']:.3g} minutes on {datetime.now(UTC).date()}, after "
-        f"a warm-up of {found['warm_up_minutes']:.2g}. Machine and versions: {facts}. Of the "
-        f"processors, other programs had {percent(found['others'])} meanwhile; a thread that only "
-        f"slept was woken up to {1000 * found['longest_stall']:.0f} ms late. {_nice(found['nice'])}"
+        f"a warm-up of {found['warm_up_minutes']:.2g} minutes. Environment: {facts}. CPU used by "
+        f"other processes: {percent(found['others'])}. The maximum scheduling delay of an idle "
+        f"thread was {1000 * found['longest_stall']:.0f} ms. {_nice(found['nice'])}"
     )
     yield ""
-    yield "| what | measured | threshold | |"
+    yield "| case | measured | threshold | result |"
     yield "| --- | --- | --- | --- |"
     for row in found["thresholds"]:
         verdict = "met" if row["met"] else "**missed**"
@@ -43,27 +43,26 @@ def _lines(found: Mapping[str, Any]) -> Iterator[str]:
         yield f"| {row['case']} | {measured} {unit} | {threshold} | {verdict} |"
     yield ""
     yield (
-        "One gateway, `heliograph gateway` as a process of its own, polls devices in another "
-        "process that answer at once, each time with other values. Everything is exported over "
-        "OTLP, received, decoded and counted: a reading counts if its span arrived."
+        "One `heliograph gateway` process polls simulated devices in another process, which "
+        "respond immediately with new values every time. The benchmark receives and decodes "
+        "everything that is exported over OTLP, and a poll only counts if its span was received."
     )
     yield ""
     yield (
-        f"- Of {found['expected']} readings that were due {found['readings']} arrived, "
-        f"{found['failed']} of which had failed. From its start on the gateway itself counted "
-        f"{found['periods_left_out']} periods that it left out, and {found['values']} values that "
-        "changed. It began each reading at most "
-        f"{1000 * found['longest_lag']:.0f} ms after it was due."
+        f"- Of {found['expected']} scheduled polls, {found['readings']} succeeded and "
+        f"{found['failed']} failed. Including the warm-up, the gateway's own metrics reported "
+        f"{found['periods_left_out']} skipped polls, {found['values']} value changes and a "
+        f"maximum polling lag of {1000 * found['longest_lag']:.0f} ms."
     )
-    yield f"- From its start to its end {received} arrived."
+    yield f"- Received between startup and shutdown: {received}."
     yield (
-        f"- Of memory it had {first:.1f} MiB at the end of the warm-up, and {last:.1f} MiB at the "
-        f"end; descriptors {found['descriptors'][0]} and {found['descriptors'][1]}, threads "
-        f"{found['threads'][0]} and {found['threads'][1]}."
+        f"- After the warm-up, memory (RSS) went from {first:.1f} to {last:.1f} MiB, "
+        f"open file descriptors from {found['descriptors'][0]} to {found['descriptors'][1]}, and "
+        f"threads from {found['threads'][0]} to {found['threads'][1]}."
     )
 
 
 def _nice(value: int) -> str:
     if not value:
-        return "All processes ran at the usual priority."
+        return "All processes ran at the default priority."
     return f"The nice value of all processes was {value}."

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The parts of a soak: processes that are told to end, or are killed, and what they export to."""
+"""Building blocks of the soak test: managed subprocesses and the collector they export to."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ PATIENCE = 60.0
 
 
 def leave_nothing_behind() -> None:
-    """Let a termination end this process as an interrupt does, and with it those it has started."""
+    """Raise `KeyboardInterrupt` on SIGTERM and SIGHUP, so that subprocesses are cleaned up."""
 
     def interrupt(_number: int, _frame: object) -> None:
         raise KeyboardInterrupt
 
     for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is not signal.SIG_IGN:  # as under nohup
+        if signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
             signal.signal(number, interrupt)
 
 
 class Collector:
-    """Counts what arrives, by the run that sent it; may be away."""
+    """An OTLP receiver that counts spans and log records per run and can simulate an outage."""
 
     def __init__(self) -> None:
         self.spans: dict[str, Counter[str]] = {}
         self.logs: dict[str, Counter[str]] = {}
         self.points = 0
         self._lock = threading.Lock()
-        self._receiver = Receiver(self._take)
+        self._receiver = Receiver(self._count)
         assert self._receiver.http is not None
         self.address: Address = self._receiver.http
 
-    def _take(self, batch: Batch) -> None:
+    def _count(self, batch: Batch) -> None:
         with self._lock:
             for span in batch.spans:
                 run = str(span.source.resource.get("soak.run"))
@@ -58,16 +58,16 @@ class Collector:
             self.points += sum(len(each.points) for each in batch.metrics)
 
     def leave(self) -> None:
-        """Be away."""
+        """Stop listening, to simulate an outage."""
         self._receiver.close()
 
     def come_back(self) -> None:
-        """Listen again, where it was."""
-        self._receiver = Receiver(self._take, http=self.address)
+        """Resume listening on the same address."""
+        self._receiver = Receiver(self._count, http=self.address)
 
 
 class Process:
-    """One process, and the lines it says."""
+    """A Python subprocess and the relevant JSON lines from its standard output."""
 
     def __init__(self, run: Run, arguments: list[str], log: Path, variables: Mapping[str, str]):
         self.run = run
@@ -83,30 +83,30 @@ class Process:
                 cwd=ROOT,
                 env={**environment, "PYTHONUTF8": "1", "SOAK_RUN": run.run, **variables},
             )
-        self._reading = threading.Thread(target=self._read, daemon=True)
-        self._reading.start()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
 
     def _read(self) -> None:
         assert self.popen.stdout is not None
         for line in self.popen.stdout:
-            # Only what is looked for is kept: a soak is long.
+            # A soak test runs for a long time, so only store the lines that it needs.
             if '"summary"' in line or "gateway.share" in line or line.startswith('{"device-'):
                 self.lines.append(json.loads(line))
 
     def say(self, line: str) -> None:
-        """Write a line to its standard input."""
+        """Write a line to the standard input of the process."""
         assert self.popen.stdin is not None
         self.popen.stdin.write(line + "\n")
         self.popen.stdin.flush()
 
     def kill(self) -> None:
-        """Kill it."""
+        """Kill the process and record the time."""
         self.run.killed = time.monotonic()
         self.popen.kill()
         self.join()
 
     def join(self) -> int:
-        """Wait for its end."""
+        """Wait for the process to exit, killing it after a timeout, and return its exit code."""
         assert self.popen.stdin is not None
         assert self.popen.stdout is not None
         try:
@@ -114,7 +114,7 @@ class Process:
         except subprocess.TimeoutExpired:
             self.popen.kill()
             code = self.popen.wait()
-        self._reading.join()
+        self._reader.join()
         self.popen.stdout.close()
         self.popen.stdin.close()
         return code

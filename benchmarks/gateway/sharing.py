@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Many clients of one device that takes one connection: `python -m benchmarks.gateway.sharing`.
+"""Benchmark the gateway as a Modbus proxy: `python -m benchmarks.gateway.sharing`.
 
-They read it through a gateway, and then through modbus-proxy, which must be installed. The device
-needs 50 ms for an answer. Exits with 1 if the gateway misses a threshold.
+Many clients share one simulated device, which accepts a single connection and takes 50 ms to
+respond. Each client reads the same eight registers and waits 200 ms between requests. The clients
+connect first through a gateway and then through modbus-proxy, which must be installed. The results
+are the clients' latency and the request rate at the device, without and with clients. The exit
+status is 1 if the gateway misses a threshold.
 """
 
 from __future__ import annotations
@@ -24,26 +27,25 @@ from benchmarks.harness import machine
 from benchmarks.others import Others, percent
 from heliograph.apps.free_ports import reserve_ports
 
-ANSWER = 0.05
-"""Seconds that the device needs."""
-PERIOD = 0.2
-"""Seconds between two requests of a client."""
+DEVICE_LATENCY_S = 0.05
+CLIENT_DELAY_S = 0.2
+"""How long a client waits between a response and its next request."""
 REGISTERS = 8
-THRESHOLDS = {"p50": 2.0, "failed": 0, "more": 2.0}
-"""Milliseconds for half of the answers; failures; requests a second more at the device."""
+THRESHOLDS = {"p50": 2.0, "failed": 0, "extra_rate": 2.0}
+"""Maximum median latency in ms, failed requests, and extra requests per second at the device."""
 
-DEVICE_FILE = "schema: Inverter\ninput_registers: {values: {address: 0, count: 8, codec: raw}}\n"
+SCHEMA = "schema: Inverter\ninput_registers: {values: {address: 0, count: 8, codec: raw}}\n"
 
 
 class Device:
-    """Answers all reads, on one connection at a time."""
+    """A slow Modbus TCP device that accepts one connection at a time."""
 
     def __init__(self) -> None:
         self.requests = 0
         self._connected = False
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer a client, unless there is one."""
+        """Serve a connection, or close it if another client is already connected."""
         if self._connected:
             writer.close()
             return
@@ -54,7 +56,7 @@ class Device:
                     ">HHHBBHH", await reader.readexactly(12)
                 )
                 self.requests += 1
-                await asyncio.sleep(ANSWER)
+                await asyncio.sleep(DEVICE_LATENCY_S)
                 head = struct.pack(">HHHBBB", number, 0, 3 + 2 * size, unit, function, 2 * size)
                 writer.write(head + bytes(2 * size))
         except (OSError, EOFError):
@@ -64,8 +66,8 @@ class Device:
             writer.close()
 
 
-async def read(port: int, until: float, delay: float) -> tuple[list[float], int]:
-    """Be one client; give the milliseconds of its answers, and how many requests failed."""
+async def run_client(port: int, until: float, delay: float) -> tuple[list[float], int]:
+    """Run one client. Return its latencies in milliseconds and the number of failed requests."""
     await asyncio.sleep(delay)
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     found, failed = list[float](), 0
@@ -85,47 +87,47 @@ async def read(port: int, until: float, delay: float) -> tuple[list[float], int]
         except (OSError, EOFError):
             failed += 1
             break
-        await asyncio.sleep(PERIOD)
+        await asyncio.sleep(CLIENT_DELAY_S)
     writer.close()
     return found, failed
 
 
-async def through(
+async def measure_proxy(
     command: Sequence[str], port: int, device: Device, clients: int, seconds: float
 ) -> dict[str, float]:
-    """Measure with a program that stands between the clients and the device."""
-    program = await asyncio.create_subprocess_exec(*command, stdout=DEVNULL, stderr=DEVNULL)
+    """Start a proxy with `command`, and measure it without and then with clients."""
+    proxy = await asyncio.create_subprocess_exec(*command, stdout=DEVNULL, stderr=DEVNULL)
     try:
         async with asyncio.timeout(60):
-            while not await _listens(port):  # noqa: ASYNC110 - of another process
+            while not await _is_listening(port):  # noqa: ASYNC110 - polls another process
                 await asyncio.sleep(0.1)
         await asyncio.sleep(3)
         before = device.requests
         await asyncio.sleep(seconds / 2)
-        alone = (device.requests - before) / (seconds / 2)
+        idle_rate = (device.requests - before) / (seconds / 2)
         before, began = device.requests, perf_counter()
-        delays = (PERIOD * each / clients for each in range(clients))
-        tasks = [read(port, began + seconds, delay) for delay in delays]
+        delays = (CLIENT_DELAY_S * each / clients for each in range(clients))
+        tasks = [run_client(port, began + seconds, delay) for delay in delays]
         results = await asyncio.gather(*tasks)
         rate = (device.requests - before) / (perf_counter() - began)
-        if program.returncode is not None or not rate:
-            raise RuntimeError(f"{command[0]} did not answer the clients")
+        if proxy.returncode is not None or not rate:
+            raise RuntimeError(f"{command[0]} exited or sent no requests to the device")
     finally:
-        program.terminate()
-        await program.wait()
+        proxy.terminate()
+        await proxy.wait()
     times = sorted(each for found, _ in results for each in found)
     return {
         "clients": clients,
-        "answers": len(times),
+        "responses": len(times),
         "failed": sum(failed for _, failed in results),
         "p50": median(times),
         "p95": quantiles(times, n=20)[-1],
-        "alone": alone,
-        "more": rate - alone,
+        "idle_rate": idle_rate,
+        "extra_rate": rate - idle_rate,
     }
 
 
-async def _listens(port: int) -> bool:
+async def _is_listening(port: int) -> bool:
     try:
         _, writer = await asyncio.open_connection("127.0.0.1", port)
     except OSError:
@@ -135,19 +137,19 @@ async def _listens(port: int) -> bool:
 
 
 async def measure(folder: Path, clients: int, seconds: float) -> dict[str, dict[str, float]]:
-    """Measure both programs, one after the other."""
+    """Measure the gateway and then modbus-proxy, and return the results by name."""
     found = {}
     for name in ("heliograph gateway", "modbus-proxy"):
         device = Device()
         serving = await asyncio.start_server(device.serve, "127.0.0.1", 0)
-        # At a fixed port, another program might answer in place of the measured one.
+        # Use a free port, because an unrelated process might be listening on a fixed one.
         async with serving as server:
             with reserve_ports(1) as [port]:
                 address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
                 command = [str(Path(sys.executable).with_name("modbus-proxy"))]
                 command += ["--bind", f"127.0.0.1:{port}", "--modbus", f"tcp://{address}"]
                 if name != "modbus-proxy":
-                    (folder / "inverter.yaml").write_text(DEVICE_FILE)
+                    (folder / "inverter.yaml").write_text(SCHEMA)
                     entry = {
                         "address": f"tcp://{address}",
                         "schema": "inverter.yaml",
@@ -156,24 +158,24 @@ async def measure(folder: Path, clients: int, seconds: float) -> dict[str, dict[
                     file = folder / "gateway.yaml"
                     file.write_text(json.dumps({"devices": {"inverter": entry}}))
                     command = [sys.executable, "-m", "heliograph", "gateway", str(file)]
-                found[name] = await through(command, port, device, clients, seconds)
+                found[name] = await measure_proxy(command, port, device, clients, seconds)
     return found
 
 
 def lines(found: dict[str, dict[str, float]]) -> Iterator[str]:
-    """Make a table of Markdown."""
-    yield "| through | clients | answers | failed | half within | 95 % within | requests a second |"
+    """Yield the lines of a Markdown table of the results."""
+    yield "| proxy | clients | responses | failed | p50 | p95 | device requests/s |"
     yield "| --- | ---: | ---: | ---: | ---: | ---: | ---: |"
     for name, each in found.items():
         yield (
-            f"| {name} | {each['clients']} | {each['answers']} | {each['failed']} | "
+            f"| {name} | {each['clients']} | {each['responses']} | {each['failed']} | "
             f"{each['p50']:.1f} ms | {each['p95']:.1f} ms | "
-            f"{each['alone']:.1f}, and {each['more']:.1f} more |"
+            f"{each['idle_rate']:.1f} idle, {each['extra_rate']:+.1f} with clients |"
         )
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Measure and print."""
+    """Run the benchmark, print the results and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.sharing")
     parser.add_argument("--clients", type=int, default=25, help="default: %(default)s")
     parser.add_argument("--seconds", type=float, default=20.0, help="default: %(default)s")
@@ -183,7 +185,7 @@ def main(arguments: list[str] | None = None) -> int:
         found = asyncio.run(measure(Path(folder), options.clients, options.seconds))
     print("\n".join(lines(found)))
     print(f"\n{', '.join(f'{name} {each}' for name, each in machine('pymodbus').items())}")
-    print(f"Other programs had {percent(others.share())} of the processors.")
+    print(f"CPU used by other processes: {percent(others.share())}")
     ours = found["heliograph gateway"]
     missed = [name for name, threshold in THRESHOLDS.items() if ours[name] > threshold]
     print(f"missed: {', '.join(missed)}" if missed else "all thresholds are met")

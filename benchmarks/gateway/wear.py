@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a gateway writes to its disk while the collector is away, or with `--there`, answers.
+"""Measure the disk wear that a gateway causes, in bytes written per reading.
 
-`python -m benchmarks.gateway.wear [--minutes 10] [--rate 50]` needs root: each gateway gets a disk
-of its own, an image with ext4 on a loop device, whose driver counts all that is written to it, the
-file system's journal included. One gateway has its latest readings in memory, as on a machine of
-its own; the other one has them on the disk, as in a container.
+Run `python -m benchmarks.gateway.wear [--minutes 10] [--rate 50]` as root. The collector is
+unreachable unless `--there` is given. Each gateway gets a dedicated ext4 image on a loop device,
+whose block statistics count every write, including the file system's journal. One gateway keeps the
+journal of its disk buffer in memory, as on a dedicated host. The other keeps it on disk, as in a
+container.
 
-Linux writes what a program has changed in a file after 30 seconds, whether or not the program asks
-for it. That counts, and machines may be set to do it later, so it is done here.
+By default, Linux writes dirty pages back after 30 seconds, even without an fsync. These writes add
+to the wear, but a host may be configured to delay them, so the benchmark emulates the default.
 """
 
 from __future__ import annotations
@@ -30,58 +31,58 @@ from benchmarks.gateway.rig import Rig
 
 __all__ = ["run"]
 
-DAY = 86400
-PLACES = ("memory", "disk")
-# The first minutes differ: files are made, and their pages are written once.
-WARM_UP = 110.0
-INSIDE = "HELIOGRAPH_WEAR_MOUNTS"
+SECONDS_PER_DAY = 86400
+JOURNAL_LOCATIONS = ("memory", "disk")
+# The first minutes aren't representative, because files are created and first written then.
+WARM_UP_S = 110.0
+IN_NAMESPACE_ENV = "HELIOGRAPH_WEAR_MOUNTS"
 
 
-# Linux' defaults: the age at which what a file holds is written, and how often it looks.
-EXPIRY, BETWEEN = 30.0, 5.0
-# All of `sync_file_range`: wait, write, wait. It writes a file's pages and no more.
-WHOLE = 7
+# The Linux defaults of vm.dirty_expire_centisecs and vm.dirty_writeback_centisecs.
+DIRTY_EXPIRE_S, WRITEBACK_INTERVAL_S = 30.0, 5.0
+# WAIT_BEFORE | WRITE | WAIT_AFTER. `sync_file_range` writes a file's data but not its metadata.
+SYNC_FLAGS = 7
 
 
 class Writeback(threading.Thread):
-    """Writes the files of a disk when Linux would by default."""
+    """A thread that emulates the default Linux writeback on one file system."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, mount_point: Path) -> None:
         super().__init__(daemon=True)
-        self._place = place
+        self._mount_point = mount_point
         self._written: dict[int, int] = {}
         self._changed: dict[int, float] = {}
-        self._device = device(place)
-        self._ended = threading.Event()
+        self._device = device(mount_point)
+        self._stopped = threading.Event()
 
     def run(self) -> None:
         name = (self._device / "uevent").read_text("ascii").partition("DEVNAME=")[2].split()[0]
         libc = ctypes.CDLL(None)
         libc.sync_file_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_int]
         metadata = time.monotonic()
-        while not self._ended.wait(BETWEEN):
-            for path in self._old():
-                self._each(path, lambda file: libc.sync_file_range(file, 0, 0, WHOLE))
-            if time.monotonic() - metadata >= EXPIRY:
+        while not self._stopped.wait(WRITEBACK_INTERVAL_S):
+            for path in self._expired_files():
+                self._sync(path, lambda file: libc.sync_file_range(file, 0, 0, SYNC_FLAGS))
+            if time.monotonic() - metadata >= DIRTY_EXPIRE_S:
                 metadata = time.monotonic()
-                self._each(Path("/dev") / name, os.fsync)
+                self._sync(Path("/dev") / name, os.fsync)
 
-    def _old(self) -> Iterator[Path]:
-        """The files that were changed so long ago; a page that is written tells its next change."""
-        for path in self._place.rglob("*"):
+    def _expired_files(self) -> Iterator[Path]:
+        """Yield the files that are due for writeback. A new mtime marks a file as dirty again."""
+        for path in self._mount_point.rglob("*"):
             try:
                 found = path.stat()
-            except OSError:  # removed meanwhile
+            except OSError:  # deleted since it was listed
                 continue
             if path.is_file() and found.st_mtime_ns != self._written.get(found.st_ino):
                 since = self._changed.setdefault(found.st_ino, time.monotonic())
-                if time.monotonic() - since >= EXPIRY:
+                if time.monotonic() - since >= DIRTY_EXPIRE_S:
                     yield path
                     del self._changed[found.st_ino]
                     self._written[found.st_ino] = found.st_mtime_ns
 
     @staticmethod
-    def _each(path: Path, write: Callable[[int], object]) -> None:
+    def _sync(path: Path, write: Callable[[int], object]) -> None:
         try:
             file = os.open(path, os.O_RDONLY)
         except OSError:
@@ -91,99 +92,107 @@ class Writeback(threading.Thread):
         finally:
             os.close(file)
 
-    def end(self) -> None:
-        """The disk can be unmounted then."""
-        self._ended.set()
+    def stop(self) -> None:
+        """Stop the thread, so that the file system can be unmounted."""
+        self._stopped.set()
         self.join()
 
 
 @contextmanager
 def disk(folder: Path, name: str) -> Iterator[Path]:
-    """Mount a file system of its own."""
-    image, place = folder / f"{name}.img", folder / name
+    """Create and mount an ext4 image with emulated writeback, and yield its mount point."""
+    image, mount_point = folder / f"{name}.img", folder / name
     with image.open("wb") as file:
         file.truncate(2**30)
-    whole = "lazy_itable_init=0,lazy_journal_init=0"  # else the system goes on to format it
-    subprocess.run(["mkfs.ext4", "-q", "-F", "-E", whole, str(image)], check=True)
-    place.mkdir()
-    subprocess.run(["mount", "-o", "loop", str(image), str(place)], check=True)
-    writeback = Writeback(place)
+    # With lazy initialization, the kernel would keep formatting during the measurement.
+    eager = "lazy_itable_init=0,lazy_journal_init=0"
+    subprocess.run(["mkfs.ext4", "-q", "-F", "-E", eager, str(image)], check=True)
+    mount_point.mkdir()
+    subprocess.run(["mount", "-o", "loop", str(image), str(mount_point)], check=True)
+    writeback = Writeback(mount_point)
     writeback.start()
     try:
-        yield place
+        yield mount_point
     finally:
-        writeback.end()
-        subprocess.run(["umount", str(place)], check=True)
+        writeback.stop()
+        subprocess.run(["umount", str(mount_point)], check=True)
 
 
-def device(place: Path) -> Path:
-    """What the system says of the device of a file system."""
-    number = place.stat().st_dev
+def device(mount_point: Path) -> Path:
+    """Return the sysfs directory of a file system's block device."""
+    number = mount_point.stat().st_dev
     return Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
 
 
-def written(place: Path) -> int:
-    """Bytes that have reached the device of a file system."""
-    return 512 * int((device(place) / "stat").read_text("ascii").split()[6])
+def bytes_written(mount_point: Path) -> int:
+    """Return the number of bytes written to a file system's block device so far."""
+    return 512 * int((device(mount_point) / "stat").read_text("ascii").split()[6])
 
 
 def run(
-    seconds: float, rate: int, places: Sequence[str], *, there: bool = False
+    seconds: float, rate: int, locations: Sequence[str], *, collector_up: bool = False
 ) -> dict[str, tuple[int, int]]:
-    """Measure; returns the readings and the bytes of each gateway, by where its journal is."""
+    """Return the number of readings and of bytes written, by the location of the journal."""
     values = 40 if rate >= 1000 else 10
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="heliograph-wear-")))
         memory = stack.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm"))
         rigs: dict[str, tuple[Rig, Path]] = {}
-        for name in places:
-            place = stack.enter_context(disk(folder, name))
+        for name in locations:
+            mount_point = stack.enter_context(disk(folder, name))
             (folder / f"{name}-files").mkdir()
             keep = {
-                "folder": str(place / "kept"),
-                "journal": memory if name == "memory" else str(place / "journal"),
+                "folder": str(mount_point / "kept"),
+                "journal": memory if name == "memory" else str(mount_point / "journal"),
             }
             files = folder / f"{name}-files"
             rig = Rig(files, rate // values, 1.0, keep, mappings=values, interval=60.0)
-            rigs[name] = (stack.enter_context(rig), place)
-            if there:
+            rigs[name] = (stack.enter_context(rig), mount_point)
+            if collector_up:
                 rig.database.start()
             rig.start()
-        time.sleep(WARM_UP)
+        time.sleep(WARM_UP_S)
         before = {
-            name: (rig.taken().total(), written(place)) for name, (rig, place) in rigs.items()
+            name: (rig.taken().total(), bytes_written(mount_point))
+            for name, (rig, mount_point) in rigs.items()
         }
         time.sleep(seconds)
         return {
-            name: (rig.taken().total() - before[name][0], written(place) - before[name][1])
-            for name, (rig, place) in rigs.items()
+            name: (
+                rig.taken().total() - before[name][0],
+                bytes_written(mount_point) - before[name][1],
+            )
+            for name, (rig, mount_point) in rigs.items()
         }
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run it and print the table."""
-    given = sys.argv[1:] if arguments is None else arguments
+    """Run the benchmark in a private mount namespace, and print a Markdown table."""
+    argv = sys.argv[1:] if arguments is None else arguments
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.wear", description=__doc__)
     parser.add_argument("--minutes", type=float, default=10.0, help="default: %(default)s")
-    parser.add_argument("--rate", type=int, default=50, help="readings a second; default: 50")
-    parser.add_argument("--latest", choices=PLACES, help="where the latest readings are; or both")
-    parser.add_argument("--there", action="store_true", help="let the collector answer")
-    options = parser.parse_args(given)
-    if INSIDE not in os.environ:
+    parser.add_argument("--rate", type=int, default=50, help="readings per second; default: 50")
+    parser.add_argument(
+        "--latest", choices=JOURNAL_LOCATIONS, help="journal location; default: both"
+    )
+    parser.add_argument("--there", action="store_true", help="keep the collector reachable")
+    options = parser.parse_args(argv)
+    if IN_NAMESPACE_ENV not in os.environ:
         if shutil.which("unshare") is None or os.getuid() != 0:
-            parser.error("only root can mount a disk for each gateway")
-        again = [sys.executable, "-m", "benchmarks.gateway.wear", *given]
+            parser.error("mounting the disk images requires root and the unshare command")
+        command = [sys.executable, "-m", "benchmarks.gateway.wear", *argv]
         return subprocess.run(
-            ["unshare", "--mount", *again], env={**os.environ, INSIDE: "1"}, check=False
+            ["unshare", "--mount", *command], env={**os.environ, IN_NAMESPACE_ENV: "1"}, check=False
         ).returncode
     leave_nothing_behind()
-    places = [options.latest] if options.latest else PLACES
-    found = run(60 * options.minutes, options.rate, places, there=options.there)
-    print("\n| latest readings | readings | bytes a reading | MB a day |")
+    locations = [options.latest] if options.latest else JOURNAL_LOCATIONS
+    found = run(60 * options.minutes, options.rate, locations, collector_up=options.there)
+    print("\n| journal location | readings | bytes per reading | MB per day |")
     print("| --- | ---: | ---: | ---: |")
     for name, (readings, size) in found.items():
         each = size / readings
-        print(f"| in {name} | {readings:,} | {each:.1f} | {each * options.rate * DAY / 1e6:.0f} |")
+        mb_per_day = each * options.rate * SECONDS_PER_DAY / 1e6
+        print(f"| {name} | {readings:,} | {each:.1f} | {mb_per_day:.0f} |")
     return 0
 
 

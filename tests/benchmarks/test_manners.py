@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The comparison of what arrived with what devices held finds what is wrong, late or missing."""
+"""Tests that the device quirks benchmark detects incorrect, stale and missing values."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 from benchmarks.gateway import manners
 
 
-def test_a_value_says_when_and_where_it_was_read() -> None:
+def test_value_identifies_its_register_and_age() -> None:
     assert manners.age("temperature", 1007, 5009.5) == 2
     assert manners.age("temperature", 1999, 5001) == 2
-    assert manners.age("temperature", 3007, 5009) is None  # its neighbour's
+    assert manners.age("temperature", 3007, 5009) is None  # in the range of "pressure"
 
 
-def test_wrong_old_and_missing_values_are_told_apart() -> None:
+def test_verify_distinguishes_incorrect_stale_and_missing_values() -> None:
     at = 5010.0
     held = {("a", "temperature"): 1009.0, ("a", "pressure"): 3010.0, ("a", "power"): 5010.0}
     exports = [
@@ -28,21 +28,21 @@ def test_wrong_old_and_missing_values_are_told_apart() -> None:
         (at, {key: value for key, value in held.items() if key[1] != "power"}),
         (at + 100, {}),
     ]
-    gaps = {("a", None): [(at + 95, at + 105, "silent")]}
+    gaps = {("a", None): [(at + 95, at + 105, "timeout")]}
 
-    found = manners.judge(exports, ["a"], gaps, patience=3)
+    found = manners.verify(exports, ["a"], gaps, max_age=3)
 
-    assert (found.right, found.oldest) == (9, 1)
-    assert found.wrong == ["a: pressure was 1010, None s old", "a: power was 5000, 10 s old"]
-    assert found.unnamed == ["a: power at 5010.0"]
-    assert found.missing == {"a: silent": 3}
+    assert (found.correct, found.oldest) == (9, 1)
+    assert found.incorrect == ["a: pressure was 1010, None s old", "a: power was 5000, 10 s old"]
+    assert found.unexplained == ["a: power at 5010.0"]
+    assert found.missing == {"a: timeout": 3}
 
 
 @pytest.mark.slow
 def test_received_values_match_the_devices() -> None:
-    found = manners.run(8.0, patience=30.0, say=lambda _: None)
+    found = manners.run(8.0, max_age=30.0, report=lambda _: None)
 
-    assert found.wrong == []
-    assert found.unnamed == []
-    assert found.right > 100
+    assert found.incorrect == []
+    assert found.unexplained == []
+    assert found.correct > 100
     assert any("lacks-a-register" in each for each in found.missing)
