@@ -105,9 +105,7 @@ def main(arguments: list[str] | None = None) -> int:
         print(json.dumps(report, indent=2))
     if options.results is not None:
         if options.only:
-            print(
-                f"{options.results} was not updated, because of --only", file=sys.stderr
-            )
+            print(f"{options.results} was not updated, because of --only", file=sys.stderr)
         else:
             results = {"run": {**run, "seconds": time.monotonic() - began}, "parts": report}
             write(options.results, results)
