@@ -106,7 +106,10 @@ def test_unknown_name_in_the_environment_is_logged(monkeypatch, caplog):
     monkeypatch.setenv(hooks.DISABLED_HOOKS_ENV_VAR, "sginals,spawn")
     configure("none", catalogs="modboss", telemetry=Telemetry())
 
-    assert "HELIOGRAPH_DISABLED_HOOKS lists unknown hooks: sginals;" in caplog.text
+    (message,) = (each for each in caplog.messages if hooks.DISABLED_HOOKS_ENV_VAR in each)
+    assert message.startswith("HELIOGRAPH_DISABLED_HOOKS lists unknown hooks: sginals;")
+    assert message.endswith("the unknown names are ignored and the valid ones still apply")
+    assert hooks.is_enabled("signals")
     assert not hooks.is_enabled("spawn")
 
 
