@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redacting a finished span's URLs doesn't depend on the SDK's private attributes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.sdk.trace import ReadableSpan, SpanLimits, TracerProvider
+from opentelemetry.trace import SpanKind, StatusCode, set_span_in_context
+
+from heliograph.otel.delivery.batched_requests import encode
+from heliograph.otel.delivery.protobuf import encode_spans
+from heliograph.otel.recording import recorded_span
+
+URL = "https://shop.example/orders?token=hunter2"
+REDACTED_URL = "https://shop.example/orders?token=***"
+
+
+class RenamedSpan(ReadableSpan):
+    """A span of an SDK version that has renamed `_attributes`."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._values = vars(self).pop("_attributes")
+
+    @property
+    def attributes(self) -> Any:
+        return self._values
+
+    @property
+    def dropped_attributes(self) -> int:
+        return 0
+
+
+def finished_span(limit: int) -> Any:
+    """Return an SDK span that was given three attributes, events and links."""
+    limits = SpanLimits(max_span_attributes=limit, max_events=limit, max_links=limit)
+    tracer = TracerProvider(span_limits=limits, shutdown_on_exit=False).get_tracer("shop")
+    parent = tracer.start_span("checkout")
+    span = tracer.start_span("GET", set_span_in_context(parent), SpanKind.CLIENT)
+    span.set_attributes({"first": 1, "second": 2, "url.full": URL})
+    for number in range(3):
+        span.add_event("retry", {"number": number})
+        span.add_link(parent.get_span_context(), {"number": number})
+    span.set_status(StatusCode.ERROR, "timed out")
+    span.end()
+    return span
+
+
+def test_urls_are_redacted_if_the_sdk_renames_its_private_attribute(monkeypatch):
+    monkeypatch.setattr(recorded_span, "ReadableSpan", RenamedSpan)
+    context = finished_span(3).context
+    spans = [
+        RenamedSpan("GET", context, attributes={"url.full": url}, start_time=1, end_time=2)
+        for url in (URL, "https://shop.example/health")
+    ]
+
+    request = encode("traces", spans)
+
+    assert isinstance(request, bytes)
+    assert b"hunter2" not in request
+    assert REDACTED_URL.encode() in request
+    assert b"https://shop.example/health" in request
+
+
+@pytest.mark.parametrize("limit", [1, 3])
+def test_redacted_copy_differs_from_the_span_only_in_its_url(limit):
+    span = finished_span(limit)
+    expected = ExportTraceServiceRequest.FromString(encode_spans([span]))
+    (exported,) = expected.resource_spans[0].scope_spans[0].spans
+    assert exported.dropped_attributes_count == exported.dropped_links_count == 3 - limit
+    exported.attributes[-1].value.string_value = REDACTED_URL
+
+    request = encode_spans(recorded_span.readable([span]))
+
+    assert ExportTraceServiceRequest.FromString(request) == expected
+    assert span.attributes["url.full"] == URL
