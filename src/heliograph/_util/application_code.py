@@ -15,7 +15,7 @@ packages: Final[set[str]] = set()
 
 
 def register_caller() -> None:
-    """Register the package that called the function from which this one is called."""
+    """Register the package of the calling function's caller as application code."""
     caller = sys._getframe(1).f_back  # `inspect` is slow to import
     names = {} if caller is None else caller.f_globals
     # Under `python -m`, the module's name is `__main__`.

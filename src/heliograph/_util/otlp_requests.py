@@ -86,7 +86,7 @@ def _field_header(number: int, size: int) -> bytes:
 
 
 def _encode_request(parts: dict[Frame, list[bytes]]) -> bytes:
-    """Enclose the items in their frames, copying them only once."""
+    """Wrap the items in their frames, without copying them again at each nesting level."""
     encoded: list[bytes] = []
     for frame, items in parts.items():
         content, prefix = b"".join(items), b""

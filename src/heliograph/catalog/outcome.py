@@ -55,7 +55,7 @@ def error_fields(event: EventSpec) -> ErrorFields:
 
 
 def status_fields(event: EventSpec, span_kind: str) -> StatusFields:
-    """Return the HTTP statuses that decide the outcome of an event that ends a span."""
+    """Return an event's HTTP status fields, which only decide the outcome if it ends a span."""
     if event.kind not in {"stop", "exception"}:
         return ()
     return tuple(
@@ -66,7 +66,7 @@ def status_fields(event: EventSpec, span_kind: str) -> StatusFields:
 
 
 def min_error_status(span_kind: str) -> int:
-    """Return the lowest HTTP status that fails a span of this kind."""
+    """Return the lowest HTTP status that is an error for a span of this kind."""
     return 400 if span_kind == "client" else 500
 
 

@@ -52,10 +52,10 @@ def suggest(pattern: str, names: Collection[str]) -> str:
     # Find the first segment that no name matches.
     while depth < len(segments) and segments[depth] != "**":
         prefix_regex = compile_pattern(".".join([*segments[: depth + 1], "**"]))
-        longer_names = [name for name in candidates if prefix_regex.fullmatch(f"{name}.")]
-        if not longer_names:
+        matching = [name for name in candidates if prefix_regex.fullmatch(f"{name}.")]
+        if not matching:
             break
-        candidates = longer_names
+        candidates = matching
         depth += 1
     if depth == len(segments):
         return f"did you mean {f'{pattern}.**'!r}?"

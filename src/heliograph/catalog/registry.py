@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The registry of catalogs, which knows where every catalog is. `find` loads them.
+"""Locate catalogs without loading them, which is left to `find`.
 
 A catalog is built in, registered by an installed package, listed by the application, or embedded
 in a standalone module. Nothing here parses YAML, so the loader can use the registry to resolve
@@ -44,10 +44,10 @@ def listed_in_environment() -> list[str]:
 
 
 def find_project(start: Path | None = None) -> Project | None:
-    """Find the project that contains `start`, or the working directory, or else the main script.
+    """Find the project of `start`, or by default of the working directory or the main script.
 
-    Services often start in another directory, such as /. Without the fallback, their events would
-    be exported as undeclared, including the fields that their catalog marks as sensitive.
+    Services often start in another directory, such as /. Without the fallback to the main script,
+    their events would be exported as undeclared, including the fields that are marked as sensitive.
 
     Raises:
         ProjectError: The project's settings are invalid.

@@ -110,7 +110,7 @@ class Declared:
     """Looks up event traits in a catalog, and falls back to what the event's name implies.
 
     The catalogs of standalone modules always apply, even if a module is imported later. With
-    `discover`, whatever the installed and the application's catalogs mark as sensitive is redacted.
+    `discover`, the sensitive fields of all installed and application catalogs are redacted too.
     """
 
     __slots__ = ("_discovered", "_documents", "_latest")

@@ -92,7 +92,7 @@ class RunObserver:
         self.outside: Findings = Findings()  # violations outside any test
         self.current: Findings | None = None  # violations in the running test, from any thread
         self._catalog = catalog
-        self._with_modules = (0, catalog)  # how many standalone modules it includes
+        self._with_modules = (0, catalog)  # the standalone module count, and the merged catalog
         self._strict = strict
         self._root = root
 

@@ -33,7 +33,7 @@ def shorten(text: str, limit: int = 60) -> str:
 
 
 def single_line(text: str) -> str:
-    """Escape line breaks and control characters, so that a name can't pose as another message."""
+    """Escape line breaks and control characters, so that a name can't forge an output line."""
     return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
 
 

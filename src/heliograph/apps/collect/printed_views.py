@@ -83,8 +83,8 @@ class Viewer:
         return [*(LineBlock(tuple(trace_lines(each))) for each in traces), *self._rows()]
 
     def next_due(self) -> float | None:
-        delays = [self._traces.next_due(), self._deadline() if self._series else None]
-        return min((each for each in delays if each is not None), default=None)
+        deadlines = [self._traces.next_due(), self._deadline() if self._series else None]
+        return min((each for each in deadlines if each is not None), default=None)
 
     def _deadline(self) -> float:
         return min(self._last + self._delays.quiet, self._first + self._delays.max_delay_s)

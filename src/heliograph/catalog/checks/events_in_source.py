@@ -415,11 +415,11 @@ class _ModuleReader:
 
     def __init__(self, evaluator: _Evaluator, module: Module) -> None:
         self._evaluator = evaluator
-        self._find_module = module
+        self._module = module
 
     def run(self) -> Iterator[Execution]:
-        for statement in self._find_module.tree.body:
-            yield from self._visit(statement, self._find_module.scope, None)
+        for statement in self._module.tree.body:
+            yield from self._visit(statement, self._module.scope, None)
 
     def _visit(self, node: ast.AST, scope: Scope, parent: ast.AST | None) -> Iterator[Execution]:
         if isinstance(node, ast.Call):
@@ -473,7 +473,7 @@ class _ModuleReader:
         used: bool = True,
         certain: bool = True,
     ) -> Iterator[Execution]:
-        location = (self._find_module.file, node.lineno, node.col_offset + 1)
+        location = (self._module.file, node.lineno, node.col_offset + 1)
         for name in names:
             yield Execution(name, kind, *location, used, certain)
 

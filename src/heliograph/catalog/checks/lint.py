@@ -107,7 +107,7 @@ RULES: Final = _collect_rules(
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
     Rule("metric-counter", "warning", "A counter has a measurement, which it ignores"),
     Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
-    Rule("metric-collision", "error", "Two different metrics have one name in Prometheus"),
+    Rule("metric-collision", "error", "Two different metrics share a name in Prometheus"),
     Rule(
         "metric-tag", "warning", "A metric has a floating-point tag, whose cardinality is unbounded"
     ),

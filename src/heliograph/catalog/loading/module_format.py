@@ -24,7 +24,9 @@ def to_catalog_values(data: Mapping[str, Any]) -> dict[str, Any]:
             for name, field in data["fields"].items()
             if name != ERROR_TYPE
         },
-        "events": {name: {**_event(event), **brief} for name, event in data["events"].items()},
+        "events": {
+            name: {**_serialize_event(event), **brief} for name, event in data["events"].items()
+        },
         "spans": {
             name: {**_serialize_span(span, data["fields"]), **brief}
             for name, span in data["spans"].items()
@@ -37,7 +39,7 @@ def _mark_optional(names: Iterable[str]) -> list[str]:
     return [f"{name}?" for name in names]
 
 
-def _event(event: Mapping[str, Any]) -> dict[str, Any]:
+def _serialize_event(event: Mapping[str, Any]) -> dict[str, Any]:
     severity, exceptions = event.get("severity"), event.get("exceptions")
     standard = {
         "reason": exceptions and "reason" in event["failures"],

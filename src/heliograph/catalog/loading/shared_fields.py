@@ -66,15 +66,15 @@ def _parse_source_names(reference: Cell) -> tuple[Cell, ...]:
     return (reference,) if isinstance(reference.value, str) else ()
 
 
-def _find_source(reference: str, base_directory: str) -> Source:
+def _find_source(reference: str, importing_file: str) -> Source:
     if is_path(reference):
         # Normalize `..` so that an error in a file that several catalogs import is deduplicated.
-        file = resolve_zip_path(Path(os.path.normpath(Path(base_directory).parent / reference)))
+        file = resolve_zip_path(Path(os.path.normpath(Path(importing_file).parent / reference)))
         if not file.is_file():
             problem = FileProblem(f"file not found: {file}", None, "correct the path")
             raise CatalogError([problem])
         return file
-    found = locate(reference, Path(base_directory).parent)
+    found = locate(reference, Path(importing_file).parent)
     if not isinstance(found, Installed):
         return found
     if found.path is None or found.fault is not None:

@@ -34,11 +34,11 @@ def visible(text: str) -> str:
     Control characters become their Unicode control pictures, and the others become U+FFFD.
     """
 
-    def replace_picture(match: re.Match[str]) -> str:
+    def replacement(match: re.Match[str]) -> str:
         code = ord(match[0])
         return chr(0x2400 + code) if code < 0x20 else "\u2421" if code == 0x7F else "\ufffd"
 
-    return _UNSAFE_CHARACTERS.sub(replace_picture, text)
+    return _UNSAFE_CHARACTERS.sub(replacement, text)
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,7 +75,7 @@ def _observe(directory: Path, output: Output) -> None:
     from heliograph.catalog.project_settings import find
     from heliograph.catalog.registry import own_files
 
-    find()  # report invalid settings before the program runs
+    find()  # report invalid settings before the application starts
     own_catalogs = [*{each.name: each for each in load_all(own_files())}.values()]
     installed = load_installed(own_catalogs)
     shared = {

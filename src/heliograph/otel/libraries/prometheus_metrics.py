@@ -470,14 +470,14 @@ def _builtin_class(collector: Any) -> type | None:
 
 
 def _stores_values(collector: Any) -> bool:
-    """Return whether a collector is one of prometheus_client's own metrics, without a function."""
+    """Return whether a collector is a built-in metric that doesn't use `set_function`."""
     kind = _builtin_class(collector)
     if kind is None or kind in _unsupported or type(collector) not in {kind, _classes.get(kind)}:
         return False
     stores = False
     with _using_internals(collector):
         stores = not any("_child_samples" in vars(each) for each in _children(collector))
-    return stores  # noqa: RET504 - the block may be interrupted
+    return stores  # noqa: RET504 - the block's exceptions are suppressed
 
 
 _unsupported: Final[set[type | None]] = set()
@@ -486,7 +486,7 @@ _unsupported: Final[set[type | None]] = set()
 
 @contextmanager
 def _using_internals(metric: Any) -> Generator[None]:
-    """Stop hooking a metric's class if the block misses one of its private attributes."""
+    """Stop hooking a metric's class if a private attribute that the block uses is missing."""
     with guarded("Recording prometheus_client's exemplars and multiprocess metrics immediately"):
         try:
             yield

@@ -53,7 +53,7 @@ def correct_outcome(span: Any) -> None:
 
 
 def without_disconnect_errors(record: Record) -> Record:
-    """Wrap the recording function of an HTTP server metric so that closed streams succeed."""
+    """Wrap an HTTP server metric's recording function to omit `error.type` for disconnects."""
 
     def record_request(amount: float, attributes: Any = None, context: Any = None) -> None:
         if isinstance(attributes, Mapping) and _is_closed_stream(attributes):

@@ -381,7 +381,7 @@ class _ObservablePoller:
         found: _Values = {}
         for each in self._call(CallbackOptions()):
             if isinstance(each.value, float) and not isfinite(each.value):
-                continue  # older SDKs pass NaN on, which would corrupt the total for good
+                continue  # older SDKs pass NaN on, which would permanently corrupt the total
             attributes = scalars(each.attributes or {})
             key = frozenset((name, type(value), value) for name, value in attributes.items())
             _, more = found.get(key, (None, 0)) if self._is_counter else (None, 0)

@@ -52,8 +52,8 @@ class _Body:
     @contextmanager
     def _in_request(self, *, is_last: bool = False) -> Generator[None]:
         """Run a step of the body in its request, and end the span if the body is finished."""
-        # Otherwise, the span has either ended or is still current: older versions of Flask delay
-        # the teardown of `stream_with_context` until the last step.
+        # Unless its end is pending, the span has either ended or is still current, because older
+        # versions of Flask delay the teardown of `stream_with_context` until the last step.
         resumes = self._is_end_pending
         if resumes:
             token = attach(self._context)
@@ -88,7 +88,7 @@ class _Body:
             self._close()
 
     def __del__(self) -> None:
-        # Django discards a response without closing it if the client left while the view ran.
+        # Django discards a response without closing it if the client disconnects during the view.
         if self._is_end_pending:
             self.close()
 

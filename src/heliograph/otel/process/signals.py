@@ -195,8 +195,8 @@ def redeliver_missed_sigterm(*_: object) -> None:
 
     A pool acquires the lock that its workers wait for, terminates them and joins them. Python only
     runs a handler if the signal interrupts the wait, so a worker that has just been woken for that
-    lock misses the signal and blocks forever. Detecting this takes the process's only wakeup file
-    descriptor, which other processes need for their event loops.
+    lock misses the signal and blocks forever. Detecting this requires the process's only wakeup
+    file descriptor. Event loops need that too, so this workaround is limited to pool workers.
     """
     if sys.platform == "win32" or _wakeup_fd or "PoolWorker" not in current_process().name:
         return

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
 _MS_PER_HOUR: Final = 3_600_000
 _MS_PER_MINUTE: Final = 60_000
-# Only the most recent failed or slow traces are grouped, and as many logged exceptions.
+# Only the most recent failed or slow traces are grouped. The same limit applies to logged
+# exceptions.
 _MAX_TRACES: Final = 3000
 _MAX_ROWS: Final = 20
 _STACKTRACE: Final = "exception.stacktrace"
@@ -108,8 +109,8 @@ def overview(connection: sqlite3.Connection, now: int) -> dict[str, Any]:
 
     Each row of `minutes` holds the minute since the Unix epoch, the trace count and the failure
     count. `troubles` lists the groups, failures first and then logged exceptions, each with its
-    latest trace and its number of routes. `handled` marks errors that didn't fail a request, and
-    `logged` those of them that only a log record reports, which may have no trace.
+    latest trace and its number of routes. `handled` marks errors that didn't fail a request.
+    `logged` marks handled errors that only appear in a log record, which may have no trace.
     """
     minutes = connection.execute(
         f"SELECT changed / {_MS_PER_MINUTE}, count(*), sum({FAILED}) FROM trace"

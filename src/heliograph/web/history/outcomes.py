@@ -98,7 +98,7 @@ def put_outcomes(
 def _put_background(
     connection: sqlite3.Connection, traces: Mapping[str, Sequence[Mapping[str, Any]]], changed: int
 ) -> None:
-    """Record the traces that contain no request or job, and the services that handle any."""
+    """Record which traces are background work, and which services handle requests or jobs."""
     served: list[tuple[str]] = []
     services: set[str] = set()
     for trace_id, spans in traces.items():

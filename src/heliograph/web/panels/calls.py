@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes database queries and outgoing HTTP calls, whose span names are just `SELECT` or `GET`.
 
-Descriptions are derived from a span's attributes when it is read, so they are redacted like those.
+Descriptions are derived from a span's attributes when it is read, so the same redaction applies.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 STATEMENT_ATTRIBUTES: Final = ("db.query.text", "db.statement")
 METHOD_ATTRIBUTES: Final = ("http.request.method", "http.method")
 _URL_ATTRIBUTES: Final = ("url.full", "http.url")
-# The redaction caches its results for strings of this length, and statements repeat.
+# Statements repeat, and this is short enough for `redact_text` to cache its results.
 MAX_STATEMENT_LENGTH: Final = 1000
 _MAX_SCANNED_LENGTH: Final = 16_384
 # An ORM lists every column, which would push the table and the conditions out of view.

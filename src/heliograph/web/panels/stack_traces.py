@@ -37,7 +37,7 @@ _MAX_LOCATION_LENGTH: Final = 120
 
 
 def collapse_library_frames(text: str) -> str:
-    """Collapse each run of library frames in a stack trace into one line, and their locations.
+    """Collapse each run of library frames into a summary line, followed by their locations.
 
     If there are only library frames, the last one is kept. If the result is still too long, whole
     lines are removed from its beginning.

@@ -9,7 +9,7 @@ export const STACK = "exception.stacktrace";
 const FOLDED_FRAMES = /^([ |]*\(\d+ frames? of .*)\n?((?:[ |]*· .*\n?)*)/gm;
 const VISIBLE_STACK_LINES = 4;
 
-/** Removes the locations of library frames from a stack trace, and with `entirely` also the lines that count them. */
+/** Removes the locations of library frames from a stack trace, and with `entirely`, the lines that summarize them too. */
 export function withoutFoldedFrames(stack, entirely = false) {
   return stack.replaceAll(FOLDED_FRAMES, entirely ? "" : "$1\n");
 }
@@ -37,8 +37,8 @@ export function failedCode(lines) {
     if (kind === "folded") groups.at(-1).frames.push(h("p", { class: "code" }, text));
     else groups.push({ kind, text, frames: [] });
   }
-  const made = groups.map(({ kind, text, frames }) => (kind === "library" ? foldedFrames(text, frames) : h("p", { class: kind }, text)));
+  const elements = groups.map(({ kind, text, frames }) => (kind === "library" ? foldedFrames(text, frames) : h("p", { class: kind }, text)));
   // More visible lines would push the failed span below the fold.
-  const rest = made.length > VISIBLE_STACK_LINES + 1 ? made.splice(VISIBLE_STACK_LINES) : [];
-  return h("div", { class: "stack" }, made, rest.length ? h("details", {}, h("summary", {}, `${rest.length} more lines`), rest) : null);
+  const rest = elements.length > VISIBLE_STACK_LINES + 1 ? elements.splice(VISIBLE_STACK_LINES) : [];
+  return h("div", { class: "stack" }, elements, rest.length ? h("details", {}, h("summary", {}, `${rest.length} more lines`), rest) : null);
 }

@@ -94,10 +94,10 @@ function timeBar(start, took, whole, kind = "bar") {
 function foldedRow(label, depth, took, inside, bars = []) {
   const name = h("span", { class: "label" }, label);
   name.style.paddingInlineStart = `${Math.min(depth, 12) * 14}px`;
-  const open = (event) => event.target === made && made.lastChild.childElementCount === 0 && made.lastChild.append(...inside());
+  const open = (event) => event.target === row && row.lastChild.childElementCount === 0 && row.lastChild.append(...inside());
   const summary = h("summary", {}, name, h("span", { class: "chips" }), h("span", { class: "track" }, bars), h("span", { class: "took" }, took));
-  const made = h("details", { class: "span", ontoggle: open }, summary, h("div", {}));
-  return made;
+  const row = h("details", { class: "span", ontoggle: open }, summary, h("div", {}));
+  return row;
 }
 
 function similarSpansRow({ rows, label, count, took }, whole) {
@@ -174,7 +174,7 @@ function spanRow({ span, depth }, whole) {
       "div",
       { class: "about" },
       failed && span.message ? h("p", { class: "message" }, span.message) : null,
-      h("p", { class: "quiet" }, `${span.label ? `${span.name}, ` : ""}${span.kind}${span.status === "cancelled" ? ", cancelled" : ""}, from ${span.from}, starts at ${duration(span.start)}`),
+      h("p", { class: "quiet" }, `${span.label ? `${span.name}, ` : ""}${span.kind}${span.status === "cancelled" ? ", canceled" : ""}, from ${span.from}, starts at ${duration(span.start)}`),
       attributeTable(span.attributes),
       span.events.map((each) =>
         h("div", {}, h("p", {}, h("b", {}, each.name), ` at ${duration(each.at)}`), attributeTable(each.attributes)),
@@ -332,8 +332,8 @@ export function tracesPanel(store, { load, found }) {
     if (kind.value === "kept" && !trace.kept) return false;
     if (kind.value === "errors" && !trace.errors && !trace.logged) return false;
     if (kind.value === "retries" && !trace.retries) return false;
-    const said = [trace.from, trace.about, trace.failure, trace.logged, trace.fields, trace.name];
-    const text = said.join("\n").toLowerCase();
+    const searchable = [trace.from, trace.about, trace.failure, trace.logged, trace.fields, trace.name];
+    const text = searchable.join("\n").toLowerCase();
     return name.value.toLowerCase().split(/\s+/).every((word) => text.includes(word));
   }
 
