@@ -27,7 +27,7 @@ libraries or with hand-written code. `make bench` repeats the measurements, and 
 
 - The **ratio** is heliograph's result divided by the baseline's, so 0.5 means half the time. Both
   run in alternating rounds. The ratio is the median of those rounds, and **IQR** is their
-  interquartile range.
+  interquartile range. A ratio without an IQR comes from a single measurement.
 - The **threshold** is the maximum acceptable ratio, or the maximum value if there is no baseline.
 - A baseline called "floor" is the minimal hand-written code with the same effect.
 """

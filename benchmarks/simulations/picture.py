@@ -29,7 +29,7 @@ def picture() -> str:
     return "\n".join(
         [
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {2 * SIZE} {SIZE + 30}" {FONT}>',
-            "<title>An overlay of sixteen nodes, and a broadcast in it</title>",
+            "<title>An overlay of sixteen nodes and its broadcast tree</title>",
             f'<rect width="{2 * SIZE}" height="{SIZE + 30}" fill="#fff"/>',
             *_views(cluster.nodes),
             *_tree(cluster.nodes),
@@ -100,7 +100,7 @@ def _views(nodes: list[Node]) -> list[str]:
     active = f'stroke="{RED}" stroke-width="3"'
     parts += [_line(chosen, numbers[other], 0, passive) for other in overlay.passive]
     parts += [_line(chosen, numbers[other], 0, active) for other in overlay.neighbors]
-    return [*parts, *_nodes(0, chosen, "neighbors of node 5; dashed: whom else it knows")]
+    return [*parts, *_nodes(0, chosen, "active view of node 5; dashed: passive view")]
 
 
 def _tree(nodes: list[Node]) -> list[str]:
@@ -117,4 +117,4 @@ def _tree(nodes: list[Node]) -> list[str]:
                 target.append((at, numbers[other]))
     lines = [_line(one, other, 1, f'stroke="{GRAY}" stroke-dasharray="4 4"') for one, other in lazy]
     lines += [_line(one, other, 1, f'stroke="{BLUE}" stroke-width="3"') for one, other in eager]
-    return [*lines, *_nodes(1, 0, "broadcasts of node 0; dashed: announcements")]
+    return [*lines, *_nodes(1, 0, "broadcast tree of node 0; dashed: lazy links")]
