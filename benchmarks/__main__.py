@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol, cast
 
 import benchmarks
 from benchmarks.harness import Effort, conditions, machine, table
-from benchmarks.others import Others
+from benchmarks.others import Others, adopt_orphans
 from benchmarks.page import markdown
 
 if TYPE_CHECKING:
@@ -61,7 +61,8 @@ def measured(name: str, effort: Effort) -> tuple[dict[str, Any], list[Row]]:
     try:
         part = load(name)
         found |= {"title": part.TITLE, "facts": machine(*part.DISTRIBUTIONS)}
-        rows = list(part.rows(effort))
+        with adopt_orphans():
+            rows = list(part.rows(effort))
     except Exception as error:
         traceback.print_exc()
         found["failure"] = f"{type(error).__name__}: {error}".splitlines()[0]

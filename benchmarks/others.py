@@ -7,15 +7,19 @@ Instead, the CPU time of this process and its children is subtracted from the to
 
 from __future__ import annotations
 
+import ctypes
 import os
 import resource
+import sys
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
-__all__ = ["QUIET", "Bystander", "Others", "percent"]
+__all__ = ["QUIET", "Bystander", "Others", "adopt_orphans", "percent"]
 
 QUIET = 0.05
 """The fraction of all CPUs that other processes may use before a run counts as noisy."""
@@ -24,6 +28,8 @@ QUIET = 0.05
 # iowait count, so time stolen by the hypervisor is attributed to other processes.
 _BUSY = (0, 1, 2, 5, 6, 7)
 _TICKS = os.sysconf("SC_CLK_TCK")
+_PR_SET_CHILD_SUBREAPER = 36
+_ORPHAN_TIMEOUT_S = 2.0
 
 
 def _busy() -> float | None:
@@ -39,6 +45,29 @@ def _ours() -> float:
     """Return the CPU seconds of this process and of its children that have exited."""
     used = [resource.getrusage(who) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN)]
     return sum(each.ru_utime + each.ru_stime for each in used)
+
+
+@contextmanager
+def adopt_orphans() -> Iterator[None]:
+    """Count descendants that outlive their parent, such as Chromium's renderers, as our own.
+
+    The kernel only attributes a process's CPU time to the ancestor that waits for it. On exit, this
+    therefore reaps all children, so the block must not leave any whose exit status is needed.
+    """
+    if sys.platform != "linux":
+        yield
+        return
+    prctl = ctypes.CDLL(None).prctl
+    prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    try:
+        yield
+    finally:
+        deadline = time.monotonic() + _ORPHAN_TIMEOUT_S
+        with suppress(ChildProcessError):  # no child is left
+            while time.monotonic() < deadline:
+                if not os.waitpid(-1, os.WNOHANG)[0]:
+                    time.sleep(0.01)
+        prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
 
 
 class Others:

@@ -4,6 +4,8 @@
 from __future__ import annotations
 
 import importlib
+import subprocess
+import sys
 import time
 from pathlib import Path
 from types import ModuleType
@@ -57,6 +59,23 @@ def test_our_own_work_is_counted_by_both(others: ModuleType) -> None:
     assert others._ours() - ours >= 0.29
     # In ticks of the kernel, a sixth of which may fall to others by chance.
     assert others._busy() - busy >= 0.2
+
+
+def test_cpu_time_of_an_orphaned_descendant_counts_as_ours() -> None:
+    program = """
+import subprocess, sys
+from benchmarks import others
+
+busy = "import time\\nwhile time.process_time() < 0.5: pass"
+before = others._ours()
+with others.adopt_orphans():
+    # The shell exits immediately, and the pipe stays open until its child has exited too.
+    subprocess.run(["sh", "-c", '"$0" -c "$1" &', sys.executable, busy], capture_output=True)
+print(others._ours() - before)
+"""
+    printed = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
+
+    assert float(printed) >= 0.45
 
 
 def test_a_bystander_notes_when_it_is_woken_late(others: ModuleType) -> None:
