@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 from opentelemetry import context as otel_context
+from opentelemetry.sdk.trace import ReadableSpan
 from opentelemetry.sdk.trace.id_generator import RandomIdGenerator
 from opentelemetry.sdk.trace.sampling import (
     ALWAYS_ON,
@@ -242,3 +243,21 @@ def test_threshold_is_reported_where_the_sampler_allows():
 def test_wrong_numbers_are_named(name, value):
     with pytest.raises(ValueError, match=f"TailSampling: {name} must be .*, got {value}"):
         TailSampling(**{name: value})
+
+
+def test_renamed_sdk_context_attribute_is_logged_once(caplog):
+    original = SpanContext(1, 1, False, TraceFlags(1), TraceState())
+
+    class RenamedSpan(ReadableSpan):
+        context = original
+
+    tail_sampling._warn_threshold_unsupported.cache_clear()
+    span = ReadableSpan("current SDK", original)
+    tail_sampling._set_threshold(span, 1 << 55)
+    assert span.context.trace_state["ot"] == "th:8"
+    assert caplog.messages == []
+
+    for _ in range(2):
+        tail_sampling._set_threshold(RenamedSpan("future SDK"), 1 << 55)
+    (message,) = caplog.messages
+    assert "has no ReadableSpan._context" in message
