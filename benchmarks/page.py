@@ -29,6 +29,8 @@ libraries or with hand-written code. `make bench` repeats the measurements, and 
   run in alternating rounds. The ratio is the median of those rounds, and **IQR** is their
   interquartile range. A ratio without an IQR comes from a single measurement.
 - The **threshold** is the maximum acceptable ratio, or the maximum value if there is no baseline.
+- On a virtual machine, absolute times vary much more between runs than ratios do. A result close
+  to its threshold may meet it in one run and miss it in the next.
 - A baseline called "floor" is the minimal hand-written code with the same effect.
 """
 BUSY_WARNING = """\
