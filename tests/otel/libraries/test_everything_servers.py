@@ -45,6 +45,9 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
                 with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
                     assert answer.read() == b"sold"
             assert counted(receiver) == (0, 0, 0)
+            if kind == "uWSGI":
+                # A worker skips its exit handlers if it is stopped before it has logged a request.
+                retry(lambda: (tmp_path / "log").read_bytes().count(b" GET /") == REQUESTS, server)
             server.terminate()
             server.wait(PATIENCE)
         finally:
