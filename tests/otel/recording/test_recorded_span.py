@@ -40,7 +40,8 @@ def finished_span(limit: int) -> Any:
     tracer = TracerProvider(span_limits=limits, shutdown_on_exit=False).get_tracer("shop")
     parent = tracer.start_span("checkout")
     span = tracer.start_span("GET", set_span_in_context(parent), SpanKind.CLIENT)
-    span.set_attributes({"first": 1, "second": 2, "url.full": URL})
+    # At the limit, SDKs drop either the oldest or the newest attribute.
+    span.set_attributes({"first": 1, "url.full": URL, "last": 3})
     for number in range(3):
         span.add_event("retry", {"number": number})
         span.add_link(parent.get_span_context(), {"number": number})
@@ -65,13 +66,14 @@ def test_urls_are_redacted_if_the_sdk_renames_its_private_attribute(monkeypatch)
     assert b"https://shop.example/health" in request
 
 
-@pytest.mark.parametrize("limit", [1, 3])
+@pytest.mark.parametrize("limit", [2, 3])
 def test_redacted_copy_differs_from_the_span_only_in_its_url(limit):
     span = finished_span(limit)
     expected = ExportTraceServiceRequest.FromString(encode_spans([span]))
     (exported,) = expected.resource_spans[0].scope_spans[0].spans
     assert exported.dropped_attributes_count == exported.dropped_links_count == 3 - limit
-    exported.attributes[-1].value.string_value = REDACTED_URL
+    (url,) = [each for each in exported.attributes if each.key == "url.full"]
+    url.value.string_value = REDACTED_URL
 
     request = encode_spans(recorded_span.readable([span]))
 
