@@ -90,7 +90,7 @@ def test_release_is_built_and_runs_the_programs_of_the_readme() -> None:
     made = run("make", "release", cwd=ROOT)
 
     assert made.returncode == 0, made.stdout + made.stderr
-    assert f"dist/ has version {version}, and it works." in made.stdout
+    assert f"dist/ has version {version}, and the README's programs work with it." in made.stdout
     assert {path.name for path in (ROOT / "dist").iterdir()} == {
         f"heliograph-{version}.tar.gz",
         f"heliograph-{version}-py3-none-any.whl",
