@@ -34,8 +34,8 @@ from heliograph.catalog.registry import OtherLibraries
 from heliograph.cli.root import root
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.web.page.live_page import shown_catalogs
-from tests.otel.receiver import FarSide
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.collectors import FakeCollector
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SECRET = "night-shift-7"
 LIBRARY = """\
@@ -152,7 +152,7 @@ def source(request, site):
 
 @pytest.fixture
 def far():
-    with FarSide() as receiver:
+    with FakeCollector() as receiver:
         yield receiver
 
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.otel.receiver import FarSide
-from tests.ports import free_port
-from tests.test_examples import EXAMPLES, going_on, line_of
+from tests.support.collectors import FakeCollector
+from tests.support.ports import free_port
+from tests.support.processes import EXAMPLES, background_process, read_line
 
 FOLDER = EXAMPLES / "devices"
 HARDWARE = """
@@ -25,24 +25,26 @@ handlers:
 
 
 @contextmanager
-def exporting(folder: Path, more: str = "") -> Iterator[FarSide]:
+def exporting(folder: Path, more: str = "") -> Iterator[FakeCollector]:
     """The devices, the gateway, and what it exports."""
     text = (FOLDER / "gateway.yaml").read_text("utf-8")
     assert len(text.splitlines()) <= 15
     simulation = [sys.executable, FOLDER / "simulate.py", "0"]
-    with FarSide() as far, going_on(*simulation, cwd=folder) as devices:
+    with FakeCollector() as far, background_process(*simulation, cwd=folder) as devices:
         for port in range(1502, 1507):
-            found = re.search(r"127\.0\.0\.1:(\d+)", line_of(devices))
+            found = re.search(r"127\.0\.0\.1:(\d+)", read_line(devices))
             assert found is not None
             text = text.replace(f"127.0.0.1:{port}", f"127.0.0.1:{found[1]}")
         text = text.replace("otlp: {", f"otlp: {{endpoint: '{far.http}', ")
         text = text.replace("127.0.0.1:8080", f"127.0.0.1:{free_port()}")
         (folder / "gateway.yaml").write_text(text + more, "utf-8")
-        with going_on(sys.executable, "-m", "heliograph", "gateway", "gateway.yaml", cwd=folder):
+        with background_process(
+            sys.executable, "-m", "heliograph", "gateway", "gateway.yaml", cwd=folder
+        ):
             yield far
 
 
-def values(far: FarSide, metric: str, *attributes: str) -> dict[tuple[str, ...], float]:
+def values(far: FakeCollector, metric: str, *attributes: str) -> dict[tuple[str, ...], float]:
     """The latest values of a metric, by some attributes."""
     return {
         tuple(point.attributes[name] for name in attributes): point.value
@@ -56,7 +58,7 @@ def values(far: FarSide, metric: str, *attributes: str) -> dict[tuple[str, ...],
 def test_a_gateway_exports_five_devices_by_the_same_names(tmp_path: Path) -> None:
     about = ("gateway.device.value", "gateway.device.name", "gateway.device.mapping")
     with exporting(tmp_path) as far:
-        far.wait(lambda: len({device for device, _ in values(far, *about)}) == 5)
+        far.wait_until(lambda: len({device for device, _ in values(far, *about)}) == 5)
         found = values(far, *about)
 
     assert 0 < found["roof", "active_power"] <= 1395  # it follows the clouds
@@ -71,7 +73,7 @@ def test_a_gateway_exports_five_devices_by_the_same_names(tmp_path: Path) -> Non
 def test_the_names_of_opentelemetry_may_be_chosen_instead(tmp_path: Path) -> None:
     about = ("hw.power", "hw.parent", "hw.name")
     with exporting(tmp_path, HARDWARE) as far:
-        far.wait(lambda: ("garage", "grid_active_power") in values(far, *about))
+        far.wait_until(lambda: ("garage", "grid_active_power") in values(far, *about))
         found = values(far, *about)
         names = {metric.name for metric in far.metrics}
 

@@ -5,92 +5,35 @@ from __future__ import annotations
 
 import ast
 import json
-import os
 import re
 import shlex
 import shutil
-import signal
 import subprocess
 import sys
-import threading
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from heliograph.catalog import load
-from tests.otel.receiver import PATIENCE, FarSide, Rotel
-from tests.ports import free_port
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.ports import free_port
+from tests.support.processes import (
+    EXAMPLES,
+    background_process,
+    clean_environment,
+    read_line,
+    run_python,
+)
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
-EXAMPLES = Path(__file__).parents[1] / "examples"
 # What this run has set for itself.
 IGNORED = ("COVERAGE", "COV_", "FORCE_COLOR", "HELIOGRAPH", "OTEL_", "PYTEST")
 MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modboss.write_callback")
-
-
-def surroundings(**more: str) -> dict[str, str]:
-    """What a stranger's shell has set, besides what a test says."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(IGNORED)}
-    own = {"PYTHONUTF8": "1", "PYTHONDONTWRITEBYTECODE": "1", "PYTHONWARNINGS": "error"}
-    return {**kept, **own, **more}
-
-
-def run(*command: str | Path, cwd: Path = EXAMPLES, **more: str) -> str:
-    """Run a program; return what it prints."""
-    done = subprocess.run(
-        [sys.executable, *command],
-        cwd=cwd,
-        env=surroundings(**more),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        encoding="utf-8",
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout
-    return done.stdout
-
-
-@contextmanager
-def going_on(*command: str | Path, cwd: Path, **more: str) -> Iterator[subprocess.Popen[str]]:
-    """Run a program in another terminal, so to say, and interrupt it at the end."""
-    with subprocess.Popen(
-        command,
-        cwd=cwd,
-        env=surroundings(PYTHONUNBUFFERED="1", **more),
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        encoding="utf-8",
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.send_signal(signal.SIGINT)
-            try:
-                process.communicate(timeout=PATIENCE)
-            except subprocess.TimeoutExpired:
-                process.kill()
-
-
-def line_of(process: subprocess.Popen[str]) -> str:
-    """The next line that it prints."""
-    assert process.stdout is not None
-    return process.stdout.readline()
-
-
-def eventually(fetch: Callable[[], Any]) -> Any:
-    """What comes of it as soon as it is something: of what can only be asked again and again."""
-    pause, asked = threading.Event(), 0
-    while not (found := fetch()):
-        asked += 1
-        assert asked * 0.05 < PATIENCE, "it did not happen"
-        pause.wait(0.05)
-    return found
 
 
 def test_every_program_is_tested() -> None:
@@ -141,14 +84,14 @@ class TestOwnLibrary:
         checking = ["catalog", "check", "squeeze.yaml", "--strict"]
         scanning = ["catalog", "scan", "squeeze.py", "--catalog", "squeeze.yaml", "--strict"]
 
-        assert "no problems found" in run("-m", "heliograph", *checking, cwd=self.FOLDER)
-        assert "no problems found" in run("-m", "heliograph", *scanning, cwd=self.FOLDER)
+        assert "no problems found" in run_python("-m", "heliograph", *checking, cwd=self.FOLDER)
+        assert "no problems found" in run_python("-m", "heliograph", *scanning, cwd=self.FOLDER)
 
     @pytest.mark.thorough
     def test_example_events_are_printed_and_exported(self) -> None:
-        with FarSide() as far:
+        with FakeCollector() as far:
             endpoint = {"OTEL_EXPORTER_OTLP_ENDPOINT": far.http}
-            lines = run("use_squeeze.py", cwd=self.FOLDER, **endpoint).splitlines()
+            lines = run_python("use_squeeze.py", cwd=self.FOLDER, **endpoint).splitlines()
 
         assert [re.findall(r"squeeze\.\S+", line)[0] for line in lines] == [
             *("squeeze.compress.start", "squeeze.compress.stop") * 2,
@@ -172,7 +115,7 @@ class TestHandlers:
         done = subprocess.run(
             [sys.executable, folder / "read_boiler.py"],
             cwd=tmp_path,
-            env=surroundings(),
+            env=clean_environment(),
             capture_output=True,
             text=True,
             check=True,
@@ -196,8 +139,8 @@ class TestHandlers:
 
 class TestDeviceToPrometheus:
     @pytest.fixture
-    def far(self) -> Iterator[FarSide]:
-        with FarSide() as far:
+    def far(self) -> Iterator[FakeCollector]:
+        with FakeCollector() as far:
             yield far
 
     @pytest.fixture
@@ -209,15 +152,15 @@ class TestDeviceToPrometheus:
         return shutil.copytree(EXAMPLES / "device_to_prometheus", tmp_path / "device_to_prometheus")
 
     @pytest.fixture
-    def health(self, folder: Path, far: FarSide) -> Iterator[str]:
+    def health(self, folder: Path, far: FakeCollector) -> Iterator[str]:
         """Where the gateway answers; it polls a device, and exports to the far side."""
         file = folder / "gateway.yaml"
         text = file.read_text("utf-8")
         (command,) = re.findall(r"#     heliograph (modbus serve .*)", text)
         health = f"127.0.0.1:{free_port()}"
         serve = [sys.executable, "-m", "heliograph", *shlex.split(command)]
-        with going_on(*serve[:-1], "0", cwd=folder) as device:
-            said = line_of(device)
+        with background_process(*serve[:-1], "0", cwd=folder) as device:
+            said = read_line(device)
             address = re.search(r"127\.0\.0\.1:\d+", said)
             assert address, said
             for before, after in (
@@ -231,14 +174,14 @@ class TestDeviceToPrometheus:
                 text = text.replace(before, after)
             file.write_text(text, "utf-8")
             gateway = [sys.executable, "-m", "heliograph", "gateway", "gateway.yaml"]
-            with going_on(*gateway, cwd=folder):
+            with background_process(*gateway, cwd=folder):
                 yield health
 
     @pytest.mark.slow
-    def test_the_collector_gets_all_signals(self, health: str, far: FarSide) -> None:
-        far.wait(lambda: any(metric.name == "gateway.device.value" for metric in far.metrics))
-        far.wait(lambda: any(span.name == "modboss.read" for span in far.spans))
-        far.wait(lambda: any(log.event_name == "gateway.device.taken" for log in far.logs))
+    def test_the_collector_gets_all_signals(self, health: str, far: FakeCollector) -> None:
+        far.wait_until(lambda: any(metric.name == "gateway.device.value" for metric in far.metrics))
+        far.wait_until(lambda: any(span.name == "modboss.read" for span in far.spans))
+        far.wait_until(lambda: any(log.event_name == "gateway.device.taken" for log in far.logs))
 
     @pytest.mark.slow
     def test_prometheus_gets_the_values(
@@ -248,7 +191,7 @@ class TestDeviceToPrometheus:
             r'gateway_device_value\{gateway_device_name="boiler",'
             r'gateway_device_mapping="pressure",gateway_device_unit="bar"\} 1\.5'
         )
-        eventually(lambda: re.search(wanted, asked(f"http://{health}/metrics")))
+        wait_until(lambda: re.search(wanted, asked(f"http://{health}/metrics")))
 
         config = folder / "prometheus.yaml"
         text = config.read_text("utf-8").replace("127.0.0.1:8080", health)
@@ -262,8 +205,8 @@ class TestDeviceToPrometheus:
             "--log.level=error",
         ]
         api = f"http://127.0.0.1:{port}/api/v1"
-        with going_on(*prometheus, cwd=folder):
-            found = eventually(lambda: results(f"{api}/query?query=gateway_device_value"))
+        with background_process(*prometheus, cwd=folder):
+            found = wait_until(lambda: results(f"{api}/query?query=gateway_device_value"))
             rules = json.loads(asked(f"{api}/rules"))["data"]["groups"]
 
         values = {each["metric"]["gateway_device_mapping"]: each["value"][1] for each in found}
@@ -276,7 +219,7 @@ class TestDeviceToPrometheus:
 def asked(url: str) -> str:
     """What is answered at a URL, "" as long as nothing is."""
     try:
-        with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
             return str(answer.read().decode())
     except urllib.error.URLError:
         return ""
@@ -289,7 +232,7 @@ def results(url: str) -> list[Any]:
 
 @pytest.mark.slow
 def test_the_gateway_of_a_fleet_finds_no_fault_in_its_file() -> None:
-    checked = run("-m", "heliograph", "gateway", "gateway/gateway.yaml", "--check")
+    checked = run_python("-m", "heliograph", "gateway", "gateway/gateway.yaml", "--check")
 
     assert checked.endswith("2 devices with 6 mappings; no errors\n")
 
@@ -298,10 +241,10 @@ def test_the_gateway_of_a_fleet_finds_no_fault_in_its_file() -> None:
 def test_a_node_works_beside_a_peer_that_stands_for_an_erlang_one() -> None:
     folder = EXAMPLES / "cluster"
     serve = [sys.executable, "beside_erlang.py", "--serve", "127.0.0.1:0"]
-    with going_on(*serve, cwd=folder) as peer:
-        address = line_of(peer).split()[-1]
-        printed = run("beside_erlang.py", "n1@127.0.0.1", address, cwd=folder)
-        assert peer.wait(PATIENCE) == 0
+    with background_process(*serve, cwd=folder) as peer:
+        address = read_line(peer).split()[-1]
+        printed = run_python("beside_erlang.py", "n1@127.0.0.1", address, cwd=folder)
+        assert peer.wait(WAIT_TIMEOUT_S) == 0
 
     assert printed.splitlines() == [
         "members: n1@127.0.0.1 py1@127.0.0.1",
@@ -313,7 +256,7 @@ def test_a_node_works_beside_a_peer_that_stands_for_an_erlang_one() -> None:
 @pytest.mark.slow
 def test_no_job_is_lost_though_workers_are_killed_and_leave() -> None:
     folder = EXAMPLES / "jobs"  # jobs.py, tried by trial.py
-    printed = run("-m", "pytest", "-q", "-p", "no:cacheprovider", "test_jobs.py", cwd=folder)
+    printed = run_python("-m", "pytest", "-q", "-p", "no:cacheprovider", "test_jobs.py", cwd=folder)
 
     assert "1 passed" in printed
 
@@ -321,8 +264,8 @@ def test_no_job_is_lost_though_workers_are_killed_and_leave() -> None:
 @pytest.mark.slow
 def test_two_nodes_make_one_trace() -> None:
     folder = EXAMPLES / "tracing"
-    with FarSide() as far:
-        printed = run("two_nodes.py", cwd=folder, OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
+    with FakeCollector() as far:
+        printed = run_python("two_nodes.py", cwd=folder, OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
 
     assert printed == "packed: a parcel of tea\n"
     spans = {span.span_id: span for span in far.spans}
@@ -349,11 +292,13 @@ class TestToolkit:
 
     @pytest.mark.medium
     def test_signals_of_both_catalogs_reach_a_collector(self, tmp_path: Path) -> None:
-        with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+        with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
             endpoint = collector.endpoint("http/protobuf")
-            printed = run("remote_boiler.py", cwd=self.FOLDER, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
-            far.wait(lambda: len(far.spans) >= len(self.SPANS))
-            far.wait(lambda: {metric.name for metric in far.metrics} >= self.METRICS)
+            printed = run_python(
+                "remote_boiler.py", cwd=self.FOLDER, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint
+            )
+            far.wait_until(lambda: len(far.spans) >= len(self.SPANS))
+            far.wait_until(lambda: {metric.name for metric in far.metrics} >= self.METRICS)
 
         assert sorted(span.name for span in far.spans) == sorted(self.SPANS)
         assert len({span.trace_id for span in far.spans}) == 1
@@ -367,7 +312,7 @@ class TestToolkit:
     def test_example_runs_under_collect(self) -> None:
         command = ("-m", "heliograph", "collect", "--", sys.executable, "remote_boiler.py")
 
-        assert "Received 6 spans" in run(*command, cwd=self.FOLDER)
+        assert "Received 6 spans" in run_python(*command, cwd=self.FOLDER)
 
 
 class TestStrictTests:
@@ -379,7 +324,7 @@ class TestStrictTests:
         return subprocess.run(
             [sys.executable, "-m", "pytest"],
             cwd=folder,
-            env=surroundings(),
+            env=clean_environment(),
             capture_output=True,
             text=True,
             check=False,
@@ -425,14 +370,14 @@ class TestStrictTests:
 
 
 def test_the_first_event_is_heard() -> None:
-    printed = run("first_event.py")
+    printed = run_python("first_event.py")
 
     assert re.fullmatch(r"shop\.checkout\.stop took \d+\.\d ms for order A-17\n", printed)
 
 
 @pytest.fixture(scope="module")
 def demo() -> str:
-    return run("demo.py")
+    return run_python("demo.py")
 
 
 class TestShop:
@@ -456,8 +401,8 @@ class TestShop:
 
     @pytest.mark.thorough
     def test_the_export_reaches_a_collector(self) -> None:
-        with FarSide() as far:
-            printed = run("otel_export.py", far.http)
+        with FakeCollector() as far:
+            printed = run_python("otel_export.py", far.http)
 
         checkouts = {span.span_id: span for span in far.spans if span.name == "shop.checkout"}
         payments = [span for span in far.spans if span.name == "shop.payment"]
@@ -473,8 +418,8 @@ class TestShop:
 
 @pytest.mark.slow
 def test_reads_and_writes_of_a_device_reach_a_collector_with_each_attempt() -> None:
-    with FarSide() as far:
-        printed = run("modbus_export.py", far.http)
+    with FakeCollector() as far:
+        printed = run_python("modbus_export.py", far.http)
 
     by_name = {name: [each for each in far.spans if each.name == name] for name in MODBUS_SPANS}
     reading = min(by_name["modboss.read"], key=lambda span: span.start)

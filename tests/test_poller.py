@@ -29,7 +29,7 @@ from heliograph.poller import (
     Schedule,
 )
 from heliograph.stream import Snapshot, events
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SECOND = 1_000_000_000
 
@@ -82,11 +82,6 @@ async def settle() -> None:
 
 def pollers_threads() -> list[threading.Thread]:
     return [each for each in threading.enumerate() if each.name.startswith(THREAD_NAME)]
-
-
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
 
 
 @pytest.fixture

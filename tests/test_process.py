@@ -37,11 +37,6 @@ WITHOUT_LOOP = (
 
 
 @pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
-@pytest.fixture
 def seen(telemetry: Telemetry) -> list[tuple[str, Mapping[str, Any], Mapping[str, Any]]]:
     executed: list[tuple[str, Mapping[str, Any], Mapping[str, Any]]] = []
     telemetry.observe(lambda *event: executed.append(event))

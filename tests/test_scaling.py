@@ -21,9 +21,9 @@ import pytest
 import heliograph.otel
 from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
-from tests.otel.receiver import Agent, FarSide
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.collectors import FakeCollector, RotelProcess
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SCALING = Path(__file__).parents[1] / "examples" / "scaling"
 FILES = ("agent", "gateway", "gateway-clickhouse", "gateway-kafka")
@@ -53,14 +53,16 @@ def variables(*files: str) -> dict[str, str]:
     return dict(line.split("=", 1) for line in lines)
 
 
-def tier(folder: Path, settings: dict[str, str], **instead: str) -> Agent:
+def tier(folder: Path, settings: dict[str, str], **instead: str) -> RotelProcess:
     """One collector."""
     folder.mkdir()
-    return Agent(folder, {**settings, **instead})
+    return RotelProcess(folder, {**settings, **instead})
 
 
 @contextmanager
-def two_tiers(folder: Path, far: FarSide, **agents: str) -> Iterator[tuple[Agent, Agent]]:
+def two_tiers(
+    folder: Path, far: FakeCollector, **agents: str
+) -> Iterator[tuple[RotelProcess, RotelProcess]]:
     """A second tier that sends to the far side, and an agent that sends to it."""
     nearer = {"ROTEL_OTLP_EXPORTER_ENDPOINT": far.grpc, "ROTEL_BATCH_TIMEOUT": "50ms"}
     with tier(folder / "gateway", variables("gateway"), **nearer) as gateway:
@@ -89,7 +91,7 @@ def grind_a_sack(telemetry: Telemetry) -> None:
 @pytest.mark.medium
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_all_signals_go_through_both_tiers(protocol: str, tmp_path: Path) -> None:
-    with FarSide() as far, two_tiers(tmp_path, far) as (_, agent):
+    with FakeCollector() as far, two_tiers(tmp_path, far) as (_, agent):
         with exporting(agent.endpoint(protocol), protocol=protocol) as telemetry:
             grind_a_sack(telemetry)
         grind, sack, ground = (
@@ -113,7 +115,7 @@ def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
         "ROTEL_OTLP_EXPORTER_RETRY_INITIAL_BACKOFF": "100ms",
         "ROTEL_OTLP_EXPORTER_RETRY_MAX_BACKOFF": "500ms",
     }
-    with FarSide() as far, two_tiers(tmp_path, far, **impatient) as (gateway, agent):
+    with FakeCollector() as far, two_tiers(tmp_path, far, **impatient) as (gateway, agent):
         with exporting(agent.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 1})
         far.log("mill.sack")
@@ -121,7 +123,7 @@ def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
         with exporting(agent.endpoint("grpc"), protocol="grpc") as telemetry:
             telemetry.execute("mill.sack", {"sack": 2})
         gateway.start()
-        far.wait(lambda: len(far.logs) == 2)
+        far.wait_until(lambda: len(far.logs) == 2)
 
         assert [log.attributes["mill.sack"] for log in far.logs] == [1, 2]
 
@@ -129,7 +131,7 @@ def test_a_second_tier_that_restarts_costs_nothing(tmp_path: Path) -> None:
 def test_sampling_thins_spans_out_and_not_what_is_counted(tmp_path: Path) -> None:
     from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 
-    with FarSide() as far:
+    with FakeCollector() as far:
         with exporting(far.http, sampler=TraceIdRatioBased(0.1)) as telemetry:
             for _ in range(1_000):
                 with telemetry.span("mill.grind"):
@@ -221,7 +223,7 @@ def test_kafka_export_waits_for_a_broker(tmp_path: Path) -> None:
 @pytest.mark.parametrize("file", FILES)
 def test_the_collector_knows_every_variable_and_its_value(file: str, tmp_path: Path) -> None:
     done = subprocess.run(
-        [Agent.BINARY, "start", "--help"], capture_output=True, text=True, check=True
+        [RotelProcess.BINARY, "start", "--help"], capture_output=True, text=True, check=True
     )
     known = set(re.findall(r"\[env: (ROTEL_\w+)=", done.stdout))
     settings = variables(file)

@@ -36,11 +36,6 @@ def run(request: pytest.FixtureRequest) -> Run:
 
 
 @pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
-@pytest.fixture
 def overflows(telemetry: Telemetry) -> list[tuple[Payload, Payload]]:
     """What `heliograph.stream.overflow` carried, in order."""
     seen: list[tuple[Payload, Payload]] = []

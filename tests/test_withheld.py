@@ -13,7 +13,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
 from heliograph.stream import Snapshot
-from tests.otel.receiver import FarSide
+from tests.support.collectors import FakeCollector
 
 CATALOG = """
 catalog: shop
@@ -141,7 +141,7 @@ def test_the_collector_gets_the_class_alone(tmp_path, record: bool) -> None:
     file = tmp_path / "shop.yaml"
     file.write_text(CATALOG)
     telemetry = Telemetry()
-    with FarSide() as far:
+    with FakeCollector() as far:
         bridge = otel.configure(
             far.http,
             service_name="shop",

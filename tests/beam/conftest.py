@@ -17,7 +17,7 @@ import pytest
 
 from heliograph.beam import cluster_connection, connect
 from heliograph.beam.distribution import distribution_connection
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 ERLANG = Path(__file__).parent / "erlang"
 EXAMPLE = Path(__file__).parents[2] / "examples" / "beam"

@@ -28,7 +28,7 @@ from heliograph.apps.collect import Address, Batch, Receiver
 from heliograph.beam.node import FLOW_CONTROL_WINDOW
 from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import ERLANG, Beam, Nodes, serve_epmd
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 HERE = Path(__file__).parent
 PATIENCE = 300.0  # only what is broken lasts so long

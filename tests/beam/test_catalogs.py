@@ -18,7 +18,7 @@ from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.errors import UnknownCatalogError
 from heliograph.catalog.loading.loader import load_document
 from heliograph.testing import capture
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 FOLDER = Path(__file__).parents[2] / "catalogs" / "beam"
 FILES = sorted(FOLDER.glob("*.yaml"))

@@ -12,7 +12,7 @@ from heliograph.erlang import Atom, Pid, encode
 from heliograph.partisan import Node
 from heliograph.testing import capture
 from tests.beam.test_events import SHOP
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 

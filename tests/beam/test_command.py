@@ -24,7 +24,7 @@ from heliograph.cli.root import root
 from heliograph.store.inspection import inspect_buffer
 from tests.beam.conftest import COOKIE, EXAMPLE
 from tests.beam.test_harm import NONE_LEFT
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SOAK = Path(__file__).parent / "soak.yaml"
 

@@ -20,7 +20,7 @@ from heliograph.beam import (
 )
 from heliograph.beam.distribution import distribution_connection
 from heliograph.testing import capture
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 

@@ -13,7 +13,7 @@ from heliograph import Telemetry, metrics
 from heliograph.beam import Progress, node_metrics
 from heliograph.catalog import load
 from heliograph.testing import capture
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
 

@@ -43,11 +43,6 @@ def catalog() -> Catalog:
     return Catalog([load_text(SHOP)])
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def test_a_catalog_has_what_its_documents_have(catalog: Catalog) -> None:
     other = load_text(HEAD.format("other") + "events: {other.e: {brief: E}}")
     both = Catalog([other, *catalog.documents])

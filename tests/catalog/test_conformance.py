@@ -62,11 +62,6 @@ def catalog() -> Catalog:
     return Catalog([load_text(SHOP)])
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def told(catalog: Catalog, event: str, measurements: Any, metadata: Any) -> list[str]:
     return [str(violation) for violation in catalog.check(event, measurements, metadata)]
 

@@ -64,11 +64,6 @@ def modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         del sys.modules[name]
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def write(tmp_path: Path, text: str) -> Path:
     path = tmp_path / "handlers.yaml"
     path.write_text(text)

@@ -21,8 +21,9 @@ from heliograph.otel import Bridge, configure
 from heliograph.store import Keep
 from tests.cli.conftest import Call
 from tests.otel.delivery.test_keep import PLANT, SIGNALS, read, taken
-from tests.otel.endpoints import REQUESTS, Receiver, Reply, http_receiver, refusing_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.scripted_collector import REQUESTS, Response, ScriptedCollector, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 def begin(folder: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
@@ -36,7 +37,7 @@ def begin(folder: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
 @pytest.fixture
 def left(folder: Path) -> Iterator[None]:
     """Three readings, three log events and three spans of a process that is no more."""
-    bridge, telemetry = begin(folder, refusing_port())
+    bridge, telemetry = begin(folder, free_port())
     read(telemetry, 1, 2, 3)
     bridge.shutdown(5)
     return
@@ -55,7 +56,7 @@ def test_show_lists_data_of_an_exited_process(call: Call) -> None:
 
 @pytest.mark.medium
 def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
-    port = refusing_port()
+    port = free_port()
     bridge, telemetry = begin(folder, port)
     with bridge:
         read(telemetry, 1)
@@ -66,15 +67,15 @@ def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
         assert store["waiting"]["metrics"]["state"] == "waiting for the collector"
         assert store["waiting"]["metrics"]["items"] == 1
 
-        with http_receiver(port):
+        with serve_otlp_http(port):
             assert bridge.flush(WAIT_TIMEOUT_S)
             assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
 
 
 @pytest.mark.medium
 def test_send_skips_stores_in_use(call: Call, folder: Path) -> None:
-    bridge, telemetry = begin(folder, refusing_port())
-    with bridge, http_receiver() as receiver:
+    bridge, telemetry = begin(folder, free_port())
+    with bridge, serve_otlp_http() as receiver:
         read(telemetry, 1)
         bridge.flush(5)
         url = f"http://localhost:{receiver.port}"
@@ -89,14 +90,14 @@ def test_show_estimates_the_drain_time(
     call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
-    port = refusing_port()
+    port = free_port()
     bridge, telemetry = begin(folder, port, rate=10)
     with bridge:
         for number in range(60):
             read(telemetry, number)
             bridge.flush(WAIT_TIMEOUT_S)
-        with http_receiver(port) as receiver:
-            receiver.wait_for(lambda: len(taken(receiver, "metrics")) > 1)
+        with serve_otlp_http(port) as receiver:
+            receiver.wait_until(lambda: len(taken(receiver, "metrics")) > 1)
             result = call("buffer", "kept", "--journal", "memory")
 
     (line,) = [each for each in result.stdout.splitlines() if "metrics" in each]
@@ -150,13 +151,13 @@ def test_export_writes_otlp_json(call: Call) -> None:
 @pytest.mark.usefixtures("left")
 def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     refused = call(
-        "buffer", "send", "kept", f"http://localhost:{refusing_port()}", "--journal", "memory"
+        "buffer", "send", "kept", f"http://localhost:{free_port()}", "--journal", "memory"
     )
     assert refused.exit_code == ExitCode.UNREACHABLE
     assert refused.stdout == "0 items sent, 9 left\n"
     assert "connection refused" in refused.stderr
 
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://localhost:{receiver.port}"
         arguments = ["kept", url, "--journal", "memory", "--header", "x-token=abc", "--json"]
         result = call("buffer", "send", *arguments)
@@ -167,25 +168,25 @@ def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     assert document["left"] == dict.fromkeys(SIGNALS, 0)
     for signal in SIGNALS:
         assert sorted(taken(receiver, signal)) == [1, 2, 3]
-    assert {each.headers["x-token"] for each in receiver.arrived} == {"abc"}
+    assert {each.headers["x-token"] for each in receiver.received} == {"abc"}
 
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
 @pytest.mark.parametrize(
     "replies",
-    [[Reply(), Reply(503), Reply(503)], [Reply(429, headers={"Retry-After": "3"})] * 3],
+    [[Response(), Response(503), Response(503)], [Response(429, headers={"Retry-After": "3"})] * 3],
     ids=["refuses some", "names a time"],
 )
-def test_a_busy_collector_gets_all_of_it(replies: list[Reply], call: Call) -> None:
-    receiver = Receiver()
-    receiver.then(*replies)
-    with http_receiver(receiver=receiver):
+def test_a_busy_collector_gets_all_of_it(replies: list[Response], call: Call) -> None:
+    receiver = ScriptedCollector()
+    receiver.enqueue(*replies)
+    with serve_otlp_http(receiver=receiver):
         url = f"http://localhost:{receiver.port}"
         result = call("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.exit_code, result.stdout) == (0, "9 items sent, 0 left\n")
     # On a busy machine, the store has a signal's items in two batches, which are two requests.
-    assert [each.reply for each in receiver.arrived[: len(replies)]] == replies
+    assert [each.response for each in receiver.received[: len(replies)]] == replies
     for signal in SIGNALS:
         assert sorted(taken(receiver, signal)) == [1, 2, 3]
 
@@ -200,7 +201,7 @@ def test_send_does_not_join_the_service_of_its_container(
     telemetry = Telemetry()
     with configure("none", catalogs=Catalog([load_text(PLANT)]), telemetry=telemetry):
         read(telemetry, 1)
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://localhost:{receiver.port}"
         result = call("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.stdout, result.stderr) == ("9 items sent, 0 left\n", "")
@@ -209,9 +210,9 @@ def test_send_does_not_join_the_service_of_its_container(
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_a_wrong_token_deletes_nothing(call: Call) -> None:
-    receiver = Receiver()
-    receiver.then(*[Reply(401)] * 9)
-    with http_receiver(receiver=receiver):
+    receiver = ScriptedCollector()
+    receiver.enqueue(*[Response(401)] * 9)
+    with serve_otlp_http(receiver=receiver):
         url = f"http://localhost:{receiver.port}"
         result = call("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 9 left\n"

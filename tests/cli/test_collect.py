@@ -25,9 +25,9 @@ from heliograph.apps.collect import BusyError
 from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
 from heliograph.cli.collect import _enqueuer
-from tests.apps.collect.samples import TRACE, logs_request, metrics_request, traces_request
 from tests.cli.conftest import Call
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.otlp_samples import TRACE, logs_request, metrics_request, traces_request
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 ANYWHERE = ("--http", "127.0.0.1:0", "--grpc", "127.0.0.1:0")
 PATHS = {"/v1/traces": traces_request, "/v1/metrics": metrics_request, "/v1/logs": logs_request}

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.cli import ExitCode
 from tests.cli.conftest import Call
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 
 @pytest.mark.parametrize(

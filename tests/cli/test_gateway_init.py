@@ -15,8 +15,8 @@ from heliograph.modboss.profiles import identification, named_schema
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
 from tests.cli.conftest import Call, call, folder
-from tests.modboss.sunspec.chains import COMMON, block, device
-from tests.ports import free_port
+from tests.support.ports import free_port
+from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
 
 METER = {"frequency": 50.0, "voltage_l1": 230.0}
 THREE = {**METER, "voltage_l2": 231.0, "voltage_l3": 229.0, "power_factor_l1": 1.0}
@@ -29,7 +29,7 @@ def test_the_file_has_what_was_recognised_and_says_what_was_not(call: Call, fold
     meter = VirtualDevice(named_schema("eastron/sdm630"), METER)
     with (
         VirtualServer(meter) as first,
-        VirtualServer(device(block(1, **COMMON))) as second,
+        VirtualServer(sunspec_device(model_block(1, **COMMON_MODEL))) as second,
         VirtualServer(VirtualDevice(Boiler)) as third,
     ):
         urls = [first.url, second.url, third.url]

@@ -18,9 +18,9 @@ from heliograph.cli import ExitCode
 from heliograph.web import Page
 from heliograph.web.history import History
 from heliograph.web.history.database import FILE_NAME
-from tests.apps.collect.samples import span
 from tests.cli.conftest import Call
-from tests.web.page import samples
+from tests.support import history_samples as samples
+from tests.support.otlp_samples import span
 
 # A service with a live page, two orders and a failure.
 SERVICE = """

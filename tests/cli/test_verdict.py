@@ -18,7 +18,7 @@ import pytest
 
 from heliograph.cli import ExitCode
 from tests.apps.verdict.telemetry import SHOP
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PROGRAM = """
 import heliograph

@@ -9,7 +9,6 @@ import pytest
 
 from heliograph.apps.collect import Batch, Receiver
 from tests.apps.demo.browser import Browser
-from tests.apps.demo.conftest import chromium  # noqa: F401 - a fixture
 from tests.cli.test_verdict import node_modules  # noqa: F401 - a fixture
 from tests.cli.web_page import page_of
 
@@ -17,7 +16,7 @@ from tests.cli.web_page import page_of
 @pytest.mark.slow
 def test_a_page_of_this_machine_exports_its_spans(
     node_modules: Path,  # noqa: F811 - a fixture
-    chromium: Browser,  # noqa: F811 - a fixture
+    chromium: Browser,
 ) -> None:
     batches: list[Batch] = []
     with Receiver(batches.append) as receiver, page_of(node_modules) as address:

@@ -16,11 +16,6 @@ Call = tuple[str, Payload, Payload, Any]
 
 
 @pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
-@pytest.fixture
 def calls() -> list[Call]:
     """What `record` was called with, in order."""
     return []

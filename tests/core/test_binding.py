@@ -310,7 +310,7 @@ class TestRequests:
             contextvars.copy_context().run(heliograph.bind, {f"field {number}": number})
         assert len(request.bound()) == MAX_BOUND_FIELDS
 
-    def test_awaited_functions_bind_at_the_same_time(self, often: None) -> None:
+    def test_awaited_functions_bind_at_the_same_time(self, frequent_thread_switches: None) -> None:
         def work(name: str) -> None:
             for number in range(MAX_BOUND_FIELDS):
                 heliograph.bind({f"{name} {number}": number})

@@ -7,7 +7,7 @@ import collections
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -15,7 +15,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from heliograph import HandlerExistsError, HandlerNotFoundError, Telemetry
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.threads import run_concurrently
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 THREADS = 8
 
@@ -42,27 +43,6 @@ def hasty() -> Iterator[None]:
     sys.setswitchinterval(1e-6)
     yield
     sys.setswitchinterval(before)
-
-
-def together(*works: Callable[[], object]) -> None:
-    """Run each in a thread of its own, all at once; raise what one of them raised."""
-    barrier = threading.Barrier(len(works), timeout=WAIT_TIMEOUT_S)
-    raised: list[BaseException] = []
-
-    def run(work: Callable[[], object]) -> None:
-        try:
-            barrier.wait()
-            work()
-        except BaseException as error:  # noqa: BLE001 - whatever it is, it is raised below
-            raised.append(error)
-
-    threads = [threading.Thread(target=run, args=(work,)) for work in works]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    if raised:
-        raise raised[0]
 
 
 def check(telemetry: Telemetry, called: list[Any]) -> None:
@@ -128,7 +108,7 @@ def test_any_scripts_of_eight_threads(scripts: list[list[tuple[str, int, str]]])
                     telemetry.event(name).execute({"execution": execution})
         left.append(mine)
 
-    together(*(lambda t=t, s=s: worker(t, s) for t, s in enumerate(scripts)))
+    run_concurrently(*(lambda t=t, s=s: worker(t, s) for t, s in enumerate(scripts)))
 
     always = [execution for handler_id, execution in called if handler_id == "always"]
     assert sorted(always) == sorted(executed)
@@ -164,7 +144,7 @@ def test_stable_handler_gets_every_event_once_while_others_attach_and_detach(
             with telemetry.observe(lambda *_: None):
                 telemetry.detach((thread, number))
 
-    together(
+    run_concurrently(
         *(lambda t=t: execute(t) for t in range(THREADS // 2)),
         *(lambda t=t: churn(t) for t in range(THREADS // 2)),
     )
@@ -191,7 +171,7 @@ def test_a_detached_handler_is_not_called_by_what_begins_afterwards(telemetry: T
             detached.add((thread, number))
             telemetry.execute("a.b", {"detached": frozenset(detached)})
 
-    together(*(lambda t=t: work(t) for t in range(THREADS)))
+    run_concurrently(*(lambda t=t: work(t) for t in range(THREADS)))
 
     assert late == []
     assert not telemetry.event("a.b").handlers
@@ -208,7 +188,7 @@ def test_concurrent_attach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
             except HandlerExistsError:
                 outcomes.append("refused")
 
-        together(*[attach] * THREADS)
+        run_concurrently(*[attach] * THREADS)
         assert sorted(outcomes) == ["attached"] + ["refused"] * (THREADS - 1)
 
     assert len(telemetry.event("a.b").handlers) == 50
@@ -226,7 +206,7 @@ def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
             except HandlerNotFoundError:
                 outcomes.append("refused")
 
-        together(*[detach] * THREADS)
+        run_concurrently(*[detach] * THREADS)
         assert sorted(outcomes) == ["detached"] + ["refused"] * (THREADS - 1)
 
     assert telemetry.event("a.b").handlers == ()
@@ -242,7 +222,7 @@ def test_a_handler_that_fails_in_several_threads_is_reported_once(
         raise RuntimeError
 
     telemetry.attach("h", "a.b", fail)
-    together(*[lambda: telemetry.execute("a.b", {})] * THREADS)
+    run_concurrently(*[lambda: telemetry.execute("a.b", {})] * THREADS)
 
     assert [data["handler_id"] for _, data in failures] == ["h"]
     assert len(caplog.records) == 1
@@ -258,7 +238,7 @@ def test_a_kept_handler_that_fails_in_several_threads_is_logged_once(
         raise RuntimeError
 
     telemetry.attach("h", "a.b", fail, on_failure="keep")
-    together(*[lambda: telemetry.execute("a.b", {})] * THREADS)
+    run_concurrently(*[lambda: telemetry.execute("a.b", {})] * THREADS)
 
     assert len(failures) == THREADS
     assert len(caplog.records) == 1
@@ -274,5 +254,5 @@ def test_threads_get_the_same_handle_for_a_name(telemetry: Telemetry) -> None:
             with telemetry.span(prefix):
                 made += [telemetry.event(prefix), telemetry.spanning(prefix)]
 
-        together(*[make] * THREADS)
+        run_concurrently(*[make] * THREADS)
         assert len(set(map(id, made))) == 2

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph import HandlerNotFoundError, Telemetry
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 Advance = Callable[[float], None]
 

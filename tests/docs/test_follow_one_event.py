@@ -13,8 +13,8 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry, otel
-from tests.otel.bakery import bakery
-from tests.otel.endpoints import http_receiver
+from tests.support.bakery import bakery
+from tests.support.scripted_collector import serve_otlp_http
 
 SOURCE = Path(heliograph.__file__).parent
 PAGE = SOURCE.parents[1] / "docs" / "contributing" / "architecture.md"
@@ -40,7 +40,7 @@ def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> 
         if event == "call" and ready and file.is_relative_to(SOURCE):
             passed[file.relative_to(SOURCE.parent).as_posix()] = None
 
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         threading.setprofile(note)
         bridge = otel.configure(
             f"http://127.0.0.1:{receiver.port}",
@@ -57,7 +57,7 @@ def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> 
         with telemetry.span("bakery.bake", {"oven": "stone"}):
             pass
         sys.setprofile(None)
-        receiver.wait_for(lambda: bool(receiver.taken("traces")))
+        receiver.wait_until(lambda: bool(receiver.accepted("traces")))
         bridge.shutdown(60)
 
     assert [each for each in passed if each in listed] == listed

@@ -15,8 +15,10 @@ import pytest
 
 from heliograph.apps.collect import Receiver
 from tests.docs.test_pages import NOWHERE, ROOT, Reader
-from tests.otel.process.test_servers import BIN, PATIENCE, listens, retry
-from tests.ports import free_port
+from tests.otel.process.test_servers import PATIENCE
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import BIN
+from tests.support.waiting import wait_until
 
 PAGE = (ROOT / "docs/opentelemetry/migration.md").read_text("utf-8")
 [BEFORE] = re.findall(r"(?ms)^```python\n(# shop.py\n.*?)^```$", PAGE)
@@ -38,7 +40,7 @@ def service(folder, command, stop=signal.SIGTERM, **variables):
         words = [BIN / command[0], *command[1:], "--port", str(port)]
         server = subprocess.Popen(words, cwd=folder, env=env, stdout=log, stderr=log)
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             yield f"http://127.0.0.1:{port}", batches
             server.send_signal(stop)
             server.wait(PATIENCE)

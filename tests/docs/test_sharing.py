@@ -11,7 +11,7 @@ import time
 import pytest
 
 from tests.docs.test_pages import BLOCK, FILE_NAME, ROOT, Reader
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 

@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from heliograph import Telemetry
-
 SHOP = """\
 catalog: shop
 version: 1.0.0
@@ -37,8 +35,3 @@ def shop(tmp_path: Path) -> Path:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
     return path
-
-
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()

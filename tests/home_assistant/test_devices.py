@@ -23,14 +23,12 @@ from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Total
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
-from tests.apps.gateway.broker import Broker, Listener
-from tests.apps.gateway.inside import running
 from tests.home_assistant.conftest import PYTHON
-from tests.modboss.sunspec.chains import COMMON, block, device
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
-
-PATIENCE = WAIT_TIMEOUT_S
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Broker, Subscriber
+from tests.support.ports import free_port
+from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 class Home:
@@ -49,13 +47,13 @@ class Home:
     def ask(self, command: str, **arguments: Any) -> Any:
         self.count += 1
         self.socket.send(json.dumps({"id": self.count, "type": command, **arguments}))
-        answer = json.loads(self.socket.recv(PATIENCE))
+        answer = json.loads(self.socket.recv(WAIT_TIMEOUT_S))
         assert answer["success"], answer
         return answer["result"]
 
     def until(self, wanted: Callable[[dict[str, Any]], Any]) -> Any:
         """Wait until the states of all entities are as wanted."""
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while True:
             states = {each["entity_id"]: each for each in self.ask("get_states")}
             try:
@@ -96,7 +94,7 @@ def started(tmp_path: Path, broker: Broker) -> Iterator[Home]:
     command = [PYTHON, server, folder, str(port), str(broker.port)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     with subprocess.Popen(command, text=True, **pipes) as process:
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while not (folder / "token").exists():
             assert process.poll() is None
             assert time.monotonic() < end
@@ -122,7 +120,7 @@ def test_devices_of_three_makers_stand_there_with_their_values(
         named_schema("eastron/sdm630"), {"voltage_l1": 230.5, "energy_import": 4200000}
     )
     battery = VirtualDevice(named_schema("victron/gx"), {"battery_charge": 0.5}, unit=100)
-    inverter = device(block(1, **COMMON), block(103, W=1500, W_SF=0))
+    inverter = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, W=1500, W_SF=0))
 
     def follow() -> None:
         def wanted(states: dict[str, Any]) -> Any:
@@ -160,7 +158,7 @@ def test_devices_of_three_makers_stand_there_with_their_values(
                 },
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 await asyncio.to_thread(follow)
             gone = "sensor.meter_voltage_l1"
             await asyncio.to_thread(
@@ -210,7 +208,7 @@ def test_values_are_set_there_and_missed_hours_filled_in(
                 "devices": {"pump": described},
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 await asyncio.to_thread(follow)
         assert (pump["limit"], pump["level"], pump["valve"]) == (3000, "high", True)
 
@@ -337,9 +335,9 @@ def test_values_appear_once_and_match_the_device_file(
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
             with ExitStack() as stack:
-                async with running(tmp_path, document):
+                async with run_gateway(tmp_path, document):
                     # It starts when the gateway has sent all values, none of which changes.
-                    with closing(Listener(broker)) as heard:
+                    with closing(Subscriber(broker)) as heard:
                         described = "homeassistant/device/heliograph_pump/config"
                         for topic in (described, "heliograph/pump/state"):
                             await asyncio.to_thread(heard.until, topic)
@@ -386,16 +384,16 @@ def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
                 "devices": {"pump": device},
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 wanted = {"sensor.pump_speed": "7", "sensor.pump_power": "9"}
                 await asyncio.to_thread(until, home, wanted)
             device |= {"schema": "after.yaml", "writes": {"speed": {}}}
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 wanted = {"number.pump_speed": "7", "sensor.pump_load": "9"}
                 await asyncio.to_thread(until, home, wanted)
                 assert registered() == {*wanted}
             document["devices"] = {"motor": device}
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 await asyncio.to_thread(home.until, lambda states: states["number.motor_speed"])
                 assert registered() == {"number.motor_speed", "sensor.motor_load"}
 

@@ -4,9 +4,8 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import ssl
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -22,18 +21,6 @@ SHORT = 0.4
 """How long a link waits for what never comes; what comes and is wrong comes sooner."""
 LONG = 30.0
 """How long it waits for what does come, on a machine that is busy."""
-
-
-def in_loop(
-    test: Callable[..., Coroutine[Any, Any, None]],
-) -> Callable[..., None]:
-    """Run a test in a loop of its own."""
-
-    @functools.wraps(test)
-    def run(*args: Any, **kwargs: Any) -> None:
-        asyncio.run(test(*args, **kwargs))
-
-    return run
 
 
 async def soon(read: Callable[[], Awaitable[T]]) -> T:

@@ -42,7 +42,7 @@ from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, Vi
 from heliograph.testing import capture
 from tests.markers import short_timeout
 from tests.modboss.serving import OwnClient
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 

@@ -27,7 +27,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.serving import in_loop
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -121,7 +121,7 @@ def boiler(client: Any, name: str = "boiler") -> AsyncDevice[Boiler]:
 # -- What changed ----------------------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_first_everything_is_told_then_what_changes() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -139,7 +139,7 @@ async def test_first_everything_is_told_then_what_changes() -> None:
         assert client.reads == 4
 
 
-@in_loop
+@real_time
 async def test_within_its_dead_band_a_value_has_not_changed() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -176,7 +176,7 @@ def test_changes_are_those_of_values(before: Any, after: Any, changed: bool) -> 
     assert asyncio.run(compare()) == ({"flow": after, "back": 1} if changed else {"back": 1})
 
 
-@in_loop
+@real_time
 async def test_static_values_are_read_once_or_until_they_could_be() -> None:
     clock, client = Time(), Client()
     client.failure = DeviceError("asleep")
@@ -194,7 +194,7 @@ async def test_static_values_are_read_once_or_until_they_could_be() -> None:
         assert [update.changed for update in told] == [{}, {"serial": 4711}]
 
 
-@in_loop
+@real_time
 async def test_a_slow_reader_gets_the_latest_of_each_group() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -216,7 +216,7 @@ async def test_a_slow_reader_gets_the_latest_of_each_group() -> None:
         assert polling._readers == []
 
 
-@in_loop
+@real_time
 async def test_every_cycle_is_seen_whatever_readers_do() -> None:
     clock, client, seen = Time(), Client(), list[Any]()
     polling = Polling(
@@ -241,7 +241,7 @@ async def test_every_cycle_is_seen_whatever_readers_do() -> None:
     ]
 
 
-@in_loop
+@real_time
 async def test_values_have_the_time_of_their_own_request() -> None:
     clock, client, seen = Time(), Client(), list[Update]()
     polling = Polling(clock=clock, on_cycle=seen.append)
@@ -255,7 +255,7 @@ async def test_values_have_the_time_of_their_own_request() -> None:
     assert seen[0].read_at("flow") < seen[0].read_at("serial") <= seen[0].at
 
 
-@in_loop
+@real_time
 async def test_late_consumer_first_receives_current_values() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -268,7 +268,7 @@ async def test_late_consumer_first_receives_current_values() -> None:
             assert [update.changed for update in told] == [{"flow": 50, "back": 40, "serial": 4711}]
 
 
-@in_loop
+@real_time
 async def test_the_stream_ends_with_the_polling() -> None:
     client = Client()
     polling = Polling()
@@ -288,7 +288,7 @@ async def test_the_stream_ends_with_the_polling() -> None:
 # -- When it is due --------------------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_groups_have_their_own_intervals_and_begin_apart() -> None:
     clock = Time()
     polling = Polling(clock=clock)
@@ -308,7 +308,7 @@ async def test_groups_have_their_own_intervals_and_begin_apart() -> None:
         assert slow.reads == 2
 
 
-@in_loop
+@real_time
 async def test_a_cycle_says_how_late_it_began_and_how_long_it_took() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -334,7 +334,7 @@ async def test_a_cycle_says_how_late_it_began_and_how_long_it_took() -> None:
     }
 
 
-@in_loop
+@real_time
 async def test_a_cycle_that_begins_early_is_not_late_by_less_than_nothing() -> None:
     class Early(Time):
         """Wakes sleepers a moment before their time, as timers of whole milliseconds do."""
@@ -354,7 +354,7 @@ async def test_a_cycle_that_begins_early_is_not_late_by_less_than_nothing() -> N
     assert [event.measurements["lag"] for event in events] == [0]
 
 
-@in_loop
+@real_time
 async def test_a_loop_that_wakes_early_is_neither_late_nor_misses_anything() -> None:
     class Early(Time):
         async def wait(self, until: int | None, future: asyncio.Future[Any] | None = None) -> None:
@@ -374,7 +374,7 @@ async def test_a_loop_that_wakes_early_is_neither_late_nor_misses_anything() -> 
     assert (client.reads, group.missed) == (4, 0)
 
 
-@in_loop
+@real_time
 async def test_cycles_that_a_slow_one_takes_the_time_of_are_missed_and_counted() -> None:
     clock, client, other = Time(), Client(), Client()
     polling = Polling(clock=clock)
@@ -397,7 +397,7 @@ async def test_cycles_that_a_slow_one_takes_the_time_of_are_missed_and_counted()
     assert group.missed == 3
 
 
-@in_loop
+@real_time
 async def test_after_a_late_reading_the_next_one_has_another_millisecond() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -418,7 +418,7 @@ async def test_after_a_late_reading_the_next_one_has_another_millisecond() -> No
         assert (client.reads, group.missed) == (3, 1)  # there was time enough
 
 
-@in_loop
+@real_time
 async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock, rest=4)
@@ -443,7 +443,7 @@ async def test_a_group_that_fails_rests_longer_and_longer_and_recovers() -> None
     assert [event.metadata["outcome"] for event in events[:2]] == [Error("no answer")] * 2
 
 
-@in_loop
+@real_time
 async def test_failed_slow_group_is_retried_before_its_next_interval() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -462,7 +462,7 @@ async def test_failed_slow_group_is_retried_before_its_next_interval() -> None:
         assert client.reads == 4  # back on the original schedule
 
 
-@in_loop
+@real_time
 async def test_a_device_that_has_answered_is_not_taken_for_dead_at_once() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -477,7 +477,7 @@ async def test_a_device_that_has_answered_is_not_taken_for_dead_at_once() -> Non
         assert client.reads == 10  # and then after 5, 7, 11, 16 and 21 seconds
 
 
-@in_loop
+@real_time
 async def test_a_device_that_refuses_at_once_is_read_soon_after_it_is_back() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -491,7 +491,7 @@ async def test_a_device_that_refuses_at_once_is_read_soon_after_it_is_back() -> 
         assert group.failure is None
 
 
-@in_loop
+@real_time
 async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken() -> None:
     clock, began = Time(), list[int]()
 
@@ -515,7 +515,7 @@ async def test_others_on_a_connection_get_as_much_time_as_a_dead_unit_has_taken(
     assert began[:4] == [0, 7, 17, 33]
 
 
-@in_loop
+@real_time
 async def test_codec_exception_fails_the_cycle() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock, rest=0)
@@ -532,7 +532,7 @@ async def test_codec_exception_fails_the_cycle() -> None:
 # -- Groups ----------------------------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_groups_come_and_go_while_it_polls() -> None:
     clock, one, two = Time(), Client(), Client()
     polling = Polling(clock=clock)
@@ -554,7 +554,7 @@ async def test_groups_come_and_go_while_it_polls() -> None:
     assert polling.groups == [second]
 
 
-@in_loop
+@real_time
 async def test_run_polls_until_it_is_cancelled() -> None:
     client = Client()
     polling = Polling()
@@ -599,7 +599,7 @@ def test_a_rest_that_is_none_is_refused(rest: float) -> None:
 # -- On real connections ---------------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_dead_and_slow_devices_delay_nobody_else() -> None:
     virtuals = [VirtualDevice(Boiler, {"flow": n, "back": 0, "serial": n}) for n in range(5)]
     virtuals[0].inject(Silence())
@@ -624,7 +624,7 @@ async def test_dead_and_slow_devices_delay_nobody_else() -> None:
     assert groups[2].values == {"flow": 2, "back": 0, "serial": 2}
 
 
-@in_loop
+@real_time
 async def test_a_dead_unit_of_a_shared_link_is_asked_less_and_less() -> None:
     alive = VirtualDevice(Boiler, {"flow": 1, "back": 0, "serial": 2}, unit=1)
     dead = VirtualDevice(Boiler, {"flow": 1, "back": 0, "serial": 2}, unit=2)

@@ -28,8 +28,9 @@ from heliograph.modboss.links.pymodbus_client import fault_of
 from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.serving import LONG, in_loop
-from tests.ports import free_port
+from tests.modboss.serving import LONG
+from tests.support.ports import free_port
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -84,7 +85,7 @@ def test_a_request_says_what_that_of_a_device_does(server: VirtualServer) -> Non
 
 
 @pytest.mark.usefixtures("observed")
-@in_loop
+@real_time
 async def test_a_request_counts_once() -> None:
     async with VirtualServer(VirtualDevice(Boiler, {"setpoint": 20})) as server:
         client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG)
@@ -100,7 +101,7 @@ async def test_a_request_counts_once() -> None:
 
 
 @pytest.mark.usefixtures("observed")
-@in_loop
+@real_time
 async def test_a_server_reports_each_request_with_what_its_client_does() -> None:
     unit = SimDevice(1, [SimData(10, values=[20, 21], datatype=DataType.REGISTERS)])
     server = ModbusTcpServer(unit, address=("127.0.0.1", 0))

@@ -17,9 +17,10 @@ from opentelemetry import context
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from tests.otel.bakery import Choices, Kitchen, open_kitchen
-from tests.otel.receiver import PATIENCE, FarSide
-from tests.ports import free_port
+from tests.support.bakery import Choices, Kitchen, open_kitchen
+from tests.support.collectors import FakeCollector
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 Opener = Callable[..., Kitchen]
 
@@ -53,20 +54,15 @@ def kitchen(opener: Opener) -> Kitchen:
 
 
 @pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
-@pytest.fixture
-def export(telemetry: Telemetry) -> Iterator[Callable[..., FarSide]]:
+def export(telemetry: Telemetry) -> Iterator[Callable[..., FakeCollector]]:
     """Exports what a function executes, by a catalog's text, and returns the far side."""
-    far = FarSide()
+    far = FakeCollector()
 
-    def run(text: str, function: Callable[[], object], **options: Any) -> FarSide:
+    def run(text: str, function: Callable[[], object], **options: Any) -> FakeCollector:
         catalog = Catalog([load_text(text)])
         with otel.configure(far.http, catalogs=catalog, telemetry=telemetry, **options) as bridge:
             contextvars.copy_context().run(function)
-            assert bridge.flush(PATIENCE)
+            assert bridge.flush(WAIT_TIMEOUT_S)
         return far
 
     yield run
@@ -91,4 +87,4 @@ def redis(tmp_path: Path) -> Iterator[str]:
         yield f"redis://127.0.0.1:{port}"
     finally:
         server.terminate()
-        server.wait(PATIENCE)
+        server.wait(WAIT_TIMEOUT_S)

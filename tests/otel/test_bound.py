@@ -22,7 +22,8 @@ from heliograph.apps.collect import NumberPoint
 from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
-from tests.otel.receiver import PATIENCE, FarSide, Rotel
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SHOP = """\
 catalog: shop
@@ -84,7 +85,7 @@ with heliograph.bind(tenant="acme", region="north"):
 @pytest.mark.medium
 def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP)
-    with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
         done = subprocess.run(
             [sys.executable, "-c", PROGRAM],
             cwd=tmp_path,
@@ -95,12 +96,12 @@ def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
             capture_output=True,
             check=False,
             text=True,
-            timeout=PATIENCE,
+            timeout=WAIT_TIMEOUT_S,
         )
         assert done.returncode == 0, done.stderr
         request, checkout, call = far.span("GET /order"), far.span("shop.checkout"), far.span("GET")
         placed, checked = far.log("shop.order.placed"), far.log("shop.stock.checked")
-        far.wait(lambda: any(log.body == "placed" for log in far.logs))
+        far.wait_until(lambda: any(log.body == "placed" for log in far.logs))
         (logged,) = [log for log in far.logs if log.body == "placed"]
         orders, checks = far.metric("shop.orders"), far.metric("shop.checks")
 
@@ -127,13 +128,13 @@ def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def export(export: Callable[..., FarSide]) -> Callable[..., FarSide]:
+def export(export: Callable[..., FakeCollector]) -> Callable[..., FakeCollector]:
     """Exports what a function executes, and returns the far side."""
     return partial(export, SHOP)
 
 
 def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
         with heliograph.bind(tenant="anonymous", region="north"):
@@ -152,7 +153,7 @@ def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
 
 
 def test_a_span_that_ends_in_another_context_has_none_of_its_fields(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def end(checkout: Any) -> None:
         heliograph.bind(tenant="ajax", region="south")
@@ -168,7 +169,9 @@ def test_a_span_that_ends_in_another_context_has_none_of_its_fields(
 
 
 @pytest.mark.medium
-def test_an_events_own_field_wins(telemetry: Telemetry, export: Callable[..., FarSide]) -> None:
+def test_an_events_own_field_wins(
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
+) -> None:
     def work() -> None:
         heliograph.bind(tenant="acme", order="A-1")
         telemetry.execute("shop.order.placed", {}, {"tenant": "ajax", "order": "A-17"})
@@ -178,7 +181,7 @@ def test_an_events_own_field_wins(telemetry: Telemetry, export: Callable[..., Fa
 
 
 def test_values_are_exported_as_declared_and_what_is_sensitive_stays(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     class Broken:
         def __repr__(self) -> str:
@@ -196,7 +199,7 @@ def test_values_are_exported_as_declared_and_what_is_sensitive_stays(
 
 
 def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
         heliograph.bind(tenant="acme")
@@ -209,7 +212,7 @@ def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
 
 @pytest.mark.medium
 def test_strict_checks_of_all_catalogs_know_what_one_declares(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     mail = """
 catalog: mail
@@ -236,7 +239,7 @@ spans: {shop.checkout: {brief: Another library's}}
 
 
 def test_strangers_can_bind_only_what_is_named(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     headers = {"baggage": "tenant=acme,seat=7,vip=true,role=admin,lane=fast,order=A-1"}
 
@@ -255,7 +258,7 @@ def test_strangers_can_bind_only_what_is_named(
 
 
 def test_only_named_fields_go_to_the_next_service(
-    telemetry: Telemetry, export: Callable[..., FarSide], caplog: pytest.LogCaptureFixture
+    telemetry: Telemetry, export: Callable[..., FakeCollector], caplog: pytest.LogCaptureFixture
 ) -> None:
     sent: list[dict[str, str]] = []
 
@@ -278,7 +281,7 @@ def test_only_named_fields_go_to_the_next_service(
 
 
 def test_without_propagation_nothing_is_taken_from_strangers(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
         with context_of("tenant", "acme"):
@@ -302,7 +305,7 @@ class context_of:  # noqa: N801 - it reads like a function
 
 @pytest.mark.medium
 def test_numbers_have_the_tag_of_the_sender(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def work() -> None:
         with telemetry.propagator.extract({"baggage": "tenant=acme"}):

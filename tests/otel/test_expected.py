@@ -12,7 +12,7 @@ from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.outputs import markdown
 from heliograph.testing import capture
-from tests.otel.receiver import FarSide
+from tests.support.collectors import FakeCollector
 
 
 class NotFoundError(LookupError):
@@ -46,7 +46,7 @@ def find(telemetry: Telemetry, failure: BaseException) -> None:
 
 
 def test_expected_exception_is_not_exported_as_a_failure(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     class GoneError(NotFoundError):
         pass

@@ -10,8 +10,8 @@ from opentelemetry import trace
 
 from heliograph import Error, Ok
 from heliograph.otel.recording.sdk_names import LogRecordLimits, SeverityNumber
-from tests.otel.bakery import Choices, Kitchen
 from tests.otel.conftest import Opener
+from tests.support.bakery import Choices, Kitchen
 
 
 def only(kitchen: Kitchen) -> Any:

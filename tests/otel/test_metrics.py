@@ -42,11 +42,6 @@ RANGE = metrics.summary("shop.range", event=EVENT, tags=["id"])
 ALL = (ORDERS, STOCK, OPEN, SIZES, SPREAD, RANGE)
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def place(telemetry: Telemetry, number: float = 1, identity: str = "a") -> None:
     measurements = dict.fromkeys(["orders", "stock", "open", "sizes", "spread", "range"], number)
     telemetry.execute(EVENT, measurements, {"id": identity})

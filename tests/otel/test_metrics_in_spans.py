@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from heliograph import Ok, Telemetry
 from heliograph.otel import configure
-from tests.otel.endpoints import http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 def test_exemplars_are_of_the_operation_itself() -> None:
@@ -20,7 +20,7 @@ def test_exemplars_are_of_the_operation_itself() -> None:
         "attempt": 1,
         "max_attempts": 1,
     }
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         bridge = configure(
             f"http://127.0.0.1:{receiver.port}",
             catalogs="modboss",
@@ -35,9 +35,9 @@ def test_exemplars_are_of_the_operation_itself() -> None:
             read.metadata["result"] = Ok()
             read.measurements["batches"] = 1
         assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
-        metrics = {metric.name: metric for metric in receiver.taken("metrics")}
+        metrics = {metric.name: metric for metric in receiver.accepted("metrics")}
         bridge.shutdown(3)
-    spans = {span.name: span.span_id for span in receiver.taken("traces")}
+    spans = {span.name: span.span_id for span in receiver.accepted("traces")}
     expected = {
         "modbus.client.requests": "modboss.read_callback",
         "modbus.client.operation.duration": "modboss.read_callback",

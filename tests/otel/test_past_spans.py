@@ -12,7 +12,8 @@ import heliograph
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture, frozen_clock
-from tests.otel.receiver import PATIENCE, FarSide, Rotel
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SHOP = """\
 catalog: shop
@@ -39,7 +40,7 @@ START = 1_740_826_800 * SECOND  # by `date --date 2025-03-01T11:00Z +%s`
 def test_a_trace_of_the_past_arrives_with_its_own_times(
     telemetry: Telemetry, tmp_path: Path
 ) -> None:
-    with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
         with otel.configure(
             collector.endpoint("http/protobuf"),
             catalogs=Catalog([load_text(SHOP)]),
@@ -51,7 +52,7 @@ def test_a_trace_of_the_past_arrives_with_its_own_times(
                 telemetry.execute("shop.row.read", {"system_time": START + 2 * SECOND})
                 with telemetry.spanning("shop.step")().at(START + SECOND, START + 3 * SECOND):
                     pass
-            assert bridge.flush(PATIENCE)
+            assert bridge.flush(WAIT_TIMEOUT_S)
         job_span, step = far.span("shop.import"), far.span("shop.step")
         read, duration = far.log("shop.row.read"), far.metric("shop.import.duration")
 

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.catalog import load_text
 from heliograph.catalog.outputs import standalone
-from tests.otel.endpoints import http_receiver
+from tests.support.scripted_collector import serve_otlp_http
 
 pytestmark = pytest.mark.slow
 
@@ -96,10 +96,10 @@ def exported(program, directory, signals=("traces", "logs")):
     """Run a program, and return what it exports for each signal, as text."""
     (directory / "generated.py").write_text(standalone.render(load_text(CATALOG)))
     environment = {name: value for name, value in os.environ.items() if "OTEL" not in name}
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{receiver.port}"
         subprocess.run([sys.executable, "-c", program], cwd=directory, env=environment, check=True)
-        return [str(receiver.taken(signal)) for signal in signals]
+        return [str(receiver.accepted(signal)) for signal in signals]
 
 
 @pytest.mark.parametrize("setup", [SDK, CONFIGURE, INSTRUMENT], ids=["sdk", "own", "instrument"])

@@ -17,7 +17,7 @@ from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.checks.lint import lint
-from tests.otel.receiver import FarSide
+from tests.support.collectors import FakeCollector
 
 SHOP = """\
 catalog: shop
@@ -38,7 +38,7 @@ spans:
 """
 
 
-def names(far: FarSide) -> list[str]:
+def names(far: FakeCollector) -> list[str]:
     return [span.name for span in far.spans]
 
 
@@ -60,7 +60,7 @@ NAMED = ["GET /orders/{id}", "PUT", "GET /orders", "shop.request", "the program'
 
 
 def test_a_span_is_called_after_its_fields(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     assert names(export(SHOP, lambda: requests(telemetry))) == NAMED
 
@@ -85,7 +85,7 @@ def test_so_it_is_by_the_applications_own_provider(telemetry: Telemetry, touched
 
 
 def test_strict_checks_know_such_spans(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     judge = Validator(of_documents([load_text(SHOP)]))
     far = export(SHOP, lambda: requests(telemetry))
@@ -113,7 +113,7 @@ def test_the_check_names_fields_that_do_not_belong_there(name: str, problem: str
 
 
 def test_span_name_without_a_field_is_exported_verbatim(
-    telemetry: Telemetry, export: Callable[..., FarSide]
+    telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     text = SHOP.replace("{method} {route}", "{operation} {method}")
 

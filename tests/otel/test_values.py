@@ -18,7 +18,7 @@ import pytest
 from heliograph import Error, Telemetry
 from heliograph.catalog import Catalog, load_text
 from heliograph.otel import configure
-from tests.otel.endpoints import http_receiver
+from tests.support.scripted_collector import serve_otlp_http
 
 CATALOG = """
 catalog: shop
@@ -88,18 +88,18 @@ def sell(*events, **options):
     """What arrives of these events: attributes of log events, and points of metrics."""
     telemetry = Telemetry()
     catalog = Catalog([load_text(CATALOG, "shop.yaml")])
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, catalogs=catalog, telemetry=telemetry, exit_timeout=120, **options):
             for measurements, metadata in events:
                 telemetry.execute("shop.sold", measurements, metadata)
-        logs = [told(each.attributes) for each in receiver.taken("logs")]
+        logs = [told(each.attributes) for each in receiver.accepted("logs")]
         points = {
             metric.name: [
                 (told(point.attributes), getattr(point, point.WhichOneof("value")))
                 for point in metric.sum.data_points
             ]
-            for metric in receiver.taken("metrics")
+            for metric in receiver.accepted("metrics")
         }
         (block,) = receiver.requests("metrics")[0].request.resource_metrics
         return logs, points, told(block.resource.attributes)
@@ -169,13 +169,13 @@ def value_name(value):
 def test_the_reason_of_a_failure():
     telemetry = Telemetry()
     catalog = Catalog([load_text(CATALOG, "shop.yaml")])
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with (
             configure(url, catalogs=catalog, telemetry=telemetry, exit_timeout=120),
             telemetry.span("shop.pay") as paying,
         ):
             paying.metadata["result"] = Error(pathlib.PurePosixPath("/a b"))
-        (span,) = receiver.taken("traces")
+        (span,) = receiver.accepted("traces")
 
     assert span.status.message == "/a b"

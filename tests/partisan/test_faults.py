@@ -20,8 +20,9 @@ from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
 from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
-from tests.partisan.node.clusters import QUICK, all_up, make, until
 from tests.partisan.node.conftest import LOOPS, Run, limited
+from tests.support.cluster import QUICK, make_node, wait_until_connected
+from tests.support.waiting import async_wait_until
 
 SCRIPT = Path(__file__).parents[1] / "data" / "partisan" / "faults.toml"
 NAMES = ("n1", "n2", "n3")
@@ -130,7 +131,7 @@ def test_on_sockets(run: Run) -> None:
 
     async def main() -> None:
         nodes = [
-            make(name, protocol=CONFIG, faults=faults, channels=[Channel(DATA, 2)])
+            make_node(name, protocol=CONFIG, faults=faults, channels=[Channel(DATA, 2)])
             for name in NAMES
         ]
         async with nodes[0] as first, nodes[1], nodes[2]:
@@ -138,19 +139,19 @@ def test_on_sockets(run: Run) -> None:
             for node in nodes[1:]:
                 await node.join(first.name, first.listen_addrs[0])
             known = dict(zip(NAMES, nodes, strict=True))
-            await until(lambda: all(len(node.members()) == 3 for node in nodes))
+            await async_wait_until(lambda: all(len(node.members()) == 3 for node in nodes))
             for messages in plan():
                 for message in messages:
                     await send(known[message.sender], message)
                     sent.append(message)
                 await anyio.sleep(PAUSE)
-            await all_up(nodes)
+            await wait_until_connected(nodes)
             for name, inbox in inboxes.items():
                 wanted = sum(1 for each in sent if each.receiver == name)
                 received[name] = [await inbox.receive() for _ in range(wanted)]
             # Whatever came twice would be there by now.
             for node in nodes:
-                await until(lambda: not any(map(len, node._core.delivery.streams())))  # noqa: B023
+                await async_wait_until(lambda: not any(map(len, node._core.delivery.streams())))  # noqa: B023
             assert all(not len(inbox) for inbox in inboxes.values())
             assert sum(s.retransmitted for n in nodes for s in n._core.delivery.streams()) > 0
 
@@ -167,9 +168,9 @@ def test_on_sockets(run: Run) -> None:
 def test_hanging_up_waits_for_what_is_held_back(run: Run) -> None:
     async def main() -> None:
         faults = Faults([Fault("delay", share=1.0, time=0.1)])
-        async with make("n1", faults=faults) as first:
+        async with make_node("n1", faults=faults) as first:
             inbox = first.register("sink")
-            async with make("n2", faults=faults) as second:
+            async with make_node("n2", faults=faults) as second:
                 await second.sync_join(first.name, first.listen_addrs[0])
                 for number in range(20):
                     await second.send(first.name, "sink", number)

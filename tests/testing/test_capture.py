@@ -34,11 +34,6 @@ def run(request: pytest.FixtureRequest) -> Run:
     return lambda main: anyio.run(main, backend=request.param)
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def executed(telemetry: Telemetry, *names: str) -> Captured:
     """What a capture holds after these events, numbered from 0 by their measurement `n`."""
     with capture(telemetry=telemetry) as events:

@@ -18,11 +18,6 @@ from heliograph.testing import FrozenClock, capture, frozen_clock
 from heliograph.testing.clock import NEW_YEAR_2026_NS
 
 
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
-
-
 def test_time_stands_still_until_it_is_advanced() -> None:
     with frozen_clock() as clock:
         assert now() == now() == (0, NEW_YEAR_2026_NS)

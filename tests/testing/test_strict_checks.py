@@ -17,7 +17,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
 from heliograph.testing.event_matching import matcher
 from heliograph.testing.strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, RunObserver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 HERE = Path(__file__)
 SHOP = """\
@@ -41,11 +41,6 @@ def line() -> int:
     assert frame is not None
     assert frame.f_back is not None
     return frame.f_back.f_lineno
-
-
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
 
 
 def watching(telemetry: Telemetry, *, strict: bool = True) -> RunObserver:

@@ -13,18 +13,11 @@ from typing import Any
 
 import pytest
 
-from tests.otel.endpoints import Receiver, http_receiver
-from tests.ports import free_port
-from tests.web.test_servers import (
-    BIN,
-    PATIENCE,
-    REQUESTS,
-    environment,
-    get,
-    listens,
-    retry,
-    value,
-)
+from tests.support.ports import free_port, is_listening
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
+from tests.web.test_servers import BIN, REQUESTS, environment, get, value
 
 pytestmark = pytest.mark.slow
 
@@ -43,11 +36,11 @@ def served(page: str) -> int:
     return sum(map(int, re.findall(ROUTE, page)))
 
 
-def totals(receiver: Receiver, name: str) -> list[Any]:
+def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
     """What each export said in all series of our route, in the order of the exports."""
     return [
         sum(getattr(point, "count", 0) or point.as_int for point in points)
-        for metric in receiver.taken("metrics")
+        for metric in receiver.accepted("metrics")
         if metric.name == name
         and (
             points := [
@@ -67,7 +60,7 @@ def totals(receiver: Receiver, name: str) -> list[Any]:
 def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path) -> None:
     port, folder = free_port(), tmp_path / "metrics"
     program, *arguments = SERVERS[kind].format(port=port).split()
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         server = subprocess.Popen(
             [BIN / program, *arguments],
             cwd=tmp_path,
@@ -76,30 +69,32 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
             stderr=log,
         )
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             workers: list[int] = []
             for number in range(REQUESTS):
                 workers.append(int(get(port, f"/{number}")))
                 if number == REQUESTS // 2:
                     # The answer may come before its duration is recorded.
-                    retry(lambda: served(get(port, "/ops/metrics")) == len(workers), server)
+                    wait_until(
+                        lambda: served(get(port, "/ops/metrics")) == len(workers), process=server
+                    )
                     with suppress(ProcessLookupError):  # it has ended at its limit of requests
                         os.kill(workers[-1], signal.SIGKILL)
-            retry(lambda: served(get(port, "/ops/metrics")) == REQUESTS, server)
+            wait_until(lambda: served(get(port, "/ops/metrics")) == REQUESTS, process=server)
             # What callbacks say comes with the next report.
-            retry(lambda: value(get(port, "/ops/metrics"), CPU) > 0, server)
+            wait_until(lambda: value(get(port, "/ops/metrics"), CPU) > 0, process=server)
             pages = [get(port, "/ops/metrics") for _ in range(12)]
             server.terminate()
-            server.wait(PATIENCE)
+            server.wait(WAIT_TIMEOUT_S)
         finally:
             server.kill()
         said = (tmp_path / "log").read_text()
         durations = totals(receiver, "http.server.request.duration")
         orders = totals(receiver, "shop.orders")
-        traces = {each.trace_id for each in receiver.taken("traces")}
+        traces = {each.trace_id for each in receiver.accepted("traces")}
         exemplars = {
             exemplar.trace_id
-            for metric in receiver.taken("metrics")
+            for metric in receiver.accepted("metrics")
             for point in metric.histogram.data_points
             if metric.name == "http.server.request.duration"
             for exemplar in point.exemplars
@@ -119,7 +114,7 @@ def test_a_counter_outlives_all_workers_that_made_it(tmp_path: Path) -> None:
     """A library may make its instruments with the first request of a kind."""
     port = free_port()
     command = f"gunicorn library_shop:app -k asgi -b 127.0.0.1:{port} -w 2".split()
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         server = subprocess.Popen(
             [BIN / command[0], *command[1:]],
             cwd=tmp_path,
@@ -139,16 +134,16 @@ def test_a_counter_outlives_all_workers_that_made_it(tmp_path: Path) -> None:
             return value(get(port, "/ops/metrics"), "shop_refunds_total")
 
         try:
-            retry(lambda: started() == 2, server)
+            wait_until(lambda: started() == 2, process=server)
             get(port, "/refund/1")
             assert refunds() == 1
             old = workers()
             server.send_signal(signal.SIGHUP)  # replaces all workers, as after a deployment
-            retry(lambda: started() == 4 and not workers() & old, server)
+            wait_until(lambda: started() == 4 and not workers() & old, process=server)
 
             assert {refunds() for _ in range(8)} == {1}
             get(port, "/refund/2")
             assert {refunds() for _ in range(8)} == {2}
         finally:
             server.terminate()
-            server.wait(PATIENCE)
+            server.wait(WAIT_TIMEOUT_S)

@@ -7,7 +7,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import threading
@@ -18,16 +17,16 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.otel.endpoints import Receiver, http_receiver
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port, is_listening
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
 BIN = Path(sys.executable).parent
 REQUESTS = int(os.environ.get("HELIOGRAPH_REQUESTS", "120"))
-PATIENCE = WAIT_TIMEOUT_S
 
 SERVERS = {
     "gunicorn": "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 20",
@@ -46,7 +45,7 @@ SERVERS = {
 }
 
 
-def environment(receiver: Receiver, folder: Path) -> Mapping[str, str]:
+def environment(receiver: ScriptedCollector, folder: Path) -> Mapping[str, str]:
     return {
         **{key: value for key, value in os.environ.items() if not key.startswith("OTEL_")},
         "COLLECTOR": f"http://127.0.0.1:{receiver.port}",
@@ -56,28 +55,12 @@ def environment(receiver: Receiver, folder: Path) -> Mapping[str, str]:
     }
 
 
-def retry(until: Callable[[], bool], process: subprocess.Popen[bytes]) -> None:
-    """Wait for what a foreign program does not report."""
-    pause = threading.Event()
-    for _ in range(int(PATIENCE * 50)):
-        assert process.poll() is None, "it ended"
-        if until():
-            return
-        pause.wait(0.02)
-    raise AssertionError("it did not happen")
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as sock:
-        return sock.connect_ex(("127.0.0.1", port)) == 0
-
-
 def get(port: int, path: str) -> str:
     """What a worker answers; asked again if the one that took the request was killed or ended."""
     for _ in range(100):
         try:
             with urllib.request.urlopen(
-                f"http://127.0.0.1:{port}{path}", timeout=PATIENCE
+                f"http://127.0.0.1:{port}{path}", timeout=WAIT_TIMEOUT_S
             ) as found:
                 return found.read().decode()
         except OSError:
@@ -89,10 +72,10 @@ def value(text: str, name: str) -> float:
     return sum(float(line.split()[-1]) for line in text.splitlines() if line.startswith(name))
 
 
-def exported_orders(receiver: Receiver) -> list[int]:
+def exported_orders(receiver: ScriptedCollector) -> list[int]:
     return [
         point.as_int
-        for each in receiver.taken("metrics")
+        for each in receiver.accepted("metrics")
         if each.name == "shop.orders"
         for point in each.sum.data_points
     ]
@@ -102,7 +85,7 @@ def exported_orders(receiver: Receiver) -> list[int]:
 def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) -> None:
     port, folder = free_port(), tmp_path / "metrics"
     program, *arguments = SERVERS[kind].format(port=port).split()
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         server = subprocess.Popen(
             [BIN / program, *arguments],
             cwd=tmp_path,
@@ -111,10 +94,12 @@ def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) 
             stderr=log,
         )
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             if "lazy" in kind:  # uWSGI does not end workers that are still loading
                 ready = b"WSGI app 0 (mountpoint='') ready"
-                retry(lambda: (tmp_path / "log").read_bytes().count(ready) == 3, server)
+                wait_until(
+                    lambda: (tmp_path / "log").read_bytes().count(ready) == 3, process=server
+                )
             served: list[int] = []
             for number in range(REQUESTS):
                 served.append(int(get(port, f"/{number}")))
@@ -124,7 +109,7 @@ def test_every_worker_answers_with_the_totals_of_all(kind: str, tmp_path: Path) 
                     assert value(get(port, "/ops/metrics"), "shop_orders_total") == number + 1
             pages = [get(port, "/ops/metrics") for _ in range(12)]
             server.terminate()
-            server.wait(PATIENCE)
+            server.wait(WAIT_TIMEOUT_S)
         finally:
             server.kill()
         exported = exported_orders(receiver)
@@ -142,7 +127,7 @@ def test_celery_counts_the_tasks_of_all_its_children(tmp_path: Path) -> None:
     (tmp_path / "broker").mkdir()
     folder = tmp_path / "metrics"
     order = f"import shop\nfor n in range({REQUESTS}): shop.order.delay(str(n))"
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         variables = {**environment(receiver, folder), "BROKER": str(tmp_path / "broker")}
         subprocess.run([sys.executable, "-c", order], env=variables, check=True, cwd=tmp_path)
         command = [
@@ -162,9 +147,9 @@ def test_celery_counts_the_tasks_of_all_its_children(tmp_path: Path) -> None:
         )
         try:
             said = (tmp_path / "log").read_text
-            retry(lambda: said().count("succeeded in") == REQUESTS, worker)
+            wait_until(lambda: said().count("succeeded in") == REQUESTS, process=worker)
             worker.terminate()
-            worker.wait(PATIENCE)
+            worker.wait(WAIT_TIMEOUT_S)
         finally:
             worker.kill()
         exported = exported_orders(receiver)
@@ -191,11 +176,11 @@ def test_prometheus_sees_what_was_served_by_workers_of_any_age(
     web = f"http://127.0.0.1:{asked}/api/v1/query?query="
 
     def query(expression: str) -> float:
-        with urllib.request.urlopen(web + quote(expression), timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(web + quote(expression), timeout=WAIT_TIMEOUT_S) as answer:
             found = json.load(answer)["data"]["result"]
         return float(found[0]["value"][1]) if found else 0.0
 
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         serve = f"gunicorn shop:wsgi -b 127.0.0.1:{port} -w 3 --max-requests 50".split()
         scrape = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data"]
         scrape.append(f"--web.listen-address=127.0.0.1:{asked}")
@@ -211,14 +196,14 @@ def test_prometheus_sees_what_was_served_by_workers_of_any_age(
         ]
         server, prometheus = started
         try:
-            retry(lambda: listens(port) and listens(asked), server)
+            wait_until(lambda: is_listening(port) and is_listening(asked), process=server)
             for number in range(300):  # the workers are of some age
                 get(port, f"/{number}")
-            retry(lambda: query("shop_orders_total") == 300, prometheus)
+            wait_until(lambda: query("shop_orders_total") == 300, process=prometheus)
             began = query("timestamp(shop_orders_total)")
             for number in range(REQUESTS):
                 get(port, f"/{number}")
-            retry(lambda: query("shop_orders_total") == 300 + REQUESTS, prometheus)
+            wait_until(lambda: query("shop_orders_total") == 300 + REQUESTS, process=prometheus)
             increased = query(f"shop_orders_total - shop_orders_total @ {began}")
             resets = query("resets(shop_orders_total[10m])")
         finally:
@@ -243,9 +228,9 @@ def test_the_program_of_the_guide(tmp_path: Path) -> None:
         env={**os.environ, "HELIOGRAPH_WORKERS": str(tmp_path / "shared")},
     )
     try:
-        retry(lambda: listens(port), server)
+        wait_until(lambda: is_listening(port), process=server)
         assert {get(port, "/") for _ in range(20)} == {"Thank you\n"}
         assert {value(get(port, "/metrics"), "shop_orders_total") for _ in range(9)} == {20}
     finally:
         server.terminate()
-        server.wait(PATIENCE)
+        server.wait(WAIT_TIMEOUT_S)

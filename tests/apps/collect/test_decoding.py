@@ -28,7 +28,7 @@ from heliograph.apps.collect import (
 )
 from heliograph.apps.collect.decoding import Encoding, success_response_body
 from heliograph.apps.collect.model import Signal
-from tests.apps.collect.samples import TRACE, logs_request, metrics_request, traces_request
+from tests.support.otlp_samples import TRACE, logs_request, metrics_request, traces_request
 
 
 def otlp_json(request: Message) -> bytes:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from heliograph.apps.collect.terminal_text import metric_lines, trace_lines, wrap_line
 from heliograph.apps.collect.traces import Trace
-from tests.apps.collect.samples import TRACE, span
+from tests.support.otlp_samples import TRACE, span
 
 
 def texts(lines: object) -> list[str]:

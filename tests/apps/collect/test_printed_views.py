@@ -30,7 +30,7 @@ from heliograph.apps.collect.terminal_text import (
     trace_lines,
 )
 from heliograph.apps.collect.traces import FlushDelays, Trace
-from tests.apps.collect.samples import (
+from tests.support.otlp_samples import (
     SOURCE,
     TRACE,
     exponential,

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.apps.collect.quantiles import quantile
-from tests.apps.collect.samples import exponential, histogram
+from tests.support.otlp_samples import exponential, histogram
 
 
 @pytest.mark.parametrize(

@@ -22,8 +22,8 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2_grpc import TraceS
 from heliograph.apps.collect import Address, Batch, BusyError, Receiver
 from heliograph.apps.collect.http_server import OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
-from tests.apps.collect.samples import logs_request, metrics_request, traces_request
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.otlp_samples import logs_request, metrics_request, traces_request
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 LOOPBACK = Address("127.0.0.1", 0)
 BODY = traces_request().SerializeToString()

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from heliograph.apps.collect.model import Span
 from heliograph.apps.collect.traces import FlushDelays, Trace, Traces, branches
-from tests.apps.collect.samples import TRACE, span
+from tests.support.otlp_samples import TRACE, span
 
 MOMENTS = FlushDelays(quiet=1, rootless_idle_s=10, max_delay_s=30)
 

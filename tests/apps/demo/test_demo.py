@@ -18,7 +18,7 @@ import pytest
 from heliograph.apps.collect import Receiver
 from heliograph.apps.demo import Demo
 from heliograph.cli import ExitCode
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from heliograph.apps.demo.observations import DeviceSeries
 from heliograph.apps.demo.web import PageViewer, declared
 from heliograph.apps.page import panel_data
 from heliograph.catalog import load
-from tests.apps.collect.samples import exponential, histogram, log, metric, number, span
+from tests.support.otlp_samples import exponential, histogram, log, metric, number, span
 
 
 def shown(viewer: PageViewer) -> dict[str, dict[str, Any]]:

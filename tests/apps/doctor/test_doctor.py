@@ -33,8 +33,8 @@ from heliograph.store import Keep, Store
 from tests.apps.gateway.fleet import Fleet
 from tests.cli.conftest import Call, call, call_json, folder
 from tests.markers import short_timeout
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 __all__ = ["call", "call_json", "folder"]
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.apps.gateway.mqtt import publisher
-from tests.apps.gateway.broker import Broker
+from tests.support.mqtt import Broker
 
 
 @pytest.fixture

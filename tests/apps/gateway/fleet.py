@@ -16,8 +16,8 @@ from typing import Any, Self
 
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 BOILER = """\
 schema: Boiler
@@ -28,7 +28,6 @@ input_registers:
 # Each of the three gateways has two of them.
 DEVICES = ("boiler", "chiller", "pump-north", "pump-south", "meter", "tank")
 PERIOD = 0.25
-PATIENCE = WAIT_TIMEOUT_S
 
 
 class Process:
@@ -70,7 +69,7 @@ class Process:
     def end(self, number: int = signal.SIGTERM) -> int:
         if self.popen.poll() is None:
             self.popen.send_signal(number)
-        code = self.popen.wait(PATIENCE)
+        code = self.popen.wait(WAIT_TIMEOUT_S)
         for thread in self._threads:
             thread.join()
         for stream in (self.popen.stdout, self.popen.stderr):
@@ -144,7 +143,7 @@ class Fleet:
 
     def wait(self, true: Callable[[], bool], what: str) -> None:
         """Wait for lines until something is true of them."""
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + WAIT_TIMEOUT_S
         with self.told:
             while not true():
                 assert self.told.wait(until - time.monotonic()), what

@@ -17,9 +17,9 @@ from heliograph.catalog import ConfigError
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from tests.apps.gateway.fleet import Fleet
-from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_fleet import NAMES
 from tests.apps.gateway.test_values import served
+from tests.support.gateway import run_gateway
 
 SCHEMA = "holding_registers: {temp: {address: 0, codec: int16, alarm_above: 85}}"
 
@@ -29,7 +29,7 @@ SCHEMA = "holding_registers: {temp: {address: 0, codec: int16, alarm_above: 85}}
 def test_an_alarm_ends_whatever_became_of_its_cause(tmp_path: Path, change: str) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90}) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await events.until("gateway.alarm.raised")
                 if change == "reloaded without":
                     (tmp_path / "pump.yaml").write_text(SCHEMA.replace(", alarm_above: 85", ""))
@@ -43,7 +43,7 @@ def test_an_alarm_ends_whatever_became_of_its_cause(tmp_path: Path, change: str)
                 document["devices"]["other"] = document["devices"].pop("pump")
             else:
                 (tmp_path / "pump.yaml").write_text(SCHEMA.replace(", alarm_above: 85", ""))
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 cleared = await events.until("gateway.alarm.cleared")
                 assert cleared.metadata["device"] == "pump"
                 if change == "renamed":  # it is too hot all the same
@@ -60,7 +60,7 @@ def test_an_alarm_that_goes_on_is_not_raised_again_after_a_restart(tmp_path: Pat
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90}) as (_, document):
             for _ in range(2):
-                async with running(tmp_path, document) as gateway:
+                async with run_gateway(tmp_path, document) as gateway:
                     await gateway.shows("gateway_alarm_active", {"temp": 1.0}.__eq__)
                     assert len((await gateway.state())["alarms"]) == 1
 
@@ -77,7 +77,7 @@ def test_a_damaged_file_of_alarms_begins_anew(
 
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90}) as (_, document):
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 await events.until("gateway.alarm.raised")
 
     with capture("gateway.alarm.*") as events:
@@ -93,7 +93,7 @@ def test_an_alarm_waits_and_has_a_hysteresis(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 70}, alarms=alarms) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows("gateway_device_value", {"temp": 70.0}.__eq__)
                 began = time.monotonic()
                 device["temp"] = 84  # and stays so, which is no news
@@ -158,7 +158,7 @@ def test_a_silence_is_normal_in_its_hours_alone(
         nonlocal night
         options = {"attempts": 1, "silent_hours": "21:30-05:00"}
         with served(tmp_path, SCHEMA, {"temp": 5}, **options) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows("gateway_device_value", {"temp": 5.0}.__eq__)
                 with device.inject(Refuse(4)):
                     await gateway.shows("gateway_device_value", {}.__eq__)
@@ -187,7 +187,7 @@ def test_a_value_may_be_missing_in_the_hours_of_silence(
     async def main() -> None:
         nonlocal night
         with served(tmp_path, schema, {"total": 5}, **options) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 for value in (5, 6):
                     device["total"] = value
                     await gateway.shows("gateway_device_value", {"total": float(value)}.__eq__)

@@ -19,12 +19,12 @@ from heliograph import spans
 from heliograph.apps.collect import Batch, Receiver
 from heliograph.apps.gateway import Gateway, load
 from heliograph.modboss.virtual import Cut, Fault, Garbage, WrongCount
-from tests.apps.gateway.fleet import PATIENCE, Fleet, Process
-from tests.apps.gateway.inside import running
+from tests.apps.gateway.fleet import Fleet, Process
 from tests.apps.gateway.test_fleet import NAMES, get
 from tests.markers import short_timeout
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.gateway import run_gateway
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 ME = NAMES[0]
 
@@ -57,7 +57,7 @@ def troubles(fleet: Fleet) -> dict[str, str]:
 def go_on(fleet: Fleet) -> None:
     """All devices are polled, as if nothing were."""
     for device in fleet.plant.values():
-        device.wait_for_requests(len(device.requests) + 2, timeout=PATIENCE)
+        device.wait_for_requests(len(device.requests) + 2, timeout=WAIT_TIMEOUT_S)
 
 
 @pytest.mark.slow
@@ -158,7 +158,7 @@ def test_a_membership_that_was_written_in_part(
     cluster = {"name": ME, "listen": "127.0.0.1:0", "state": "members.json"}
 
     async def main() -> None:
-        async with running(tmp_path, {"devices": {}, "cluster": cluster}) as gateway:
+        async with run_gateway(tmp_path, {"devices": {}, "cluster": cluster}) as gateway:
             assert (await gateway.state())["members"] == {ME: "self"}
 
     asyncio.run(main())

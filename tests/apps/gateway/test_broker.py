@@ -31,8 +31,9 @@ from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.store import Keep
 from heliograph.testing import capture
-from tests.apps.gateway.broker import Broker, Listener
-from tests.apps.gateway.inside import PATIENCE, Running, running
+from tests.support.gateway import RunningGateway, run_gateway
+from tests.support.mqtt import Broker, Subscriber
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PUMP = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}"
 PLACE = "homeassistant/device/heliograph_{}/config"
@@ -80,7 +81,7 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
 ) -> None:
     """Both files are as `heliograph gateway init` writes them."""
 
-    def status(heard: Listener, name: str) -> str:
+    def status(heard: Subscriber, name: str) -> str:
         return heard.until(PLACE.format(name))["availability"][0]["topic"]
 
     async def main() -> None:
@@ -90,10 +91,10 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
         files = {
             each: document(server, each.name, tmp_path, broker=broker.url) for each in (house, barn)
         }
-        with closing(Listener(broker)) as heard:
-            async with running(house, files[house]) as first:
+        with closing(Subscriber(broker)) as heard:
+            async with run_gateway(house, files[house]) as first:
                 found = await asyncio.to_thread(status, heard, "house")
-                async with running(barn, files[barn]) as second:
+                async with run_gateway(barn, files[barn]) as second:
                     assert await asyncio.to_thread(status, heard, "barn") != found
                     for each in (first, second):
                         assert not (await each.state())["troubles"]
@@ -103,7 +104,7 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
 
             # While the house's gateway was off, its device got another name.
             files[house]["devices"] = {"home": files[house]["devices"]["house"]}
-            async with running(house, files[house]):
+            async with run_gateway(house, files[house]):
                 assert await asyncio.to_thread(status, heard, "home") == found
                 gone = PLACE.format("house")
                 await asyncio.to_thread(heard.until, gone, lambda each: each == "")
@@ -115,7 +116,7 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
             ),
             *(PLACE.format(name) for name in ("home", "barn")),
         ]
-        with closing(Listener(broker)) as later:
+        with closing(Subscriber(broker)) as later:
             for topic in named:
                 await asyncio.to_thread(later.until, topic)
             assert {topic for topic, *_ in later.heard if "gateways" not in topic} == {*named}
@@ -139,10 +140,10 @@ def test_two_gateways_with_a_device_of_one_name_are_told_so(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url)
         folders = two_folders(tmp_path)
-        with closing(Listener(broker)) as heard, capture("gateway.part.failing") as events:
-            async with running(folders[0], file):
+        with closing(Subscriber(broker)) as heard, capture("gateway.part.failing") as events:
+            async with run_gateway(folders[0], file):
                 await asyncio.to_thread(heard.until, PLACE.format("pump"))
-                async with running(folders[1], file):
+                async with run_gateway(folders[1], file):
                     failing = await events.until("gateway.part.failing")
         assert "also has a device pump" in str(failing.metadata["failure"])
 
@@ -159,10 +160,10 @@ def test_a_device_that_moves_to_another_gateway_stays(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url)
         folders = two_folders(tmp_path)
-        with closing(Listener(broker)) as heard, capture("gateway.part.failing") as events:
-            async with running(folders[0], file) as first:
+        with closing(Subscriber(broker)) as heard, capture("gateway.part.failing") as events:
+            async with run_gateway(folders[0], file) as first:
                 await asyncio.to_thread(heard.until, PLACE.format("pump"))
-                async with running(folders[1], file) as second:
+                async with run_gateway(folders[1], file) as second:
                     if at_once:  # the second has announced itself, but has not described it yet
                         await asyncio.to_thread(heard.until, PLACE.format("pump"), names_both)
                     else:
@@ -172,7 +173,7 @@ def test_a_device_that_moves_to_another_gateway_stays(
                     (folders[leaving] / "gateway.yaml").write_text(json.dumps(renamed))
                     gone.gateway.reload()
                     await asyncio.to_thread(heard.until, PLACE.format("other"))
-                    async with asyncio.timeout(PATIENCE):
+                    async with asyncio.timeout(WAIT_TIMEOUT_S):
                         while await kept(broker) != own(there):  # noqa: ASYNC110 - by a listener
                             await asyncio.sleep(0.2)
                         while (await there.state())["troubles"]:  # noqa: ASYNC110 - asked by HTTP
@@ -183,7 +184,7 @@ def test_a_device_that_moves_to_another_gateway_stays(
 
     async def kept(broker: Broker) -> dict[str, Any]:
         """What a program finds that comes now, such as Home Assistant after a restart."""
-        with closing(Listener(broker)) as later:
+        with closing(Subscriber(broker)) as later:
             await asyncio.to_thread(later.until, "heliograph/other/status")
             found = {topic: payload for topic, payload, _ in later.heard}
         described = found.get(PLACE.format("pump"), {"availability": [{}]})
@@ -193,7 +194,7 @@ def test_a_device_that_moves_to_another_gateway_stays(
             "speed": found.get("heliograph/pump/state", {"values": {}})["values"].get("speed"),
         }
 
-    def own(gateway: Running) -> dict[str, Any]:
+    def own(gateway: RunningGateway) -> dict[str, Any]:
         name = json.loads(gateway.gateway.config.mqtt.name_file.read_text())["name"]
         return {"gateway": f"heliograph/gateways/{name}/status", "status": "online", "speed": 7}
 
@@ -218,11 +219,11 @@ def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
         file = document(server, "pump", tmp_path, broker=broker.url)
         (tmp_path / "gateway.yaml").write_text(json.dumps(file))
         host = load(tmp_path / "gateway.yaml").name.partition("@")[2]
-        with closing(Listener(broker)) as heard:
+        with closing(Subscriber(broker)) as heard:
             for name, device in ((host, "old"), ("another", "kept")):
                 place, text = PLACE.format(device), described(name, device)
                 heard.client.publish(place, text, qos=1, retain=True).wait_for_publish()
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 await asyncio.to_thread(heard.until, PLACE.format("old"), lambda each: each == "")
                 await asyncio.to_thread(heard.until, PLACE.format("pump"))
             assert len(heard.on(PLACE.format("kept"))) == 1
@@ -237,10 +238,10 @@ def test_a_program_that_comes_later_has_the_present_values(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url, home_assistant=False)
         file["devices"]["pump"]["groups"]["all"]["repeat"] = 0.3
-        with closing(Listener(broker)) as heard:
-            async with running(tmp_path, file):
+        with closing(Subscriber(broker)) as heard:
+            async with run_gateway(tmp_path, file):
                 await asyncio.to_thread(heard.until, "heliograph/pump/state")
-                with closing(Listener(broker)) as later:
+                with closing(Subscriber(broker)) as later:
                     await asyncio.to_thread(later.until, "heliograph/pump/state")
                     assert ("heliograph/pump/state", True) in {(t, r) for t, _, r in later.heard}
                 # The value does not change, but it is read again.
@@ -260,8 +261,8 @@ def test_reload_applies_some_settings_and_warns_about_the_rest(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url, home_assistant=False)
         file["devices"]["old"] = {**file["devices"]["pump"], "unit": 1}
-        with closing(Listener(broker)) as heard, capture("gateway.reloaded") as events:
-            async with running(tmp_path, file) as gateway:
+        with closing(Subscriber(broker)) as heard, capture("gateway.reloaded") as events:
+            async with run_gateway(tmp_path, file) as gateway:
                 first = (tmp_path / "gateway.yaml").read_text()
                 await asyncio.to_thread(heard.until, "heliograph/old/state")
                 file["devices"]["pump"]["writes"] = {"speed": {"maximum": 100}}
@@ -318,7 +319,7 @@ def test_a_refused_subscription_is_named(
         file = document(server, "pump", tmp_path, broker=broker.url)
         file["devices"]["pump"]["writes"] = {"speed": {}}
         with capture("gateway.part.*") as events:
-            async with running(tmp_path, file) as gateway:
+            async with run_gateway(tmp_path, file) as gateway:
                 failing = await events.until("gateway.part.failing")
                 looked = await check_connectivity(gateway.gateway.config, 10)
         [finding] = [each for each in looked if each.topic == "broker"]
@@ -414,7 +415,7 @@ def test_rules_that_hide_devices_from_home_assistant_are_named(
 
     async def main() -> None:
         with capture("gateway.part.*") as events:
-            async with running(tmp_path, document(server, "pump", tmp_path, broker=broker.url)):
+            async with run_gateway(tmp_path, document(server, "pump", tmp_path, broker=broker.url)):
                 failing = await events.until("gateway.part.failing")
         assert "does not forward messages sent to homeassistant/" in str(
             failing.metadata["failure"]
@@ -494,12 +495,12 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
     file.write_text(json.dumps({"devices": {}, "keep": keep, "mqtt": {"broker": broker.url}}))
     config = load(file)
 
-    async def main(heard: Listener) -> None:
+    async def main(heard: Subscriber) -> None:
         sending = publisher.Publisher(config.mqtt, lambda: config, None, lambda _: {})
         for energy, note in enumerate(("", "", "x" * 1000, ""), 1):
             sending.take(DeviceReading("boiler", energy, {"energy": energy, "note": note}))
         task = asyncio.create_task(sending.run())
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
             while sending.failure is None:  # noqa: ASYNC110 - as users see it
                 await asyncio.sleep(0.01)
         task.cancel()
@@ -510,7 +511,7 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
 
     topic = "heliograph/boiler/missed"
     try:
-        with closing(Listener(broker)) as heard:
+        with closing(Subscriber(broker)) as heard:
             heard.client.publish("subscribed", "yes", retain=True)
             heard.until("subscribed")
             asyncio.run(main(heard))

@@ -18,15 +18,16 @@ from heliograph.apps.gateway import owner
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import PATIENCE, Running, running
-from tests.ports import free_port
+from tests.support.gateway import RunningGateway, run_gateway
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 NAMES = ("g1@127.0.0.1", "g2@127.0.0.1")
 SCHEMA = "holding_registers: {temp: {address: 0, codec: int16}}"
 
 
 @asynccontextmanager
-async def two(folder: Path, *devices: dict[str, Any]) -> AsyncIterator[dict[str, Running]]:
+async def two(folder: Path, *devices: dict[str, Any]) -> AsyncIterator[dict[str, RunningGateway]]:
     """Two gateways, each with devices of its own file."""
     ports = {name: free_port() for name in NAMES}
     async with AsyncExitStack() as stack:
@@ -42,15 +43,17 @@ async def two(folder: Path, *devices: dict[str, Any]) -> AsyncIterator[dict[str,
                 "settle": 0.1,
             }
             document = {"devices": own, "cluster": cluster, "prometheus": False}
-            found[name] = await stack.enter_async_context(running(place, document))
+            found[name] = await stack.enter_async_context(run_gateway(place, document))
         yield found
 
 
-async def until(condition: Callable[[dict[str, Any]], bool], gateway: Running) -> dict[str, Any]:
+async def until(
+    condition: Callable[[dict[str, Any]], bool], gateway: RunningGateway
+) -> dict[str, Any]:
     """The state of a gateway, as soon as it is as wanted."""
     state: dict[str, Any] = {}
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
             while not condition(state := await gateway.state()):  # noqa: ASYNC110 - by HTTP
                 await asyncio.sleep(0.05)
     except TimeoutError:

@@ -13,8 +13,8 @@ from heliograph.apps.gateway.devices import polls
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_page import shown
+from tests.support.gateway import run_gateway
 
 DOUBT = (
     "frequency is 500 Hz: a grid has 50 or 60 Hz; with a scale 10 times smaller it would be 50 Hz "
@@ -39,7 +39,7 @@ def test_a_doubt_is_an_event_in_the_state_and_on_the_page(
             "meter": {"address": url, "schema": "meter.yaml", "groups": groups},
             "right": {"address": url, "schema": "eastron/sdm120", "groups": groups},
         }
-        async with running(tmp_path, {"devices": devices, "page": "127.0.0.1:0"}) as gateway:
+        async with run_gateway(tmp_path, {"devices": devices, "page": "127.0.0.1:0"}) as gateway:
             doubted = await events.until("gateway.value.doubted")
             assert doubted.metadata == {"device": "meter", "mapping": "frequency", "doubt": DOUBT}
             state = (await gateway.state())["devices"]

@@ -21,9 +21,9 @@ from heliograph.apps.gateway.mqtt.publisher import Publisher
 from heliograph.apps.gateway.serving.served_devices import ServedDevice
 from heliograph.modboss import AsyncDevice, Link, Polling
 from heliograph.testing import capture
-from tests.apps.gateway.broker import Listener
-from tests.apps.gateway.inside import running
-from tests.ports import free_port
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Subscriber
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.slow
 
@@ -111,7 +111,7 @@ async def site(directory, tank=(), **settings):
     devices["tank"].update(tank)
     try:
         with capture("gateway.**", "modboss.poll.cycle") as events:
-            async with running(directory, {"devices": devices, **settings}) as started:
+            async with run_gateway(directory, {"devices": devices, **settings}) as started:
                 yield Site(started.gateway, events)
     finally:
         for server in servers:
@@ -265,7 +265,7 @@ def test_lease_is_reverted_after_an_exception(tmp_path, monkeypatch, caplog):
 
 def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatch, caplog, broker):
     inject(monkeypatch, Publisher, "_publish_state", lambda _, device, __: device == "tank")
-    listener = Listener(broker)
+    listener = Subscriber(broker)
 
     async def main():
         async with site(tmp_path, mqtt={"broker": broker.url, "topic": "site"}) as found:

@@ -19,8 +19,8 @@ from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
 from heliograph.apps.gateway.mqtt.missed_hours import Total
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.apps.gateway.broker import Broker, Listener
-from tests.apps.gateway.inside import running
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Broker, Subscriber
 
 PLACE = "homeassistant/device/heliograph_pump/config"
 
@@ -48,7 +48,7 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
     device = VirtualDevice(Schema.from_file(tmp_path / before), {"speed": 7, "power_l1": 9})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Listener(broker)) as heard:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
             groups = {"all": {"every": 0.1}}
             pump = {"address": server.url, "schema": before, "groups": groups}
             pump["writes"] = {"limit": {}}
@@ -56,14 +56,14 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
                 "devices": {"pump": pump},
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 found = await asyncio.to_thread(heard.until, PLACE)
             was = {"speed": "sensor", "power": "sensor", "power_l1": "sensor", "limit": "number"}
             assert kinds(found) == was
 
             pump |= {"schema": after, "writes": {"speed": {}}}
             count = len(heard.on(PLACE))
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 new = lambda _: len(heard.on(PLACE)) > count + 1  # noqa: E731
                 await asyncio.to_thread(heard.until, PLACE, new)
             [removing, last] = heard.on(PLACE)[count:]
@@ -90,15 +90,15 @@ def test_discovery_is_republished_if_the_broker_loses_it_at_night(
             groups = {"all": {"every": 0.1}}
             pump = {"address": server.url, "schema": "pump.yaml", "groups": groups}
             mqtt = {"broker": broker.url, "home_assistant": True}
-            async with running(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
-                with closing(Listener(broker)) as heard:
+            async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
+                with closing(Subscriber(broker)) as heard:
                     await asyncio.to_thread(heard.until, PLACE)
                     device["power"] = None
                     missing = lambda each: each["values"]["power"] is None  # noqa: E731
                     await asyncio.to_thread(heard.until, "heliograph/pump/state", missing)
                 broker.stop()
                 broker.start()
-                with closing(Listener(broker)) as heard:
+                with closing(Subscriber(broker)) as heard:
                     found = await asyncio.to_thread(heard.until, PLACE)
         assert [*found["cmps"]] == ["power", "speed"]
 
@@ -126,8 +126,8 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
             }
             return found if found.keys() == values.keys() else {}
 
-        async with running(tmp_path, file):
-            with closing(Listener(broker)) as heard:
+        async with run_gateway(tmp_path, file):
+            with closing(Subscriber(broker)) as heard:
                 found = await asyncio.to_thread(heard.wait, described)
         return {
             name: (each["dev"]["ids"][0], *(part["unique_id"] for part in each["cmps"].values()))
@@ -150,7 +150,7 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
                 }
                 old = {"o": {"name": "heliograph"}, "state_topic": f"{topic}/state"}
                 old |= {"dev": {"ids": ["heliograph_heat_pump"], "name": "heat_pump"}}
-                with closing(Listener(broker)) as heard:
+                with closing(Subscriber(broker)) as heard:
                     place = "homeassistant/device/heliograph_heat_pump/config"
                     text = json.dumps({**old, "cmps": {"power": part}})
                     heard.client.publish(place, text, qos=1, retain=True).wait_for_publish()
@@ -170,10 +170,10 @@ def test_a_value_becomes_a_setting_with_the_reload(tmp_path: Path, broker: Broke
     device = VirtualDevice(Schema.from_file(tmp_path / name), {"speed": 7})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Listener(broker)) as heard:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
             pump = {"address": server.url, "schema": name, "groups": {"all": {"every": 3600}}}
             mqtt = {"broker": broker.url, "home_assistant": True}
-            async with running(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}) as gateway:
+            async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}) as gateway:
                 found = await asyncio.to_thread(heard.until, PLACE)
                 assert kinds(found) == {"speed": "sensor"}
                 pump["writes"] = {"speed": {}}
@@ -206,11 +206,11 @@ def test_a_written_value_is_shown_before_the_next_reading(tmp_path: Path, broker
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), start)
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Listener(broker)) as heard:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
             pump = {"address": server.url, "schema": "pump.yaml"}
             pump |= {"writes": {name: {} for name in start}, "groups": {"all": {"every": 3600}}}
             file = {"devices": {"pump": pump}, "mqtt": {"broker": broker.url}}
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 await asyncio.to_thread(heard.until, "heliograph/pump/state")
                 for name, text, value in (
                     ("limit", "7.5", 7.5),
@@ -233,17 +233,17 @@ def test_a_device_stays_available_while_another_gateway_takes_it_over(
     former = [{"topic": "heliograph/gateways/g1@a/status"}, {"topic": "heliograph/pump/status"}]
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Listener(broker)) as heard:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
             pump = {"address": server.url, "schema": name}
             mqtt = {"broker": broker.url, "home_assistant": True}
             file = {"devices": {"pump": pump}, "mqtt": mqtt}
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 found = await asyncio.to_thread(heard.until, PLACE)
             text = json.dumps({**found, "availability": former})
             heard.client.publish(PLACE, text, qos=1, retain=True).wait_for_publish()
             await asyncio.to_thread(heard.until, PLACE, lambda each: each["availability"] == former)
             count = len(heard.on(PLACE))
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 last = lambda each: len(heard.on(PLACE)) >= count + 2  # noqa: E731
                 await asyncio.to_thread(heard.until, PLACE, last)
             [both, alone] = heard.on(PLACE)[count:]
@@ -251,7 +251,7 @@ def test_a_device_stays_available_while_another_gateway_takes_it_over(
         assert (both["availability"], both["availability_mode"]) == ([own[0], *former], "any")
         assert (alone["availability"], alone["availability_mode"]) == (own, "all")
         assert both["cmps"] == alone["cmps"]
-        with closing(Listener(broker)) as later:
+        with closing(Subscriber(broker)) as later:
             assert await asyncio.to_thread(later.until, PLACE) == alone
 
     asyncio.run(main())
@@ -388,11 +388,11 @@ def test_a_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> N
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), {"pump": 0, "valve": 1})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Listener(broker)) as heard:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
             pump = {"address": server.url, "schema": "pump.yaml", "writes": {"pump": {}}}
             pump["groups"] = {"all": {"every": 0.1}}
             mqtt = {"broker": broker.url, "home_assistant": True}
-            async with running(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
+            async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
                 found = await asyncio.to_thread(heard.until, PLACE)
                 assert kinds(found) == {"pump": "switch", "valve": "binary_sensor"}
                 part = found["cmps"]["pump"]

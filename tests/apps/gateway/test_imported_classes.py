@@ -12,8 +12,8 @@ import yaml
 from heliograph.modboss import Schema
 from heliograph.modboss.importing.tool_detection import read_configuration
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.apps.gateway.broker import Broker, Listener
-from tests.apps.gateway.inside import running
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Broker, Subscriber
 
 # Name -> unit, device class and state class. Several names suggest other classes than these.
 SENSORS = {
@@ -46,12 +46,12 @@ def test_imported_entities_are_announced_with_their_classes(tmp_path: Path, brok
     device = VirtualDevice(Schema.from_file(tmp_path / "roof.yaml"))
 
     async def announce():
-        with VirtualServer(device) as server, closing(Listener(broker)) as listener:
+        with VirtualServer(device) as server, closing(Subscriber(broker)) as listener:
             file = {
                 "devices": {"roof": {"address": server.url, "schema": "roof.yaml"}},
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
-            async with running(tmp_path, file):
+            async with run_gateway(tmp_path, file):
                 topic = "homeassistant/device/heliograph_roof/config"
                 return await asyncio.to_thread(listener.until, topic)
 

@@ -13,9 +13,9 @@ from benchmarks.gateway import drain
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
-from tests.otel.receiver import FarSide
-from tests.ports import free_port
+from tests.support.collectors import FakeCollector
+from tests.support.gateway import run_gateway
+from tests.support.ports import free_port
 
 
 @pytest.mark.thorough
@@ -36,12 +36,12 @@ def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> Non
                 },
                 "otlp": {"endpoint": f"http://127.0.0.1:{port}"},
             }
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 for speed in range(1, 11):
                     device["speed"] = speed
                     await events.until("gateway.device.value", {"value": speed})
                 assert (await gateway.state())["export"]["metrics"]["queued"] >= 10
-                far_side = FarSide(port)
+                far_side = FakeCollector(port)
                 await asyncio.to_thread(far_side.wait, lambda: len(arrived(far_side)) >= 10)
         told = [each.measurements for each in events]
         assert [(each["system_time"], each["value"]) for each in told] == sorted(arrived(far_side))
@@ -51,7 +51,7 @@ def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> Non
         asyncio.run(main())
 
 
-def arrived(far_side: FarSide) -> list[tuple[int, float]]:
+def arrived(far_side: FakeCollector) -> list[tuple[int, float]]:
     """When the values of devices were read, and what they were."""
     values = [each for each in far_side.metrics if each.name == "gateway.device.value"]
     return [(point.time, point.value) for each in values for point in each.points]

@@ -30,11 +30,12 @@ from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
 from heliograph.modboss.virtual import Refuse, WrongCount
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
-from tests.apps.gateway.broker import Broker
 from tests.apps.gateway.fleet import Fleet
-from tests.apps.gateway.inside import PATIENCE, running
 from tests.apps.gateway.test_values import served
-from tests.ports import free_port
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Broker
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SCHEMA = """
 input_registers:
@@ -47,7 +48,7 @@ coils: {running: {address: 0, codec: boolean}}
 def get(port: int | None, path: str = "/state", **headers: str) -> tuple[int, bytes]:
     request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
     try:
-        with urllib.request.urlopen(request, timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
             return answer.status, answer.read()
     except urllib.error.HTTPError as error:
         with error:
@@ -58,7 +59,7 @@ async def shown(
     gateway: Gateway, wanted: Callable[[dict[str, Any]], object], path: str = "/state"
 ) -> dict[str, Any]:
     """What the page gets, as soon as it is as wanted."""
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(WAIT_TIMEOUT_S):
         while True:
             if gateway.page_port is not None:
                 _, body = await asyncio.to_thread(get, gateway.page_port, path)
@@ -74,7 +75,7 @@ def test_curves_and_writes_outlast_a_clock_that_is_set_back(
 
     async def main() -> None:
         with served(tmp_path, schema, {"speed": 1}, writes={"speed": {}}) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
                 about = {"device": "pump", "writer": "operator", "reason": ""}
                 await run.gateway._handle_command({**about, "values": {"speed": 2}})
@@ -95,7 +96,7 @@ def test_a_value_of_two_groups_is_that_of_the_latest_reading(tmp_path: Path) -> 
 
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"level": 1}, groups=groups) as (device, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 path = "/device?name=pump"
                 await shown(run.gateway, lambda it: "temp" in named(it), path)
                 device["level"] = 2
@@ -118,7 +119,7 @@ def test_a_silence_keeps_its_length_when_the_clock_is_set(
             served(tmp_path, SCHEMA, {}, attempts=1) as (device, document),
             device.inject(Refuse(4)),
         ):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: state["devices"][0]["state"] == "failing")
                 monkeypatch.setattr(time, "time", lambda: clock() - 3600)
                 [pump] = (await shown(run.gateway, bool))["devices"]
@@ -132,7 +133,7 @@ def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (_, document):
             document["devices"]["pump"]["tags"] = {"plant.hall": "north"}
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 found = await shown(run.gateway, lambda state: state["alarms"])
                 detail = await shown(
                     run.gateway,
@@ -158,7 +159,7 @@ def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None:
 def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, bool)
                 port = run.gateway.page_port
                 for headers in ({"Host": "evil.example"}, {"X-Forwarded-For": "10.0.0.9"}):
@@ -167,7 +168,7 @@ def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
                 settings = {"listen": "127.0.0.1:0", "authenticated": True}
                 (tmp_path / "gateway.yaml").write_text(json.dumps({**document, "page": settings}))
                 run.gateway.reload()
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(WAIT_TIMEOUT_S):
                     while run.gateway.page_port in {port, None}:  # noqa: ASYNC110 - as users see it
                         await asyncio.sleep(0.05)
                 port = run.gateway.page_port
@@ -187,8 +188,8 @@ def test_at_another_address_it_has_a_token_that_outlives_a_restart(
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (_, document):
             for _ in range(2):
-                async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                    async with asyncio.timeout(PATIENCE):
+                async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                    async with asyncio.timeout(WAIT_TIMEOUT_S):
                         while run.gateway.page_port is None:  # noqa: ASYNC110 - as users see it
                             await asyncio.sleep(0.05)
                     port = run.gateway.page_port
@@ -228,11 +229,11 @@ def test_page_includes_devices_polled_by_another_gateway(
                     given = {"devices": devices, "cluster": cluster}
                     if not runs:
                         given["page"] = "127.0.0.1:0"
-                    runs.append(await until.enter_async_context(running(folder, given)))
+                    runs.append(await until.enter_async_context(run_gateway(folder, given)))
                 gateway = runs[0].gateway
 
                 # No browser has asked yet: the curves of all values must grow without one.
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(WAIT_TIMEOUT_S):
                     while not gateway._page_state._curves.of(name, "set_2"):  # noqa: ASYNC110 - it grows
                         await asyncio.sleep(0.05)
                 whole = await shown(
@@ -282,7 +283,7 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
     page, serve, collector = free_port(), free_port(), free_port()
 
     def until(wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + WAIT_TIMEOUT_S
         while not wanted(state := json.loads(get(page)[1])):
             assert time.monotonic() < end, state
             time.sleep(0.1)
@@ -299,7 +300,7 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
             fleet.begin(each, documents[each])
         fleet.wait(lambda: fleet.shared(*names), "the devices were not shared")
         until(lambda state: all(each["state"] == "ok" for each in state["devices"]))
-        with socket.create_connection(("127.0.0.1", serve), PATIENCE) as client:
+        with socket.create_connection(("127.0.0.1", serve), WAIT_TIMEOUT_S) as client:
             for function in (4, 4, 6):  # two reads, and a write that the file does not allow
                 client.sendall(bytes((0, 1, 0, 0, 0, 6, 1, function, 0, 0, 0, 1)))
                 assert client.recv(100)
@@ -350,7 +351,7 @@ def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Path) ->
         with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
             otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
             given = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
-            async with running(tmp_path, given) as run:
+            async with run_gateway(tmp_path, given) as run:
                 state = await shown(
                     run.gateway,
                     lambda state: state["sending"][0]["away"] and state["sending"][0]["waiting"],
@@ -370,7 +371,7 @@ def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
             otlp = {"endpoint": f"http://127.0.0.1:{port}"}
             mqtt = {"broker": f"mqtt://127.0.0.1:{port}"}
             given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
-            async with running(tmp_path, given) as run:
+            async with run_gateway(tmp_path, given) as run:
                 state = await shown(run.gateway, lambda state: state["sending"][-1]["waiting"])
         assert [(bool(each["unkept"]), each["lost"]) for each in state["sending"]] == [
             (True, 0)
@@ -389,7 +390,7 @@ def test_a_broker_is_away_while_it_hangs_and_no_longer(
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (_, document):
             given = {**document, "mqtt": {"broker": broker.url}, "page": "127.0.0.1:0"}
-            async with running(tmp_path, given) as run:
+            async with run_gateway(tmp_path, given) as run:
                 state = await shown(run.gateway, lambda state: state["sending"][0]["away"])
                 assert state["sending"][0]["error"] == "no response"
                 monkeypatch.undo()
@@ -409,11 +410,11 @@ def test_a_broker_is_away_while_it_hangs_and_no_longer(
 def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with running(tmp_path, document) as run:
+            async with run_gateway(tmp_path, document) as run:
                 for page in ({"page": "127.0.0.1:0"}, {}, {"page": "127.0.0.1:0"}):
                     (tmp_path / "gateway.yaml").write_text(json.dumps({**document, **page}))
                     run.gateway.reload()
-                    async with asyncio.timeout(PATIENCE):
+                    async with asyncio.timeout(WAIT_TIMEOUT_S):
                         while (run.gateway.page_port is not None) is not bool(page):  # noqa: ASYNC110 - as users see it
                             await asyncio.sleep(0.05)
                 assert (await shown(run.gateway, bool))["devices"]
@@ -427,7 +428,7 @@ def test_a_taken_port_costs_the_page_alone(tmp_path: Path) -> None:
             taken.bind(("127.0.0.1", 0))
             taken.listen()
             port = taken.getsockname()[1]
-            async with running(tmp_path, {**document, "page": f"127.0.0.1:{port}"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": f"127.0.0.1:{port}"}) as run:
                 failing = await events.until("gateway.part.failing")
                 assert failing.metadata["part"] == "page"
                 taken.close()
@@ -451,7 +452,7 @@ def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Pa
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (device, document):
             device.inject(WrongCount(100), only="read", times=10**6)
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 state = await shown(run.gateway, lambda state: "refused" in state["devices"][0])
         assert state["devices"][0]["refused"] == "invalid"
 
@@ -461,7 +462,7 @@ def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Pa
 def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (device, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
                 device.inject(Refuse(4), only="read", times=10**6)
                 state = await shown(run.gateway, lambda state: "refused" in state["devices"][0])
@@ -476,7 +477,7 @@ def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) 
 def test_a_refused_file_is_shown_until_another_one_is_taken(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, bool)
                 file = tmp_path / "gateway.yaml"
                 right = file.read_text()

@@ -18,8 +18,8 @@ from heliograph.apps.gateway.devices.readings import DeviceReading
 from heliograph.modboss import Schema, holding_register
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.gateway import run_gateway
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 class Fan(enum.IntEnum):
@@ -102,7 +102,7 @@ def test_a_reading_has_all_values_as_the_device_file_types_them(
         taker = Taker()
         device = VirtualDevice(Pump, START)
         with VirtualServer(device) as server:
-            async with running(tmp_path, document(server, log=log), taking(test=taker.take)):
+            async with run_gateway(tmp_path, document(server, log=log), taking(test=taker.take)):
                 first = await taker.until("speed", 50)
                 device["name"] = "B2"
                 second = await taker.until("name", "B2")
@@ -132,7 +132,7 @@ def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
     async def main() -> None:
         taker, device = Taker(), VirtualDevice(Pump, START)
         with VirtualServer(device) as server, capture("gateway.device.value") as events:
-            async with running(tmp_path, document(server), taking(page=fail, test=taker.take)):
+            async with run_gateway(tmp_path, document(server), taking(page=fail, test=taker.take)):
                 for speed in (50, 70, 71):
                     device["speed"] = speed
                     await taker.until("speed", speed)

@@ -11,9 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
-PATIENCE = WAIT_TIMEOUT_S
 FILE = """\
 devices:
   boiler: {address: "tcp://127.0.0.1:9", schema: "heliograph.modboss.sample:Boiler"}
@@ -39,7 +38,7 @@ def test_a_hangup_during_the_start_and_signals_during_the_end(tmp_path: Path, lo
         log.open("w") as errors,
         subprocess.Popen([sys.executable, "-c", code, "gateway", file], stderr=errors) as process,
     ):
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + WAIT_TIMEOUT_S
         while not catches(process.pid, signal.SIGHUP):
             assert time.monotonic() < until
         process.send_signal(signal.SIGHUP)  # a second before its loop runs

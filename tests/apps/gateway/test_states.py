@@ -21,11 +21,11 @@ from heliograph.modboss.profiles import profile
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
 from tests.apps.gateway.test_values import served
-from tests.modboss.sunspec.chains import block, device
-from tests.otel.receiver import FarSide, Rotel
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.gateway import run_gateway
+from tests.support.sunspec import model_block, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[3]
 STATUS = "gateway_device_status"
@@ -84,7 +84,7 @@ def statuses(events: Any, mapping: str) -> dict[str, int]:
 def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) -> None:
     async def main() -> None:
         with served(tmp_path, BOILER, VALUES, tags={"site": "north"}) as (boiler, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows("gateway_device_value", lambda found: len(found) == 3)
                 assert await gateway.series("gateway_device_value") == {
                     "pump": 1,
@@ -144,7 +144,7 @@ def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(tmp_pa
     async def main() -> None:
         with served(tmp_path, BOILER, VALUES, attempts=1) as (boiler, document):
             boiler["alarms"] = {"hot"}
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await seen(events, "warned", present="hot")
                 with boiler.inject(Refuse(4)):
                     await gateway.shows(STATUS, {}.__eq__)
@@ -155,7 +155,7 @@ def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(tmp_pa
                     await seen(events, "changed", mapping=mapping)
                 back = changes(events)
             events.clear()
-            async with running(tmp_path, document):  # the gateway has started anew
+            async with run_gateway(tmp_path, document):  # the gateway has started anew
                 await seen(events, "changed", mapping="valves")
 
         # A reading that was under way when the fault ended may have had a part of them.
@@ -183,7 +183,7 @@ holding_registers:
             pump,
             document,
         ):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await events.until(
                     "gateway.device.status", {"state_now": 1}, count=3, timeout=WAIT_TIMEOUT_S
                 )
@@ -252,7 +252,7 @@ def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:
         virtual = VirtualDevice(profile("huawei/sun2000").schema, {"alarms_1": {"grid loss"}})
         with VirtualServer(virtual) as server:
             barn = {"address": server.url, "schema": "huawei/sun2000", "connect_delay": 0}
-            async with running(tmp_path, {"devices": {"barn": barn}}) as gateway:
+            async with run_gateway(tmp_path, {"devices": {"barn": barn}}) as gateway:
                 warned = await seen(events, "warned", bits=["grid loss"])
                 assert warned.metadata["mapping"] == "alarms_1"
                 await gateway.shows("gateway_alarm_active", lambda found: found["alarms_1"] == 1)
@@ -263,9 +263,9 @@ def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:
 
 def inverter(events: int) -> Any:
     """An inverter with SunSpec that runs, and has set these bits."""
-    return device(
-        block(1, Mn="Maker", Md="Inverter", Vr="1.0", SN="0"),
-        block(103, W=1200, W_SF=0, St=4, Evt1=events),
+    return sunspec_device(
+        model_block(1, Mn="Maker", Md="Inverter", Vr="1.0", SN="0"),
+        model_block(103, W=1200, W_SF=0, St=4, Evt1=events),
     )
 
 
@@ -284,7 +284,7 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
         with VirtualServer(inverter(0)) as server:
             roof = {"address": server.url, "schema": "sunspec", "groups": {"all": {"every": 0.1}}}
             otlp = {"endpoint": endpoint, "metric_interval": 0.1, "delay": 0.1}
-            async with running(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
+            async with run_gateway(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
                 await seen(events, "changed", mapping="103.Evt1")
                 await asyncio.to_thread(change, server, 1 << 7)
                 await asyncio.to_thread(far.wait, lambda: status("OVER_TEMP")[-1:] == [1])
@@ -302,7 +302,7 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
         return [value for _, value in sorted(points)]
 
     with (
-        FarSide() as far,
+        FakeCollector() as far,
         Rotel(far.http, "http", tmp_path) as collector,
         capture("gateway.device.*") as events,
     ):
@@ -338,7 +338,7 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
         with VirtualServer(inverter(1 << 5 | 1 << 7)) as server:
             roof = {"address": server.url, "schema": "sunspec"}
             otlp = {"endpoint": database.endpoint, "metric_interval": 0.1}
-            async with running(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
+            async with run_gateway(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
                 async with asyncio.timeout(WAIT_TIMEOUT_S):
                     while len(found := await asyncio.to_thread(firing)) < 2:  # noqa: ASYNC110 - asked by HTTP
                         await asyncio.sleep(0.1)

@@ -24,10 +24,10 @@ from heliograph.catalog import ConfigError
 from heliograph.modboss import Link, Schema, Tcp
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
 from tests.markers import short_timeout
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.gateway import run_gateway
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 VALUE = "gateway_device_value"
 SPEED = "holding_registers: {speed: {address: 0, codec: uint16}}"
@@ -51,7 +51,7 @@ def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, schema, {"temp": 84.0}, groups=groups) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"temp": 84.0}.__eq__)
                 device["temp"] = 87.0
                 raised = await events.until("gateway.alarm.raised")
@@ -80,7 +80,7 @@ def test_a_limit_holds_for_whatever_has_numbers(
     async def main() -> None:
         schema = f"holding_registers: {{state: {{address: 0, {options}}}}}"
         with served(tmp_path, schema, {"state": well}) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows("gateway_alarm_active", {"state": 0.0}.__eq__)
                 device["state"] = ill
                 raised = await events.until("gateway.alarm.raised")
@@ -100,7 +100,7 @@ def test_the_worst_element_of_a_list_is_judged(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, schema, {"cells": [20, 61, 20]}) as (device, document):
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 above = await events.until("gateway.alarm.raised")
                 assert (above.metadata["side"], above.measurements["value"]) == ("above", 61)
                 device["cells"] = [20, 20, 3]
@@ -121,7 +121,7 @@ def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, schema, {"temp": 20, "speed": 1}, ignore=ignore) as (device, file):
-            async with running(tmp_path, file) as gateway:
+            async with run_gateway(tmp_path, file) as gateway:
                 await gateway.shows(VALUE, {"temp": 20.0, "speed": 1.0}.__eq__)
                 for speed, impossible, possible in ((2, 3200, 21), (3, -100, 22)):
                     device.set_raw("holding_register", 0, [10 * impossible % 65536, speed])
@@ -153,7 +153,7 @@ def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, schema, values) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, lambda found: len(found) == 5)
                 assert await gateway.series(VALUE) == {
                     "cells.1": 20,
@@ -204,7 +204,7 @@ def test_a_value_that_is_missing_ends(
     async def main() -> None:
         with served(tmp_path, text, {"speed": 1480}) as (device, document):
             device.set_raw("holding_register", 0, good)
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, lambda found: found.keys() == {"vibration", "speed"})
                 device.set_raw("holding_register", 0, raw)
                 lost = await events.until("gateway.value.missing")
@@ -232,7 +232,7 @@ def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, text, {"unused": None, "speed": 1}) as (_, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"speed": 1.0}.__eq__)
                 assert "unused" in (await gateway.state())["devices"]["pump"]["missing"]
 
@@ -251,7 +251,7 @@ def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: Path) 
     async def main() -> None:
         values = {"speed": 9, "load": 2}
         with served(tmp_path, text, values, attempts=1) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"speed": 9.0, "load": 2.0}.__eq__)
                 await gateway.shows("gateway_device_failing", {"pump": 0.0}.__eq__)
                 with device.inject(Refuse(4)):
@@ -276,7 +276,7 @@ def test_a_register_that_the_device_lacks_costs_only_itself(tmp_path: Path) -> N
     async def main() -> None:
         with served(tmp_path, text, {"temp": 90, "humidity": 40}) as (device, document):
             device.remove("holding_register", [2])
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await events.until("gateway.alarm.raised")
                 await gateway.shows(VALUE, {"temp": 90.0}.__eq__)
                 pump = (await gateway.state())["devices"]["pump"]
@@ -306,7 +306,7 @@ def test_units_at_one_address_share_a_connection_whatever_their_options(tmp_path
             }
             for unit, given in options.items()
         }
-        async with running(tmp_path, {"devices": devices}):
+        async with run_gateway(tmp_path, {"devices": devices}):
             await events.until("gateway.device.value", count=2)
 
     with (
@@ -326,7 +326,7 @@ def test_a_register_that_was_refused_is_tried_again(
     async def main() -> None:
         with served(tmp_path, text, {"a": 1, "b": 2}) as (device, document):
             device.remove("holding_register", [1])
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"a": 1.0}.__eq__)
                 device.set_raw("holding_register", 1, 3)  # another module was added
                 await gateway.shows(VALUE, {"a": 1.0, "b": 3.0}.__eq__)
@@ -346,7 +346,7 @@ def test_a_register_that_the_device_was_silent_about_is_tried_again(
     async def main() -> None:
         options = {"attempts": 1, "timeout": 0.3}
         with served(tmp_path, text, {"a": 1, "b": 2}, **options) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 with device.inject(Silence(), addresses=[1]):
                     await gateway.shows(VALUE, {"a": 1.0}.__eq__)
                 await gateway.shows(VALUE, {"a": 1.0, "b": 2.0}.__eq__)
@@ -359,7 +359,7 @@ def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) -> None:
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 70}, groups=groups) as (device, document):
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 first = await events.until("gateway.device.value")
                 device["speed"] = 73  # within the dead band, so that it is no news
                 second = await events.until("gateway.device.value", count=2)
@@ -388,7 +388,7 @@ def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
     async def main(endpoint: str) -> None:
         with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
             otlp = {"endpoint": endpoint, "metric_interval": 0.1}
-            async with running(tmp_path, {**document, "otlp": otlp}) as gateway:
+            async with run_gateway(tmp_path, {**document, "otlp": otlp}) as gateway:
                 await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
                 # The series ends with the gateway, so it must have been exported before.
                 assert await asyncio.to_thread(arrived.wait, 120)
@@ -405,7 +405,7 @@ def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
     async def main(endpoint: str) -> None:
         with served(tmp_path, SPEED, {}) as (_, document), capture() as seen:
             document["devices"]["pump"]["address"] = f"tcp://127.0.0.1:{free_port()}"
-            async with running(tmp_path, {**document, "otlp": {"endpoint": endpoint}}):
+            async with run_gateway(tmp_path, {**document, "otlp": {"endpoint": endpoint}}):
                 await seen.until("modboss.link.unreachable", count=5, timeout=WAIT_TIMEOUT_S)
 
     with Receiver(lambda batch: logs.extend(each.event_name for each in batch.logs)) as receiver:
@@ -423,7 +423,7 @@ def test_values_end_while_a_device_is_asked_for_too_long(
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 7}, timeout=60) as (device, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
                 with device.inject(Delay(6)):
                     await gateway.shows(VALUE, {}.__eq__)
@@ -442,7 +442,7 @@ def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
-            async with running(tmp_path, document) as gateway:
+            async with run_gateway(tmp_path, document) as gateway:
                 await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
                 gateway.gateway._polls.tick()
                 monkeypatch.setattr(polls, "time", later)
@@ -487,7 +487,7 @@ def test_a_line_that_is_too_slow_for_its_readings_is_named(
 
     async def main() -> None:
         with served(tmp_path, SPEED, {"speed": 7}) as (device, document):
-            async with running(tmp_path, document):
+            async with run_gateway(tmp_path, document):
                 with device.inject(Delay(0.5)):
                     failing = await events.until("gateway.part.failing", metadata={"part": "line"})
                 await events.until("gateway.part.recovered", metadata={"part": "line"})

@@ -15,8 +15,8 @@ import pytest
 from heliograph.apps.collect import Batch
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
-from tests.apps.collect.samples import SOURCE, histogram, log, metric, number, span
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.otlp_samples import SOURCE, histogram, log, metric, number, span
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 class Elsewhere(Address):

@@ -13,8 +13,8 @@ from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.findings import VerdictFinding
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
-from tests.apps.collect.samples import logs_request, metrics_request, traces_request
 from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
+from tests.support.otlp_samples import logs_request, metrics_request, traces_request
 
 
 def judge(*batches: Batch, **options: Any) -> Validator:

@@ -22,8 +22,8 @@ import pytest
 from heliograph.catalog import load_document
 from tests.catalog.outputs.conftest import ROOT, Check, Scrape
 from tests.catalog.outputs.test_firing import Event, fired
-from tests.ports import free_port
-from tests.test_examples import eventually
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 PARCELS = """
 catalog: depot
@@ -110,7 +110,7 @@ class Depot:
             url = f"http://127.0.0.1:{self.ports[place]}/"
             urllib.request.urlopen(url, body, timeout=30).close()
         began = time.time()
-        eventually(lambda: len(self._ask(f"timestamp(up) > {began:f}")) == len(self.ports))
+        wait_until(lambda: len(self._ask(f"timestamp(up) > {began:f}")) == len(self.ports))
         now = dict(self._ask('{job="depot",__name__=~"depot.*"}'))
         gone = {series: "stale" for scrape in self.scrapes[-1:] for series in scrape}
         self.scrapes += [gone | now] * count

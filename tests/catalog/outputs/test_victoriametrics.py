@@ -14,7 +14,7 @@ import pytest
 from heliograph import Telemetry, otel
 from heliograph.catalog import load_document
 from heliograph.catalog.outputs import alerts, grafana, vmui
-from tests.test_examples import eventually
+from tests.support.waiting import wait_until
 
 CATALOG = """
 catalog: room
@@ -80,7 +80,7 @@ def ask(
 
         # New names are found a moment later; a histogram has three.
         names = 'count by (__name__) ({__name__=~"room_.*"})'
-        eventually(lambda: len(ask(names)) == len(METRICS) + 2 * 3)
+        wait_until(lambda: len(ask(names)) == len(METRICS) + 2 * 3)
         yield ask
 
 

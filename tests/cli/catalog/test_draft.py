@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from heliograph.catalog.loading.loader import load_document
-from tests.otel.receiver import FarSide
+from tests.support.collectors import FakeCollector
 
 PROGRAM = """
 import atexit, sys
@@ -55,7 +55,7 @@ def test_the_program_exports_with_its_draft_what_it_could_not_export_before(run,
     made = run(*DRAFT, "first.py", "--all")
 
     assert (made.returncode, made.stderr.splitlines()[0]) == (0, "Wrote shop.yaml mail.yaml")
-    with FarSide() as far:
+    with FakeCollector() as far:
         alone = run("first.py", "--all", OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
         span, log = far.span("shop.checkout"), far.log("shop.order.placed")
     assert made.stdout == alone.stdout

@@ -14,7 +14,7 @@ from heliograph.modboss.profiles import profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.cli.conftest import Call, call, call_json, folder
-from tests.modboss.sunspec.chains import COMMON, block, device
+from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
 
 __all__ = ["call", "call_json", "folder"]
 
@@ -98,7 +98,11 @@ def test_a_profile_that_may_fit_is_named_as_such(call: Call) -> None:
 
 
 def test_a_model_that_cannot_be_read_is_named_beside_the_values(call: Call) -> None:
-    with VirtualServer(device(block(1, **COMMON), block(103, W=5, W_SF=0), block(803, 6))) as it:
+    with VirtualServer(
+        sunspec_device(
+            model_block(1, **COMMON_MODEL), model_block(103, W=5, W_SF=0), model_block(803, 6)
+        )
+    ) as it:
         result = call("modbus", "read", it.url, "-s", "sunspec")
 
     assert result.exit_code == ExitCode.FINDINGS
@@ -128,8 +132,8 @@ def test_a_sunspec_device_is_dumped_as_a_whole_and_served_again(call: Call, fold
 
 
 def test_a_setting_of_a_sunspec_device_is_written_by_name(call: Call) -> None:
-    controls = block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
-    with VirtualServer(device(block(1, **COMMON), controls)) as server:
+    controls = model_block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
+    with VirtualServer(sunspec_device(model_block(1, **COMMON_MODEL), controls)) as server:
         settings = ("123.WMaxLimPct=62.54", "123.WMaxLim_Ena=ENABLED")
         result = call("modbus", "write", server.url, "-s", "sunspec", *settings, "--verify")
 
@@ -167,7 +171,7 @@ def test_a_profile_of_which_the_device_has_nothing_is_doubted(call: Call) -> Non
 
 
 def test_a_sunspec_device_is_found_at_the_unit_of_its_maker(call: Call) -> None:
-    virtual = device(block(1, **COMMON), block(103, W=5, W_SF=0))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, W=5, W_SF=0))
     virtual.unit = 126
     other = VirtualDevice(raw={"holding_register": {0: [0, 0]}}, unit=1)
     with VirtualServer(virtual, other) as server:

@@ -15,7 +15,7 @@ from heliograph.cli.modbus import modbus
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.cli.conftest import Call, call, folder
-from tests.modboss.sunspec.chains import block, chain
+from tests.support.sunspec import model_block, model_chain
 
 __all__ = ["call", "folder"]
 
@@ -30,8 +30,8 @@ EXAMPLES = re.findall(r"(?m)^  heliograph (modbus .*127\.0\.0\.1:1502.*)$", "\n"
 @pytest.mark.slow
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_an_example_works_as_it_stands(example: str, call: Call, folder: Path) -> None:
-    controls = block(123, WMaxLimPct=100, WMaxLimPct_SF=0, WMaxLim_Ena=0)
-    sunspec = {40000: chain(block(103, W=1500, W_SF=0), controls)}
+    controls = model_block(123, WMaxLimPct=100, WMaxLimPct_SF=0, WMaxLim_Ena=0)
+    sunspec = {40000: model_chain(model_block(103, W=1500, W_SF=0), controls)}
     book = Workbook()
     for row in (["Address", "Name", "Type", "Unit"], [0, "Flow temperature", "S16", "0.1°C"]):
         book.active.append(row)  # type: ignore[union-attr]

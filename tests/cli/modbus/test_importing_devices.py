@@ -10,7 +10,7 @@ import pytest
 from heliograph.apps.gateway import load
 from heliograph.cli import main
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 METERS = """\
 modbus:

@@ -21,7 +21,7 @@ from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.cli.modbus.serving import _is_public
 from heliograph.modboss import Device, DeviceBusyError, Tls, transport_from_url
 from tests.cli.conftest import Call
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("boiler_py")
 

@@ -29,7 +29,7 @@ from heliograph.modboss.virtual import (
     WrongTransaction,
     WrongUnit,
 )
-from tests.modboss.codecs.samples import sample
+from tests.support.codec_samples import codec_sample
 
 NOON = "2026-01-02T12:00:00"
 
@@ -87,7 +87,7 @@ def test_a_codec_of_ones_own_may_raise_what_python_does() -> None:
 
 @pytest.mark.parametrize("name", codecs.NAMES)
 def test_formatted_values_can_be_written_back(name: str) -> None:
-    mapping, value = sample(name)
+    mapping, value = codec_sample(name)
     written = parse_for_mapping(
         mapping, format_value(value).strip('"')
     )  # a shell takes the quotes off, too

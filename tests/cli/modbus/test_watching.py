@@ -18,7 +18,7 @@ from heliograph.cli.modbus.watching import _View, sparkline
 from heliograph.modboss import AsyncDevice, Polling, Tcp
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, steps
 from tests.cli.conftest import Call
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 WATCH = ("--every", "0.05", "--timeout", "1")
 

@@ -32,7 +32,8 @@ from heliograph.modboss.virtual import (
     VirtualServer,
 )
 from heliograph.testing import capture
-from tests.modboss.serving import LONG, in_loop
+from tests.modboss.serving import LONG
+from tests.support.virtual_time import real_time
 
 COUNT = 40
 
@@ -285,7 +286,7 @@ def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> No
         (Reset(), "it closes the connection"),
     ],
 )
-@in_loop
+@real_time
 async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
     monkeypatch: pytest.MonkeyPatch, fault: Fault, reason: str
 ) -> None:

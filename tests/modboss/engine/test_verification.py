@@ -25,7 +25,8 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.engine.verification import read_back_matches
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
-from tests.modboss.serving import SHORT, in_loop, listening
+from tests.modboss.serving import SHORT, listening
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -67,7 +68,7 @@ def writes(virtual: VirtualDevice) -> list[int]:
     ids=repr,
 )
 @pytest.mark.parametrize("name", ["steps", "horn"])
-@in_loop
+@real_time
 async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
     name: str, fault: Any, error: type[DeviceError]
 ) -> None:
@@ -85,7 +86,7 @@ async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
 
 @pytest.mark.parametrize("fault", [Silence(), Reset()], ids=repr)
 @pytest.mark.parametrize(("name", "value"), [("speed", 70), ("pump", True)])
-@in_loop
+@real_time
 async def test_write_with_lost_response_is_read_back(name: str, value: Any, fault: Any) -> None:
     async with motor() as (virtual, device):
         virtual.inject(fault, only="write")
@@ -96,7 +97,7 @@ async def test_write_with_lost_response_is_read_back(name: str, value: Any, faul
         assert virtual[name] == value
 
 
-@in_loop
+@real_time
 async def test_a_read_back_that_fails_is_repeated() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Silence(), only="write")
@@ -108,7 +109,7 @@ async def test_a_read_back_that_fails_is_repeated() -> None:
         assert virtual["speed"] == 70
 
 
-@in_loop
+@real_time
 async def test_a_write_that_was_lost_is_told_and_not_sent_again() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Silence(deaf=True), only="write")
@@ -120,7 +121,7 @@ async def test_a_write_that_was_lost_is_told_and_not_sent_again() -> None:
     assert "read back as [0] where [70] was written: 'speed'" in str(raised.value)
 
 
-@in_loop
+@real_time
 async def test_a_busy_device_is_asked_again() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Refuse(6), times=2)
@@ -130,7 +131,7 @@ async def test_a_busy_device_is_asked_again() -> None:
         assert writes(virtual) == [6, 6, 6]
 
 
-@in_loop
+@real_time
 async def test_multi_request_write_reports_outcome_per_part() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Refuse(5), addresses=10)
@@ -146,7 +147,7 @@ async def test_multi_request_write_reports_outcome_per_part() -> None:
 
 
 @pytest.mark.parametrize("function", [22, 6])
-@in_loop
+@real_time
 async def test_changed_bits_are_read_back_too(function: int) -> None:
     async with motor() as (virtual, device):
         if function == 6:
@@ -159,7 +160,7 @@ async def test_changed_bits_are_read_back_too(function: int) -> None:
         assert virtual["speed"] & 0b0101 == 0b0101
 
 
-@in_loop
+@real_time
 async def test_a_device_that_limits_a_value_is_quoted() -> None:
     async def serve(reader: Any, writer: Any) -> None:
         while request := await reader.read(260):
@@ -175,7 +176,7 @@ async def test_a_device_that_limits_a_value_is_quoted() -> None:
 
 
 @pytest.mark.parametrize(("kind", "most"), [("holding_register", 123), ("coil", 1968)])
-@in_loop
+@real_time
 async def test_more_than_a_write_takes_is_refused(kind: Any, most: int) -> None:
     device = VirtualDevice(raw={kind: dict.fromkeys(range(most + 1), 0)})
     async with VirtualServer(device) as server, AsyncDevice(Motor, server.transport) as motor:

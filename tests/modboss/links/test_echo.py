@@ -13,7 +13,8 @@ from heliograph.modboss import Link, LinkError, ReplyTimeoutError, RtuOverTcp, T
 from tests.markers import short_timeout
 from tests.modboss.links.slow import Slow, slow
 from tests.modboss.links.test_modbus_client import answering, rtu
-from tests.modboss.serving import LONG, SHORT, in_loop, listening
+from tests.modboss.serving import LONG, SHORT, listening
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -32,7 +33,7 @@ KNOWN = (1, 3, *WRITES)
 @pytest.mark.medium
 @pytest.mark.parametrize("way", LINES)
 @pytest.mark.parametrize("function", WRITES)
-@in_loop
+@real_time
 async def test_a_write_to_a_device_that_is_off_fails(way: str, function: int) -> None:
     device = Slow(way, knows=(), mute=True, echoes=True)
     async with slow(device, way, {}) as transport, Link(transport) as link:
@@ -43,7 +44,7 @@ async def test_a_write_to_a_device_that_is_off_fails(way: str, function: int) ->
 
 @pytest.mark.parametrize("way", LINES)
 @pytest.mark.parametrize("echoes", [True, False])
-@in_loop
+@real_time
 async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
     way: str, echoes: bool
 ) -> None:
@@ -60,7 +61,7 @@ async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_an_echo_that_comes_late_is_still_one() -> None:
     sent: list[bytes] = []
 
@@ -79,7 +80,7 @@ async def test_an_echo_that_comes_late_is_still_one() -> None:
 @pytest.mark.parametrize(
     "damaged", [lambda r: [b"\x00", r], lambda r: [r[:-1] + b"\xff"]], ids=["more", "other"]
 )
-@in_loop
+@real_time
 async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> None:
     async with (
         answering(damaged, lambda r: [b"\x00" + r]) as port,
@@ -91,7 +92,7 @@ async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> Non
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
     confirming = Slow("rtu+tcp")
     async with (
@@ -106,7 +107,7 @@ async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
             await link.unit().write("holding_register", 1, 60)
 
 
-@in_loop
+@real_time
 async def test_a_server_that_closes_after_each_answer_takes_the_first_write() -> None:
     written: list[bytes] = []
 
@@ -122,7 +123,7 @@ async def test_a_server_that_closes_after_each_answer_takes_the_first_write() ->
 
 
 @pytest.mark.parametrize("echoes", [True, False])
-@in_loop
+@real_time
 async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None:
     """The answer of 24 coils has the size where the request has the first octet of 0x03..."""
 
@@ -136,7 +137,7 @@ async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_serial_server_reached_as_a_device_is_named() -> None:
     async with answering(lambda r: [r]) as port, Link(Tcp("127.0.0.1", port, SHORT)) as link:
         with pytest.raises(ReplyTimeoutError, match=r"use rtu\+tcp:// instead of tcp://"):

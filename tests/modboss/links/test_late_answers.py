@@ -26,7 +26,8 @@ from heliograph.modboss import (
 from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
 from tests.markers import short_timeout
 from tests.modboss.links.slow import LOST, WAYS, Slow, slow
-from tests.modboss.serving import in_loop, listening
+from tests.modboss.serving import listening
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -56,7 +57,7 @@ async def right(read: Callable[[], Awaitable[Any]], wanted: Any) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("late", [1.3, 2.6], ids=["soon", "after the next time-out"])
-@in_loop
+@real_time
 async def test_values_are_correct_after_late_response(
     way: str, late: float, certificates: dict[str, Path]
 ) -> None:
@@ -76,7 +77,7 @@ async def test_values_are_correct_after_late_response(
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("mute", [False, True], ids=["refuses", "ignores"])
-@in_loop
+@real_time
 async def test_no_value_is_ever_another_ones(
     way: str, mute: bool, certificates: dict[str, Path]
 ) -> None:
@@ -95,7 +96,7 @@ async def test_no_value_is_ever_another_ones(
 
 @short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
-@in_loop
+@real_time
 async def test_a_new_connection_does_not_make_a_late_answer_right(
     way: str, certificates: dict[str, Path]
 ) -> None:
@@ -111,7 +112,7 @@ async def test_a_new_connection_does_not_make_a_late_answer_right(
 
 @short_timeout
 @pytest.mark.parametrize("way", ["rtu", "ascii", "rtu+tcp"])
-@in_loop
+@real_time
 async def test_the_next_program_on_the_line_gets_no_late_answer(
     way: str, certificates: dict[str, Path]
 ) -> None:
@@ -126,7 +127,7 @@ async def test_the_next_program_on_the_line_gets_no_late_answer(
 
 @short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, number 0"])
-@in_loop
+@real_time
 async def test_polling_goes_on_with_right_values(way: str, certificates: dict[str, Path]) -> None:
     device = Slow(way, 0, 0, 1.3 * PATIENCE, 0, 0, 0, 2.5 * PATIENCE)
     async with (
@@ -144,7 +145,7 @@ async def test_polling_goes_on_with_right_values(way: str, certificates: dict[st
 
 @short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
-@in_loop
+@real_time
 async def test_other_units_of_a_line_need_no_check(way: str, certificates: dict[str, Path]) -> None:
     device = Slow(way, 1.3 * PATIENCE)
     async with slow(device, way, certificates) as transport, Link(transport) as link:
@@ -159,7 +160,7 @@ async def test_other_units_of_a_line_need_no_check(way: str, certificates: dict[
 @short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
-@in_loop
+@real_time
 async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(
     way: str, certificates: dict[str, Path]
 ) -> None:
@@ -178,7 +179,7 @@ async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(
 
 @short_timeout
 @pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp"])
-@in_loop
+@real_time
 async def test_a_lost_answer_costs_no_request_but_the_next_one(
     way: str, certificates: dict[str, Path]
 ) -> None:
@@ -193,7 +194,7 @@ async def test_a_lost_answer_costs_no_request_but_the_next_one(
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() -> None:
     device = Slow("rtu", LOST, knows=(1, 5), mute=True)
     async with slow(device, "rtu", {}, patience=PATIENCE) as transport, Link(transport) as link:
@@ -204,7 +205,7 @@ async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() ->
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_connection() -> (
     None
 ):

@@ -33,7 +33,8 @@ from heliograph.modboss.virtual import (
 from heliograph.modboss.virtual.server import Over
 from heliograph.testing import capture
 from tests.markers import short_timeout
-from tests.modboss.serving import SHORT, in_loop, make, served, soon
+from tests.modboss.serving import SHORT, make, served, soon
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -43,7 +44,7 @@ NUMBERED: tuple[Over, ...] = ("tcp", "tls", "udp")
 
 
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_link_reads_all_object_types(over: Over, certificates: dict[str, Path]) -> None:
     async with served(over, certificates) as (_, transport), Link(transport) as link:
         unit = link.unit()
@@ -56,7 +57,7 @@ async def test_link_reads_all_object_types(over: Over, certificates: dict[str, P
 
 
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_registers_and_coils_are_written(over: Over, certificates: dict[str, Path]) -> None:
     async with served(over, certificates) as (_, transport), Link(transport) as link:
         unit = link.unit()
@@ -71,7 +72,7 @@ async def test_registers_and_coils_are_written(over: Over, certificates: dict[st
 
 
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_units_share_a_link(over: Over, certificates: dict[str, Path]) -> None:
     devices = [VirtualDevice(raw={"holding_register": {0: n}}, unit=n) for n in (1, 7, 200)]
     async with served(over, certificates, *devices) as (_, transport), Link(transport) as link:
@@ -86,7 +87,7 @@ async def test_units_share_a_link(over: Over, certificates: dict[str, Path]) -> 
 @short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_silence_is_a_timeout_and_the_next_request_succeeds(
     over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -109,7 +110,7 @@ async def test_silence_is_a_timeout_and_the_next_request_succeeds(
 
 @short_timeout
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_a_cancelled_request_leaves_the_link_usable(
     over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -134,7 +135,7 @@ async def test_a_cancelled_request_leaves_the_link_usable(
 @pytest.mark.slow
 @pytest.mark.parametrize("over", STREAMS)
 @pytest.mark.parametrize(("fault", "end"), [(Close(), "ended"), (Reset(), "reset")], ids=repr)
-@in_loop
+@real_time
 async def test_a_connection_that_ends_fails_its_request_at_once(
     fault: Fault, end: str, over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -164,7 +165,7 @@ async def test_a_connection_that_ends_fails_its_request_at_once(
 @short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_a_corrupt_answer_is_told_from_none(
     over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -192,7 +193,7 @@ async def test_a_corrupt_answer_is_told_from_none(
 @short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", OVER)
-@in_loop
+@real_time
 async def test_an_answer_of_another_device_is_not_taken(
     over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -211,7 +212,7 @@ async def test_an_answer_of_another_device_is_not_taken(
 
 @short_timeout
 @pytest.mark.parametrize("over", NUMBERED)
-@in_loop
+@real_time
 async def test_an_answer_with_another_number_is_not_taken(
     over: Over, certificates: dict[str, Path]
 ) -> None:
@@ -231,7 +232,7 @@ async def test_an_answer_with_another_number_is_not_taken(
 @short_timeout
 @pytest.mark.slow
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"])
-@in_loop
+@real_time
 async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path]) -> None:
     async with (
         served(over, certificates, patience=SHORT) as (server, transport),
@@ -248,7 +249,7 @@ async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path])
 
 @short_timeout
 @pytest.mark.parametrize("over", ["rtu", "ascii"])
-@in_loop
+@real_time
 async def test_on_a_line_everybody_is_written_to_and_nobody_answers(
     over: Over, certificates: dict[str, Path]
 ) -> None:

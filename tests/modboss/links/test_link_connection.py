@@ -34,7 +34,8 @@ from heliograph.modboss.virtual import (
 )
 from heliograph.testing import capture
 from tests.markers import short_timeout
-from tests.modboss.serving import LONG, SHORT, OwnClient, in_loop, listening, make, served, soon
+from tests.modboss.serving import LONG, SHORT, OwnClient, listening, make, served, soon
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -42,7 +43,7 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 # -- The connection --------------------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_link_connects_lazily_and_emits_event(certificates: dict[str, Path]) -> None:
     with capture("modboss.link.**") as events:
         async with served("tcp", certificates) as (server, transport):
@@ -77,7 +78,7 @@ async def test_link_connects_lazily_and_emits_event(certificates: dict[str, Path
     )
 
 
-@in_loop
+@real_time
 async def test_link_is_unreachable_until_server_starts(
     certificates: dict[str, Path],
 ) -> None:
@@ -110,7 +111,7 @@ async def test_link_is_unreachable_until_server_starts(
     assert type(events[0].metadata["failure"]) is UnreachableError
 
 
-@in_loop
+@real_time
 async def test_failed_connect_also_fails_queued_requests(
     certificates: dict[str, Path],
 ) -> None:
@@ -128,7 +129,7 @@ async def test_failed_connect_also_fails_queued_requests(
     assert len(events) == 1
 
 
-@in_loop
+@real_time
 async def test_a_certificate_of_another_authority_is_no_connection(
     certificates: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -157,7 +158,7 @@ async def test_a_certificate_of_another_authority_is_no_connection(
                     await link.connect()
 
 
-@in_loop
+@real_time
 async def test_a_port_that_is_none_is_no_connection(tmp_path: Path) -> None:
     from heliograph.modboss import Serial
 
@@ -166,7 +167,7 @@ async def test_a_port_that_is_none_is_no_connection(tmp_path: Path) -> None:
             await link.connect()
 
 
-@in_loop
+@real_time
 async def test_a_port_that_another_program_has_is_no_connection() -> None:
     async with VirtualServer(make(), over="rtu") as server, Link(server.transport) as first:
         await first.connect()
@@ -176,7 +177,7 @@ async def test_a_port_that_another_program_has_is_no_connection() -> None:
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
     server = VirtualServer(make(), over="rtu")
     await server.start()
@@ -191,7 +192,7 @@ async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
                 await unit.read("holding_register", 1, 1)
 
 
-@in_loop
+@real_time
 async def test_over_udp_nobody_there_is_unreachable_too() -> None:
     async with VirtualServer(make(), over="udp") as server:
         transport = replace(server.transport, timeout=LONG)
@@ -216,14 +217,14 @@ async def mute() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_connecting_takes_no_longer_than_its_time() -> None:
     async with mute() as (transport, _), Link(replace(transport, timeout=0.05)) as link:
         with pytest.raises(UnreachableError, match=r"no connection within 0\.05 s"):
             await link.connect()
 
 
-@in_loop
+@real_time
 async def test_cancelled_connect_leaves_link_usable() -> None:
     async with mute() as (transport, came), Link(transport) as link:
         connecting = asyncio.create_task(link.connect())
@@ -239,7 +240,7 @@ async def test_cancelled_connect_leaves_link_usable() -> None:
         assert not link.connected
 
 
-@in_loop
+@real_time
 async def test_a_link_that_is_closed_while_it_connects_stays_closed(
     certificates: dict[str, Path],
 ) -> None:
@@ -271,7 +272,7 @@ def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> N
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_wedged_connection_is_made_anew(certificates: dict[str, Path]) -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
@@ -289,7 +290,7 @@ async def test_a_wedged_connection_is_made_anew(certificates: dict[str, Path]) -
     assert events.one("modboss.link.disconnected").metadata["end"] == "silence"
 
 
-@in_loop
+@real_time
 async def test_a_closed_link_stays_closed(certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport):
@@ -333,7 +334,7 @@ def test_a_link_belongs_to_one_loop_at_a_time(certificates: dict[str, Path]) -> 
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Path]) -> None:
     device = make()
     device.inject(Delay(0.2), times=1)
@@ -365,7 +366,7 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
@@ -384,7 +385,7 @@ async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Pa
     assert [request.address for request in device.requests] == [1, 3]
 
 
-@in_loop
+@real_time
 async def test_waiter_cancelled_on_its_turn_passes_the_link_on(
     certificates: dict[str, Path],
 ) -> None:
@@ -400,7 +401,7 @@ async def test_waiter_cancelled_on_its_turn_passes_the_link_on(
         assert second.cancelled()
 
 
-@in_loop
+@real_time
 async def test_spacing_is_kept_from_end_to_start() -> None:
     spacing = 0.03
     loop = asyncio.get_running_loop()
@@ -462,7 +463,7 @@ def test_link_rejects_object_that_is_neither_transport_nor_client(where: Any) ->
         Link(where)
 
 
-@in_loop
+@real_time
 async def test_any_object_with_the_eight_coroutines_is_a_client() -> None:
     client = OwnClient()
     with capture("modboss.link.**") as events:

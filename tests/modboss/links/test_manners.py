@@ -42,7 +42,8 @@ from heliograph.modboss.virtual import (
 from heliograph.testing import capture
 from tests.markers import short_timeout
 from tests.modboss.links.slow import Slow, slow
-from tests.modboss.serving import LONG, in_loop, listening, make
+from tests.modboss.serving import LONG, listening, make
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -104,7 +105,7 @@ async def dongle(**manners: Any) -> AsyncIterator[tuple[Dongle, Tcp]]:
 # -- One that closes the connection after each answer ----------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
     async with dongle(answers=1) as (device, transport), AsyncDevice(Inverter, transport) as found:
         for _ in range(5):
@@ -114,7 +115,7 @@ async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
     assert device.connections <= 15 + 2
 
 
-@in_loop
+@real_time
 async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
     async with dongle(answers=1) as (_, transport), AsyncDevice(Inverter, transport) as device:
         polling = Polling(rest=0)
@@ -126,7 +127,7 @@ async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
     assert group.values == VALUES
 
 
-@in_loop
+@real_time
 async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
@@ -142,7 +143,7 @@ async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
 
 
 @pytest.mark.parametrize("option", ["connect_delay", "message_spacing"])
-@in_loop
+@real_time
 async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> None:
     async with dongle(needs=0.1) as (device, transport):
         options: dict[str, Any] = {option: 0.6}
@@ -152,7 +153,7 @@ async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> 
 
 
 @pytest.mark.slow
-@in_loop
+@real_time
 async def test_connect_delay_is_detected() -> None:
     async with (
         dongle(needs=1.0) as (device, transport),
@@ -164,7 +165,7 @@ async def test_connect_delay_is_detected() -> None:
     assert device.connections == 4, "the third one was without the pause, to find out if it helps"
 
 
-@in_loop
+@real_time
 async def test_a_device_that_closes_the_connection_meanwhile_is_unreachable() -> None:
     async with (
         dongle(answers=0) as (_, transport),
@@ -178,7 +179,7 @@ async def test_a_device_that_closes_the_connection_meanwhile_is_unreachable() ->
 
 
 @pytest.mark.parametrize("close_after", [0, 0.05])
-@in_loop
+@real_time
 async def test_a_device_is_released_for_others(close_after: float) -> None:
     async with (
         dongle(alone=True) as (_, transport),
@@ -195,7 +196,7 @@ async def test_a_device_is_released_for_others(close_after: float) -> None:
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_a_connection_in_use_is_not_closed() -> None:
     loop: Any = asyncio.get_running_loop()
     now = loop.time()
@@ -228,7 +229,7 @@ def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> N
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_timeout_is_per_unit() -> None:
     units = [VirtualDevice(raw={"holding_register": {1: n}}, unit=n) for n in (1, 2)]
     async with VirtualServer(*units) as server:
@@ -245,7 +246,7 @@ async def test_timeout_is_per_unit() -> None:
             assert await slow.read("holding_register", 1, 1) == [1]
 
 
-@in_loop
+@real_time
 async def test_message_spacing_is_per_unit() -> None:
     virtual = make()
     other = VirtualDevice(raw={"holding_register": {1: 1}}, unit=2)
@@ -282,7 +283,7 @@ def test_transports_to_same_endpoint_have_equal_place(tmp_path: Any) -> None:
 # -- Silence on a serial line ----------------------------------------------------------------------
 
 
-@in_loop
+@real_time
 async def test_frames_are_apart_by_silence() -> None:
     device = Slow("rtu")
     async with slow(device, "rtu", {}, LONG) as transport:
@@ -295,7 +296,7 @@ async def test_frames_are_apart_by_silence() -> None:
     assert min(pauses[1::2]) >= 3.5 * 10 / 9600 - 0.0005
 
 
-@in_loop
+@real_time
 async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
     device = Slow("rtu")
     async with slow(device, "rtu", {}, LONG) as transport:
@@ -307,7 +308,7 @@ async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
 
 
 @pytest.mark.parametrize("way", ["rtu", "ascii", "rtu+tcp"])
-@in_loop
+@real_time
 async def test_units_get_time_to_carry_out_a_broadcast(way: str) -> None:
     device = Slow(way)
     loop = asyncio.get_running_loop()
@@ -330,7 +331,7 @@ async def test_units_get_time_to_carry_out_a_broadcast(way: str) -> None:
     [Close(answered=True), Early(0.5), WrongTransaction(number=0), WrongTransaction(number=65535)],
     ids=repr,
 )
-@in_loop
+@real_time
 async def test_virtual_devices_have_them_too(manner: Fault) -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(manner)
@@ -348,7 +349,7 @@ async def test_virtual_devices_have_them_too(manner: Fault) -> None:
             assert await device.read() == VALUES
 
 
-@in_loop
+@real_time
 async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Early(30))
@@ -362,7 +363,7 @@ async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> N
 
 
 @pytest.mark.parametrize(("lost", "paused"), [((1, 3), 3), ((1,), 1)])
-@in_loop
+@real_time
 async def test_a_pause_after_connecting_is_kept_if_it_helps(
     monkeypatch: pytest.MonkeyPatch, lost: tuple[int, ...], paused: int
 ) -> None:

@@ -28,7 +28,8 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.links.modbus_client import ModbusClient
 from tests.markers import short_timeout
-from tests.modboss.serving import LONG, in_loop, listening, soon
+from tests.modboss.serving import LONG, listening, soon
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -106,7 +107,7 @@ def good_rtu(request: bytes) -> list[bytes]:
     ],
     ids=range(13),
 )
-@in_loop
+@real_time
 async def test_invalid_response_raises_and_next_request_succeeds(
     answer: Answer, error: type[DeviceError], complaint: str
 ) -> None:
@@ -119,7 +120,7 @@ async def test_invalid_response_raises_and_next_request_succeeds(
         assert await soon(lambda: unit.read("holding_register", 0, 2)) == [7, 7]
 
 
-@in_loop
+@real_time
 async def test_request_is_not_sent_without_connection() -> None:
     client = ModbusClient(Tcp("127.0.0.1"), lambda *_: None)
 
@@ -128,7 +129,7 @@ async def test_request_is_not_sent_without_connection() -> None:
             await request
 
 
-@in_loop
+@real_time
 async def test_a_request_that_is_cancelled_as_its_answer_comes_holds_up_no_other() -> None:
     async with answering(good) as port, Link(Tcp("127.0.0.1", port, timeout=60.0)) as link:
         unit = link.unit()
@@ -147,7 +148,7 @@ async def test_a_request_that_is_cancelled_as_its_answer_comes_holds_up_no_other
         assert await asyncio.wait_for(unit.read("holding_register", 0, 1), 30) == [7]
 
 
-@in_loop
+@real_time
 async def test_an_answer_may_come_in_parts() -> None:
     def parts(request: bytes) -> list[bytes]:
         [frame] = good(request)
@@ -157,7 +158,7 @@ async def test_an_answer_may_come_in_parts() -> None:
         assert await link.unit().read("holding_register", 0, 3) == [7, 7, 7]
 
 
-@in_loop
+@real_time
 async def test_unrelated_frames_before_the_response_are_skipped() -> None:
     def late(request: bytes) -> list[bytes]:
         [frame] = good(request)
@@ -167,7 +168,7 @@ async def test_unrelated_frames_before_the_response_are_skipped() -> None:
         assert await link.unit().read("holding_register", 0, 1) == [7]
 
 
-@in_loop
+@real_time
 async def test_too_many_values_are_for_the_operation_to_judge() -> None:
     def more(request: bytes) -> list[bytes]:
         return [mbap(request, b"\x03\x06\x00\x01\x00\x02\x00\x03")]
@@ -177,7 +178,7 @@ async def test_too_many_values_are_for_the_operation_to_judge() -> None:
 
 
 @short_timeout
-@in_loop
+@real_time
 async def test_response_of_other_size_is_skipped_without_transaction_id() -> None:
     more = rtu(b"\x03\x06\x00\x01\x00\x02\x00\x03")
     async with (
@@ -201,7 +202,7 @@ async def test_response_of_other_size_is_skipped_without_transaction_id() -> Non
     ],
     ids=["address of one", "value", "count", "address of two"],
 )
-@in_loop
+@real_time
 async def test_a_write_is_confirmed_as_it_was_or_not_at_all(
     values: Any, echo: bytes, text: str
 ) -> None:

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from heliograph.modboss import Link, Tls, UnreachableError
-from tests.modboss.serving import in_loop
+from tests.support.virtual_time import real_time
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def lenient(tmp_path: Path) -> Path:
     return tmp_path
 
 
-@in_loop
+@real_time
 async def test_a_certificate_that_is_refused_since_python_3_13_says_so(lenient: Path) -> None:
     served = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     served.load_cert_chain(lenient / "plc.pem")

@@ -32,7 +32,8 @@ from heliograph.modboss import (
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.markers import short_timeout
-from tests.modboss.serving import LONG, in_loop
+from tests.modboss.serving import LONG
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -92,7 +93,7 @@ def test_a_program_reads_and_writes_by_name_on_the_connection_it_has(
     assert not client.read_coils(3, **UNIT).isError()
 
 
-@in_loop
+@real_time
 async def test_requests_of_the_program_run_beside_those_by_name() -> None:
     async with VirtualServer(VirtualDevice(Thermostat, VALUES)) as server:
         client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG)
@@ -156,7 +157,7 @@ def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer)
         assert len(requests) == 2
 
 
-@in_loop
+@real_time
 async def test_a_cancelled_caller_is_cancelled() -> None:
     device = VirtualDevice(Thermostat, VALUES)
     async with VirtualServer(device) as server:
@@ -181,7 +182,7 @@ def test_a_client_without_a_connection_says_so(server: VirtualServer) -> None:
         Device(Thermostat, client).read("setpoint")
 
 
-@in_loop
+@real_time
 async def test_a_device_refuses_what_its_client_decides() -> None:
     client = AsyncModbusTcpClient("127.0.0.1", port=5020)
     with pytest.raises(OptionError, match="pass the Device a ModbusTcpClient"):

@@ -23,7 +23,8 @@ from heliograph.modboss.faults import exception_reply
 from heliograph.modboss.virtual import (
     Refuse,
 )
-from tests.modboss.serving import in_loop, make, served
+from tests.modboss.serving import make, served
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -40,7 +41,7 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
         (255, ExceptionReplyError, "exception_255"),
     ],
 )
-@in_loop
+@real_time
 async def test_exception_codes_map_to_their_classes(
     code: int, kind: type[ExceptionReplyError], reason: str, certificates: dict[str, Path]
 ) -> None:
@@ -68,7 +69,7 @@ def test_refusals_are_those_of_addresses_and_values() -> None:
 
 
 @pytest.mark.parametrize("value", [-1, 65536, 1.5, "x", None])
-@in_loop
+@real_time
 async def test_out_of_range_value_is_not_sent(value: Any, certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
@@ -91,7 +92,7 @@ def test_invalid_write_is_rejected(object_type: Any) -> None:
         _ = unit.write(object_type, 0, 1)
 
 
-@in_loop
+@real_time
 async def test_functions_for_one_value_can_be_done_without(certificates: dict[str, Path]) -> None:
     device = make()
     async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
@@ -104,7 +105,7 @@ async def test_functions_for_one_value_can_be_done_without(certificates: dict[st
     assert [each.function for each in device.requests] == [6, 6, 5, 16, 16, 16, 15, 16]
 
 
-@in_loop
+@real_time
 async def test_bits_are_changed_without_function_22_too(certificates: dict[str, Path]) -> None:
     device = make()
     device.set_raw("holding_register", 5, [0b1010])
@@ -122,7 +123,7 @@ async def test_bits_are_changed_without_function_22_too(certificates: dict[str, 
 
 
 @pytest.mark.parametrize(("set_bits", "clear_bits"), [(-1, 0), (0, 0x10000), (6, 12)])
-@in_loop
+@real_time
 async def test_masks_that_are_none_are_refused(set_bits: int, clear_bits: int) -> None:
     unit = Link(Tcp("127.0.0.1")).unit()
 

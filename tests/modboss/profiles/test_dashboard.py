@@ -22,7 +22,8 @@ from heliograph.modboss.profiles.hardware import report
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
-from tests.test_examples import eventually, going_on
+from tests.support.processes import background_process
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).parents[3]
 FOLDER = ROOT / "catalogs" / "devices"
@@ -101,17 +102,17 @@ def test_every_panel_has_data_of_devices_of_three_makers(database, tmp_path):
         }
         (tmp_path / "gateway.yaml").write_text(yaml.safe_dump(config), "utf-8")
         command = (sys.executable, "-m", "heliograph", "gateway", "gateway.yaml")
-        running.enter_context(going_on(*command, cwd=tmp_path))
+        running.enter_context(background_process(*command, cwd=tmp_path))
 
         [shown] = answer("/vmui/custom-dashboards")["dashboardsSettings"]
         ours = {each["title"]: each["expr"][0] for row in shown["rows"] for each in row["panels"]}
-        eventually(lambda: lines(ours["Power of each device"]) == {*devices})
-        eventually(lambda: lines(ours["Alarms that devices report"]) == {"roof"})
+        wait_until(lambda: lines(ours["Power of each device"]) == {*devices})
+        wait_until(lambda: lines(ours["Alarms that devices report"]) == {"roof"})
         for query in ours.values():
-            eventually(lambda query=query: lines(query))
+            wait_until(lambda query=query: lines(query))
         for panel in json.loads((FOLDER / "dashboard.json").read_text("utf-8"))["panels"]:
             query = panel["targets"][0]["expr"].replace("$device", ".*")
-            eventually(lambda query=query: lines(query))
+            wait_until(lambda query=query: lines(query))
 
     assert len(ours) == 11
 

@@ -28,10 +28,10 @@ from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.serving import in_loop
-from tests.modboss.sunspec.chains import COMMON, block
-from tests.modboss.sunspec.chains import device as sunspec
 from tests.modboss.test_polling import Client, Time
+from tests.support.sunspec import COMMON_MODEL, model_block
+from tests.support.sunspec import sunspec_device as sunspec
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -151,9 +151,11 @@ def test_a_device_may_know_better_than_its_schema() -> None:
         assert device.read() == {"temp": 200.0, "energy": 0}
 
 
-@in_loop
+@real_time
 async def test_a_sunspec_device_leaves_out_what_it_is_told_to() -> None:
-    virtual = sunspec(block(1, **COMMON), block(103, W=9000, W_SF=0, Hz=50, Hz_SF=0))
+    virtual = sunspec(
+        model_block(1, **COMMON_MODEL), model_block(103, W=9000, W_SF=0, Hz=50, Hz_SF=0)
+    )
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(
@@ -197,7 +199,7 @@ def test_a_snapshot_has_the_same_values() -> None:
         taken.values(Pump)
 
 
-@in_loop
+@real_time
 async def test_logs_name_an_impossible_value_once() -> None:
     clock, client = Time(), Client()
     client.registers = {0: 200, 1: 0, 2: 5000}

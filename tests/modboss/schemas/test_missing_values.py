@@ -32,9 +32,9 @@ from heliograph.modboss import (
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.serving import in_loop
 from tests.modboss.test_polling import Client, Time
 from tests.modboss.test_polling import reading as told_by
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -236,7 +236,7 @@ def test_devices_leave_out_what_has_no_meaning_if_they_are_told_to() -> None:
     assert (metadata["unit_id"], metadata["server_address"]) == (1, "127.0.0.1")
 
 
-@in_loop
+@real_time
 async def test_coroutines_do_the_same() -> None:
     async def there(_type: str, start: int, count: int) -> list[int]:
         return [5, 2301][start : start + count]
@@ -258,7 +258,7 @@ def polled(client: Client) -> AsyncDevice[Inverter]:
     return AsyncDevice(Inverter, client, name="roof")  # type: ignore[arg-type]
 
 
-@in_loop
+@real_time
 async def test_a_polled_value_goes_missing_and_returns() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -296,7 +296,7 @@ async def test_a_polled_value_goes_missing_and_returns() -> None:
     assert [event.metadata for event in events] == [about, about]
 
 
-@in_loop
+@real_time
 async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -323,7 +323,7 @@ async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> Non
         await late.aclose()
 
 
-@in_loop
+@real_time
 async def test_read_once_value_is_retried_until_it_decodes() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)
@@ -339,7 +339,7 @@ async def test_read_once_value_is_retried_until_it_decodes() -> None:
     assert (group.values, client.reads) == ({"state": "off", "voltage": 230.1}, 2)
 
 
-@in_loop
+@real_time
 async def test_a_group_may_still_fail_as_a_whole() -> None:
     clock, client = Time(), Client()
     polling = Polling(clock=clock)

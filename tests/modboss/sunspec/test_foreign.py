@@ -16,8 +16,8 @@ from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.sunspec.models import Group, Point, model, numbers
 from heliograph.modboss.sunspec.models_json import compact
 from heliograph.modboss.virtual import VirtualServer
-from tests.modboss.sunspec.chains import block, device
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.sunspec import model_block, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 MODELS = Path(sunspec2.__file__).parent / "models" / "json"
 
@@ -79,8 +79,8 @@ def test_every_model_has_the_values_that_another_client_reads(part):
     blocks = []
     for number in chosen:
         group = model(number).group
-        blocks.append(block(number, **filled(group, rng, counted(group))))
-    virtual = device(block(1, Mn="Maker"), *blocks)
+        blocks.append(model_block(number, **filled(group, rng, counted(group))))
+    virtual = sunspec_device(model_block(1, Mn="Maker"), *blocks)
     with VirtualServer(virtual) as server:
         host, port = server.transport.address
         other = SunSpecModbusClientDeviceTCP(

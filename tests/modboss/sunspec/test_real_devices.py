@@ -30,7 +30,7 @@ from heliograph.modboss.virtual import (
     WrongCount,
 )
 from tests.modboss.serving import LONG
-from tests.modboss.sunspec.chains import COMMON, block, chain, device
+from tests.support.sunspec import COMMON_MODEL, model_block, model_chain, sunspec_device
 
 INVERTER = {"W": 1500, "W_SF": 0, "A": 65, "A_SF": -1, "Hz": 5001, "Hz_SF": -2, "St": 4}
 DATA = Path(__file__).parents[2] / "data" / "devices"
@@ -46,7 +46,9 @@ async def read(virtual: VirtualDevice, names="all"):
 
 @pytest.mark.parametrize("base", [0, 40000, 50000, 40001])
 async def test_the_marker_is_found_at_each_base(base):
-    values = await read(device(block(1, **COMMON), block(103, **INVERTER), base=base))
+    values = await read(
+        sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=base)
+    )
 
     assert values["active_power"] == 1500
     assert values["frequency"] == 50.01
@@ -54,7 +56,11 @@ async def test_the_marker_is_found_at_each_base(base):
 
 
 async def test_values_have_the_time_of_their_own_request():
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), block(701, W=1500, W_SF=0))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL),
+        model_block(103, **INVERTER),
+        model_block(701, W=1500, W_SF=0),
+    )
     values = await read(virtual)
 
     assert values.times["manufacturer"] < max(values.times.values())
@@ -63,7 +69,9 @@ async def test_values_have_the_time_of_their_own_request():
 
 @pytest.mark.parametrize("length", [65, 66, 15])
 async def test_the_first_model_may_have_any_length(length):
-    values = await read(device(block(1, length, **COMMON), block(103, **INVERTER)))
+    values = await read(
+        sunspec_device(model_block(1, length, **COMMON_MODEL), model_block(103, **INVERTER))
+    )
 
     assert values["active_power"] == 1500
     assert values["manufacturer"] == "Maker"
@@ -71,8 +79,10 @@ async def test_the_first_model_may_have_any_length(length):
 
 
 async def test_registers_that_a_new_firmware_has_moved_are_found_again():
-    virtual = device(block(1, 65, **COMMON), block(103, **INVERTER))
-    moved = chain(block(1, 66, **COMMON), block(103, **{**INVERTER, "W": 1600}))
+    virtual = sunspec_device(model_block(1, 65, **COMMON_MODEL), model_block(103, **INVERTER))
+    moved = model_chain(
+        model_block(1, 66, **COMMON_MODEL), model_block(103, **{**INVERTER, "W": 1600})
+    )
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(SunSpec, server.transport) as found,
@@ -88,8 +98,12 @@ async def test_registers_that_a_new_firmware_has_moved_are_found_again():
 
 async def test_models_that_appear_while_it_was_away_are_found():
     room = [0xFFFF, *[0] * 120]
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), end=room)
-    more = chain(block(1, **COMMON), block(103, **INVERTER), block(203, W=-20, W_SF=0))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=room)
+    more = model_chain(
+        model_block(1, **COMMON_MODEL),
+        model_block(103, **INVERTER),
+        model_block(203, W=-20, W_SF=0),
+    )
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(SunSpec, server.transport) as found,
@@ -104,7 +118,7 @@ async def test_models_that_appear_while_it_was_away_are_found():
 @pytest.mark.parametrize("end", [[0xFFFF, 0], [0xFFFF], [0, 0], []])
 async def test_the_chain_may_end_with_zeros_or_with_an_error(end):
     async with (
-        VirtualServer(device(block(103, **INVERTER), end=end)) as server,
+        VirtualServer(sunspec_device(model_block(103, **INVERTER), end=end)) as server,
         AsyncDevice(SunSpec, server.transport) as found,
     ):
         assert await found.read("active_power") == 1500
@@ -113,7 +127,9 @@ async def test_the_chain_may_end_with_zeros_or_with_an_error(end):
 
 
 async def test_a_model_that_does_not_fit_its_length_is_left_out():
-    values = await read(device(block(803, 6), block(103, **INVERTER), block(64999, 8)))
+    values = await read(
+        sunspec_device(model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8))
+    )
 
     assert values["active_power"] == 1500
     assert not any(name.startswith("803") for name in values)
@@ -121,7 +137,9 @@ async def test_a_model_that_does_not_fit_its_length_is_left_out():
 
 
 async def test_why_a_model_cannot_be_read_is_said_for_its_number():
-    virtual = device(block(803, 6), block(103, **INVERTER), block(64999, 8))
+    virtual = sunspec_device(
+        model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8)
+    )
     values = await read(virtual, ["active_power", "803.NStr", "64999.X"])
 
     assert dict(values) == {"active_power": 1500}
@@ -139,7 +157,9 @@ DC = {"NPrt": 1, "DCW": 900, "DCW_SF": 0, "Prt": [{"DCW": 900}]}
     [Refuse(2), WrongCount(1), Refuse(1), Refuse(4), Refuse(11), Silence(), Close(), Reset()],
 )
 async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
-    virtual = device(block(1, **COMMON), block(701, W=1500, W_SF=0), block(714, **DC))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
+    )
     place = 40000 + 2 + 68 + 155
     virtual.inject(fault, addresses=range(place + 4, place + 45))
     async with (
@@ -158,7 +178,9 @@ async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
 
 
 async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most(monkeypatch):
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), block(203, W=5, W_SF=0))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
+    )
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(SunSpec, server.transport, retry=None) as found,
@@ -176,7 +198,7 @@ async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most(monkeyp
 @pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize("fault", [Refuse(4), Close(), Silence()])
 async def test_the_chain_may_end_with_any_failure(fault):
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), end=[])
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=[])
     virtual.inject(fault, addresses=range(40002 + 68 + 52, 65536))
     async with (
         VirtualServer(virtual) as server,
@@ -186,7 +208,9 @@ async def test_the_chain_may_end_with_any_failure(fault):
 
 
 async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
-    virtual = device(block(1, **COMMON), block(701, W=1500, W_SF=0), block(714, **DC))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
+    )
     place = 40000 + 2 + 68 + 155
     virtual.inject(Refuse(2), addresses=place, count=range(3, 126))
     values = await read(virtual)
@@ -197,7 +221,7 @@ async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
 
 
 async def test_a_value_always_has_the_scale_factor_of_its_own_request():
-    virtual = device(block(1, **COMMON), block(103, **INVERTER))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     virtual.clear_log()
     power, factor = 40000 + 2 + 68 + 14, 40000 + 2 + 68 + 15
 
@@ -216,7 +240,7 @@ async def test_a_value_always_has_the_scale_factor_of_its_own_request():
 
 async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
     modules = [{"DCW": 100 + number} for number in range(8)]
-    virtual = device(block(160, DCW_SF=0, N=8, module=modules))
+    virtual = sunspec_device(model_block(160, DCW_SF=0, N=8, module=modules))
     changes = []
 
     def change(request):
@@ -246,10 +270,10 @@ async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
 )
 async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(counter, value):
     values = await read(
-        device(
-            block(1, **COMMON),
-            block(103, WH=counter, WH_SF=0),
-            block(203, TotWhExp=counter, TotWh_SF=0),
+        sunspec_device(
+            model_block(1, **COMMON_MODEL),
+            model_block(103, WH=counter, WH_SF=0),
+            model_block(203, TotWhExp=counter, TotWh_SF=0),
         )
     )
 
@@ -257,9 +281,9 @@ async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(cou
 
 
 async def test_kostals_meter_counts_exported_energy_down_from_0():
-    common = block(1, **{**COMMON, "Mn": "KOSTAL"})
-    meter = block(203, TotWhExp=-5000, TotWhImp=4_200_000_000, TotWh_SF=0)
-    values = await read(device(common, meter))
+    common = model_block(1, **{**COMMON_MODEL, "Mn": "KOSTAL"})
+    meter = model_block(203, TotWhExp=-5000, TotWhImp=4_200_000_000, TotWh_SF=0)
+    values = await read(sunspec_device(common, meter))
 
     assert (values["energy_export"], values["energy_import"]) == (5000, 4_200_000_000)
 
@@ -275,14 +299,18 @@ async def test_kostals_meter_counts_exported_energy_down_from_0():
     ],
 )
 async def test_energy_that_means_nothing_is_none_in_each_type(model, points):
-    values = await read(device(block(1, **COMMON), block(model, **points)))
+    values = await read(
+        sunspec_device(model_block(1, **COMMON_MODEL), model_block(model, **points))
+    )
 
     assert values["energy_produced"] is None
 
 
 @pytest.mark.parametrize("filler", [[0x8000], [0xFFFF], [0x8000, 0xFFFF]])
 async def test_a_device_that_starts_has_no_values(filler):
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), block(203, W=5, W_SF=0))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
+    )
     async with (
         VirtualServer(virtual) as server,
         AsyncDevice(SunSpec, server.transport) as found,
@@ -303,13 +331,15 @@ async def test_a_device_that_starts_has_no_values(filler):
 
 
 async def test_a_bit_field_whose_highest_bit_is_set_says_nothing():
-    values = await read(device(block(103, Evt1=0x80000002)), ["103.Evt1"])
+    values = await read(sunspec_device(model_block(103, Evt1=0x80000002)), ["103.Evt1"])
 
     assert values == {"103.Evt1": None}
 
 
 async def test_identity_reported_during_startup_is_not_cached():
-    virtual = device(block(1, **{**COMMON, "Mn": "SolarEdge"}), block(203, W=-300, W_SF=0))
+    virtual = sunspec_device(
+        model_block(1, **{**COMMON_MODEL, "Mn": "SolarEdge"}), model_block(203, W=-300, W_SF=0)
+    )
     name = virtual.raw("holding_register", 40004, 16)
     async with (
         VirtualServer(virtual) as server,
@@ -327,7 +357,7 @@ async def test_identity_reported_during_startup_is_not_cached():
 async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_minute_later(
     monkeypatch,
 ):
-    virtual = device(block(1, **COMMON), block(714, **DC))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(714, **DC))
     count = 40002 + 68 + 4
     assert virtual.raw("holding_register", count) == [DC["NPrt"]]
     virtual.set_raw("holding_register", count, 0x8000)
@@ -347,7 +377,7 @@ async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_min
     ("held", "text"), [(b"\xff" * 32, None), (b"Maker\xff\xff\xff", "Maker"), (b" " * 32, None)]
 )
 async def test_a_text_may_be_filled_up_with_anything(held, text):
-    virtual = device(block(1, **COMMON), block(103, **INVERTER))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     words = [int.from_bytes(held[at : at + 2], "big") for at in range(0, len(held), 2)]
     virtual.set_raw("holding_register", 40004, words)
 
@@ -356,19 +386,19 @@ async def test_a_text_may_be_filled_up_with_anything(held, text):
 
 @pytest.mark.parametrize(("number", "factor"), [(9850, -2), (985, -3), (-985, -3)])
 async def test_power_factors_are_shares_whether_or_not_the_device_has_percents(number, factor):
-    values = await read(device(block(103, PF=number, PF_SF=factor)))
+    values = await read(sunspec_device(model_block(103, PF=number, PF_SF=factor)))
 
     assert abs(values["power_factor"]) == 0.985
 
 
 async def test_the_same_model_twice_has_two_names():
-    virtual = device(
-        block(1, **COMMON),
-        block(103, **INVERTER),
-        block(1, **{**COMMON, "Md": "Meter 1"}),
-        block(203, W=-100, W_SF=0),
-        block(1, **{**COMMON, "Md": "Meter 2"}),
-        block(203, W=50, W_SF=0),
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL),
+        model_block(103, **INVERTER),
+        model_block(1, **{**COMMON_MODEL, "Md": "Meter 1"}),
+        model_block(203, W=-100, W_SF=0),
+        model_block(1, **{**COMMON_MODEL, "Md": "Meter 2"}),
+        model_block(203, W=50, W_SF=0),
     )
     values = await read(virtual)
 
@@ -381,8 +411,10 @@ async def test_the_same_model_twice_has_two_names():
 
 @pytest.mark.parametrize("integers", [True, False])
 async def test_an_inverter_has_integers_or_floats_or_both_by_its_settings(integers):
-    whole = block(103, **INVERTER) if integers else block(103)
-    values = await read(device(whole, block(113, W=1500.0) if not integers else block(113)))
+    whole = model_block(103, **INVERTER) if integers else model_block(103)
+    values = await read(
+        sunspec_device(whole, model_block(113, W=1500.0) if not integers else model_block(113))
+    )
 
     assert values["active_power"] == 1500
     assert not any(name.endswith(".W") for name in values)
@@ -390,8 +422,8 @@ async def test_an_inverter_has_integers_or_floats_or_both_by_its_settings(intege
 
 @pytest.mark.parametrize(("maker", "power"), [("SolarEdge", 300), ("Fronius", -300)])
 async def test_import_from_the_grid_is_positive_whichever_way_the_maker_counts(maker, power):
-    common = block(1, **{**COMMON, "Mn": maker})
-    values = await read(device(common, block(203, W=-300, W_SF=0)))
+    common = model_block(1, **{**COMMON_MODEL, "Mn": maker})
+    values = await read(sunspec_device(common, model_block(203, W=-300, W_SF=0)))
 
     assert values["active_power"] == power
 
@@ -403,7 +435,7 @@ async def test_a_device_without_a_marker_says_where_else_to_look():
 
 @pytest.mark.usefixtures("quick_silence")
 async def test_a_device_that_is_silent_has_timed_out():
-    virtual = device(block(103, **INVERTER))
+    virtual = sunspec_device(model_block(103, **INVERTER))
     virtual.inject(Silence())
     async with (
         VirtualServer(virtual) as server,
@@ -414,7 +446,9 @@ async def test_a_device_that_is_silent_has_timed_out():
 
 
 async def test_a_scale_factor_beyond_the_specification_is_a_value_without_meaning():
-    values = await read(device(block(103, **{**INVERTER, "W_SF": 77})), ["active_power", "current"])
+    values = await read(
+        sunspec_device(model_block(103, **{**INVERTER, "W_SF": 77})), ["active_power", "current"]
+    )
 
     assert dict(values) == {"current": 6.5}
     assert "scale factor is 77" in str(values.missing["active_power"])
@@ -443,7 +477,7 @@ async def test_a_real_inverter_has_the_values_that_another_client_read():
 
 
 def test_a_program_without_asyncio_reads_it_too():
-    virtual = device(block(1, **COMMON), block(103, **INVERTER))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     with VirtualServer(virtual) as server, Device(SunSpec, server.transport) as found:
         assert found.read("active_power") == 1500
         assert found.read()["state"] == "MPPT"
@@ -451,7 +485,7 @@ def test_a_program_without_asyncio_reads_it_too():
 
 
 async def test_a_group_that_is_polled_follows_what_the_device_has():
-    virtual = device(block(1, **COMMON), block(103, **INVERTER))
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
         polling = Polling()
         group = polling.add(AsyncDevice(SunSpec, link), every=0.02)
@@ -492,11 +526,11 @@ def test_an_alarm_bit_is_a_number_for_limits():
 @pytest.mark.medium
 @pytest.mark.parametrize(("most", "requests"), [(100, 8), (60, 11)])
 async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(most, requests):
-    virtual = device(
-        block(1, **COMMON),
-        block(103, **INVERTER),
-        block(701, W=1, W_SF=0),
-        block(203, W=-5, W_SF=0),
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL),
+        model_block(103, **INVERTER),
+        model_block(701, W=1, W_SF=0),
+        model_block(203, W=-5, W_SF=0),
     )
     virtual.inject(Refuse(3), count=range(most + 1, 126))
     async with (
@@ -517,7 +551,7 @@ async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(mo
 @pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize("fault", [Silence(), Close()])
 async def test_the_marker_is_found_where_the_device_is_silent_elsewhere(fault):
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), base=0)
+    virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=0)
     virtual.inject(fault, addresses=range(30000, 65536))
     async with (
         VirtualServer(virtual) as server,
@@ -527,7 +561,9 @@ async def test_the_marker_is_found_where_the_device_is_silent_elsewhere(fault):
 
 
 async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning(monkeypatch):
-    virtual = device(block(1, **COMMON), block(701, W=1500, W_SF=0), block(714, **DC))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
+    )
     rule = virtual.inject(Refuse(2), addresses=range(40225 + 5, 40225 + 45))
     async with (
         VirtualServer(virtual) as server,
@@ -544,15 +580,15 @@ async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning(mo
 
 async def test_an_inverter_with_many_models_has_one_name_for_each_value():
     # The models and lengths of a Kostal PLENTICORE: https://github.com/evcc-io/evcc/issues/15726
-    virtual = device(
-        block(1, 66, **COMMON),
-        block(103, **INVERTER, WH=56985670, WH_SF=0, PF=1000, PF_SF=-3),
-        block(113, W=1500.0, Hz=50.01),
-        block(120, WRtg=8000, WRtg_SF=0),
-        block(123),
-        block(160, DCW_SF=0, DCV_SF=-1, N=3, module=[{"DCW": 700}, {"DCW": 800}, {"DCW": 0}]),
-        block(203, W=-200, W_SF=0),
-        block(802, SoC=68, SoC_SF=0, V=2542, V_SF=-1),
+    virtual = sunspec_device(
+        model_block(1, 66, **COMMON_MODEL),
+        model_block(103, **INVERTER, WH=56985670, WH_SF=0, PF=1000, PF_SF=-3),
+        model_block(113, W=1500.0, Hz=50.01),
+        model_block(120, WRtg=8000, WRtg_SF=0),
+        model_block(123),
+        model_block(160, DCW_SF=0, DCV_SF=-1, N=3, module=[{"DCW": 700}, {"DCW": 800}, {"DCW": 0}]),
+        model_block(203, W=-200, W_SF=0),
+        model_block(802, SoC=68, SoC_SF=0, V=2542, V_SF=-1),
     )
     values = await read(virtual)
 
@@ -577,7 +613,9 @@ async def test_an_inverter_with_many_models_has_one_name_for_each_value():
 
 
 async def test_a_device_that_closes_each_connection_is_not_walked_again_and_again():
-    virtual = device(block(1, **COMMON), block(103, **INVERTER), block(203, W=-5, W_SF=0))
+    virtual = sunspec_device(
+        model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=-5, W_SF=0)
+    )
     virtual.inject(Close(answered=True))
     async with (
         VirtualServer(virtual) as server,

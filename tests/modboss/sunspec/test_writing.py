@@ -23,17 +23,19 @@ from heliograph.modboss import (
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.sunspec.models import Point, model, numbers
 from heliograph.modboss.virtual import VirtualServer
-from tests.modboss.sunspec.chains import block, chain, device
 from tests.modboss.sunspec.test_foreign import counted, filled, flat
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.sunspec import model_block, model_chain, sunspec_device
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
-CONTROLS = block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
+CONTROLS = model_block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
 
 
 @pytest.fixture
 def server() -> Iterator[VirtualServer]:
     """An inverter whose power can be limited."""
-    with VirtualServer(device(block(1, Mn="Maker"), block(103, W=5), CONTROLS)) as running:
+    with VirtualServer(
+        sunspec_device(model_block(1, Mn="Maker"), model_block(103, W=5), CONTROLS)
+    ) as running:
         yield running
 
 
@@ -83,7 +85,7 @@ def test_registers_that_have_moved_are_found_before_the_write(server: VirtualSer
     with Device(SunSpec, server.transport) as inverter:
         inverter.read("123.WMaxLimPct")
         old = inverter.schema.mappings["123.WMaxLimPct"].starting_address
-        moved = chain(block(1, 65, Mn="Maker"), block(103, W=5), CONTROLS)
+        moved = model_chain(model_block(1, 65, Mn="Maker"), model_block(103, W=5), CONTROLS)
         server.devices[0].set_raw("holding_register", 40000, moved)
         inverter.write({"123.WMaxLimPct": 10})
 
@@ -131,8 +133,8 @@ def test_every_point_that_can_be_written_is_what_another_client_reads(part: int)
     blocks = []
     for number in chosen:
         group = model(number).group
-        blocks.append(block(number, **filled(group, rng, counted(group))))
-    with VirtualServer(device(block(1, Mn="Maker"), *blocks)) as server:
+        blocks.append(model_block(number, **filled(group, rng, counted(group))))
+    with VirtualServer(sunspec_device(model_block(1, Mn="Maker"), *blocks)) as server:
         with Device(SunSpec, server.transport) as ours:
             held = ours.read([str(number) for number in chosen])
             layout = ours._reader.layout

@@ -12,7 +12,7 @@ import pytest
 from heliograph.modboss import Schema, coil, discrete_input, holding_register, input_register
 from heliograph.modboss.transports import Serial
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 Mbpoll = Callable[..., subprocess.CompletedProcess[str]]
 

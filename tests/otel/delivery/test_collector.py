@@ -15,10 +15,10 @@ from heliograph.apps.collect import HistogramPoint, NumberPoint
 from heliograph.catalog import Catalog, load, load_text
 from heliograph.otel import Backoff
 from heliograph.otel.settings.configuration import Protocol, Signal
-from tests.otel.bakery import BAKERY
 from tests.otel.libraries.everything import Registry, execute_everything
-from tests.otel.receiver import FarSide, Rotel
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.bakery import BAKERY
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 CATALOG = (
     BAKERY
@@ -63,7 +63,7 @@ def test_signals_pass_through_a_real_collector(
     protocol: Protocol, onward: str, tmp_path: Path
 ) -> None:
     telemetry = Telemetry()
-    with FarSide() as far, Rotel(getattr(far, onward), onward, tmp_path) as collector:
+    with FakeCollector() as far, Rotel(getattr(far, onward), onward, tmp_path) as collector:
         with heliograph.otel.configure(
             collector.endpoint(protocol),
             protocol=protocol,
@@ -120,7 +120,7 @@ def test_signals_pass_through_a_real_collector(
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Path) -> None:
     telemetry = Telemetry()
-    with FarSide() as far, Rotel(far.grpc, "grpc", tmp_path) as collector:
+    with FakeCollector() as far, Rotel(far.grpc, "grpc", tmp_path) as collector:
         with heliograph.otel.configure(
             collector.endpoint(protocol),
             protocol=protocol,
@@ -132,7 +132,9 @@ def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Pat
                 for _ in range(count):
                     telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "large"})
                 assert bridge.flush(timeout=WAIT_TIMEOUT_S)
-        far.wait(lambda: len([each for each in far.metrics if each.name == "bakery.customers"]) > 1)
+        far.wait_until(
+            lambda: len([each for each in far.metrics if each.name == "bakery.customers"]) > 1
+        )
         customers = [each for each in far.metrics if each.name == "bakery.customers"]
 
     assert {each.temporality for each in customers} == {"delta"}
@@ -147,7 +149,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
 ) -> None:
     telemetry, queue_size = Telemetry(), 100
     with (
-        FarSide() as far,
+        FakeCollector() as far,
         Rotel(far.http, "http", tmp_path) as collector,
         heliograph.otel.configure(
             collector.endpoint(protocol),
@@ -184,7 +186,7 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
 
         before = open_doors(10)
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
-        far.wait(lambda: len(far.spans) == len(far.logs) == 10)
+        far.wait_until(lambda: len(far.spans) == len(far.logs) == 10)
 
         collector.kill()
         during = open_doors(5 * queue_size)
@@ -204,10 +206,10 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         health = bridge.health()
         dropped = {signal: health.signals[signal].dropped["queue_full"] for signal in QUEUED}
-        far.wait(lambda: len(far.spans) == sent - dropped["traces"])
-        far.wait(lambda: len(far.logs) == sent - dropped["logs"])
+        far.wait_until(lambda: len(far.spans) == sent - dropped["traces"])
+        far.wait_until(lambda: len(far.logs) == sent - dropped["logs"])
         # Metrics are kept as sums, so an outage loses none of them.
-        far.wait(lambda: max(customers(), default=0) == sent)
+        far.wait_until(lambda: max(customers(), default=0) == sent)
         spans, logs = arrived(), arrived_logs()
 
     for found, signal in zip((spans, logs), QUEUED, strict=True):
@@ -237,7 +239,7 @@ def test_the_registry_describes_exactly_what_is_received(
     (document,) = catalog.documents
     telemetry = Telemetry() if handles is None else default()
     registry = Registry(document)
-    with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
         bridge = heliograph.otel.configure(
             collector.endpoint("http/protobuf"), catalogs=catalog, telemetry=telemetry
         )

@@ -19,7 +19,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.otel import configure
 from heliograph.store import Keep
 from tests.otel.delivery.test_keep import PLANT
-from tests.otel.receiver import FarSide, Rotel
+from tests.support.collectors import FakeCollector, Rotel
 
 PROGRAM = """
     import itertools, os, sys, time
@@ -70,7 +70,7 @@ def run_and_kill(folder: Path, notes: Path, url: str, meanwhile: Callable[[], ob
 def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
     notes = tmp_path / "notes"
     notes.touch()
-    with FarSide() as far, Rotel(far.http, "http", tmp_path) as collector:
+    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
         url = collector.endpoint("http/protobuf")
         run_and_kill(tmp_path, notes, url, lambda: None)
         run_and_kill(tmp_path, notes, url, collector.kill)
@@ -94,7 +94,7 @@ def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
                 for point in metric.points
             )
 
-        far.wait(lambda: noted <= {time for time, _ in found()})
+        far.wait_until(lambda: noted <= {time for time, _ in found()})
 
     assert all(value == time / 10 for time, value in found())
     assert {time for time, _ in found()} - noted <= {max(noted) + 1} | {

@@ -24,28 +24,23 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # has 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge, configure
 from heliograph.otel.delivery import health_reports
-from tests.otel.bakery import bakery
-from tests.otel.endpoints import (
-    Receiver,
-    Reply,
-    closing,
-    garbage,
-    grpc_receiver,
-    hanging,
-    http_receiver,
+from tests.support.bakery import bakery
+from tests.support.ports import free_port
+from tests.support.scripted_collector import (
+    Response,
+    ScriptedCollector,
+    disconnecting_server,
+    garbage_server,
     raw_server,
-    refusing_port,
+    serve_otlp_grpc,
+    serve_otlp_http,
+    unresponsive_server,
 )
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 Start = Callable[..., Bridge]
 # A return that kept no deadline would wait for its request, which may take a minute.
 LATE = 30
-
-
-@pytest.fixture
-def telemetry() -> Telemetry:
-    return Telemetry()
 
 
 @pytest.fixture
@@ -90,7 +85,9 @@ class TestDeadline:
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
-        "other_side", [hanging, garbage, closing], ids=lambda each: each.__name__
+        "other_side",
+        [unresponsive_server, garbage_server, disconnecting_server],
+        ids=lambda each: each.__name__,
     )
     def test_flush_and_shutdown_keep_it(
         self, other_side: Any, protocol: str, start: Start, telemetry: Telemetry
@@ -117,7 +114,7 @@ class TestDeadline:
     def test_a_refused_connection_fails_at_once(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
-        bridge = start(refusing_port(), protocol=protocol)
+        bridge = start(free_port(), protocol=protocol)
         bake(telemetry)
 
         began = time.monotonic()
@@ -150,16 +147,16 @@ class TestDeadline:
 def test_a_slow_collector_is_waited_for_within_the_deadline(
     start: Start, telemetry: Telemetry
 ) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         bridge = start(receiver.port)
         release = threading.Event()
-        receiver.then(Reply(release=release))
+        receiver.enqueue(Response(release=release))
         bake(telemetry)
         assert bridge.flush(0.05).status == "timed out"
         release.set()
 
         assert bridge.flush(WAIT_TIMEOUT_S)
-        assert len(receiver.taken("traces")) == 1
+        assert len(receiver.accepted("traces")) == 1
 
 
 class TestAnswers:
@@ -170,9 +167,9 @@ class TestAnswers:
     def test_retryable_failure_keeps_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(status))
+            receiver.enqueue(Response(status))
             bake(telemetry, 2)
 
             result = bridge.flush(WAIT_TIMEOUT_S)
@@ -180,33 +177,33 @@ class TestAnswers:
             assert (result.status, result.queued["traces"]) == ("failed", 2)
             assert f"HTTP status {status}" in result.errors["traces"]
             assert bridge.flush(WAIT_TIMEOUT_S)
-            assert len(receiver.taken("traces")) == 2
+            assert len(receiver.accepted("traces")) == 2
 
     @pytest.mark.medium
     @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
     def test_non_retryable_failure_drops_and_counts_the_batch(
         self, status: int, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(status, headers={"location": "/elsewhere"}))
+            receiver.enqueue(Response(status, headers={"location": "/elsewhere"}))
             bake(telemetry, 2)
 
             result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert (result.status, result.dropped["traces"]) == ("failed", 2)
             assert bridge.health().signals["traces"].dropped == {"refused": 2}
-            assert len(receiver.arrived) == 1
+            assert len(receiver.received) == 1
 
     def test_a_second_refusal_in_a_row_spares_what_waits(
         self, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port, batch_size=2)
             release = threading.Event()
-            receiver.then(Reply(401, release=release), Reply(401), Reply(401))
+            receiver.enqueue(Response(401, release=release), Response(401), Response(401))
             bake(telemetry, 2)
-            receiver.wait_for(lambda: len(receiver.arrived) == 1)
+            receiver.wait_until(lambda: len(receiver.received) == 1)
             bake(telemetry, 8)
             release.set()
 
@@ -217,15 +214,15 @@ class TestAnswers:
             assert health.queued >= 4
 
     def test_a_batch_that_is_too_large_is_halved(self, start: Start, telemetry: Telemetry) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(413), Reply(413))
+            receiver.enqueue(Response(413), Response(413))
             bake(telemetry, 8)
 
             result = bridge.flush(WAIT_TIMEOUT_S)
 
             assert result.status == "ok"
-            assert len(receiver.taken("traces")) == 8
+            assert len(receiver.accepted("traces")) == 8
             sizes = [
                 len(each.request.resource_spans[0].scope_spans[0].spans)
                 for each in receiver.requests("traces")
@@ -241,7 +238,7 @@ class TestAnswers:
         info = ("google.rpc.retryinfo-bin", RetryInfo().SerializeToString())
         busy = (grpc.StatusCode.UNAVAILABLE, "busy", (info,))
         over_grpc = when == "empty"
-        with grpc_receiver(codes=[busy] * 3) if over_grpc else http_receiver() as receiver:
+        with serve_otlp_grpc(codes=[busy] * 3) if over_grpc else serve_otlp_http() as receiver:
             options: dict[str, Any] = {"keep": tmp_path} if keeps else {}
             bridge = start(
                 receiver.port,
@@ -249,7 +246,9 @@ class TestAnswers:
                 backoff=Backoff(0.1, 0.1),
                 **options,
             )
-            receiver.then(*[Reply(503, headers={"Retry-After": when})] * (0 if over_grpc else 3))
+            receiver.enqueue(
+                *[Response(503, headers={"Retry-After": when})] * (0 if over_grpc else 3)
+            )
             began = time.monotonic()
             bake(telemetry)
 
@@ -259,13 +258,13 @@ class TestAnswers:
     def test_a_flush_asks_no_earlier_than_the_collector_wants(
         self, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(503, headers={"Retry-After": "3600"}))
+            receiver.enqueue(Response(503, headers={"Retry-After": "3600"}))
             bake(telemetry)
 
             assert [bridge.flush(1).status for _ in range(3)] == ["failed"] * 3
-            assert len(receiver.arrived) == 1
+            assert len(receiver.received) == 1
             assert bridge.health().signals["traces"].retry_after > 100
 
             assert bridge.shutdown(120).exported == {"traces": 1}  # there is no later time
@@ -275,9 +274,9 @@ class TestAnswers:
     def test_a_flush_does_not_wait_beyond_its_deadline_for_that(
         self, when: str, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(503, headers={"Retry-After": when}))
+            receiver.enqueue(Response(503, headers={"Retry-After": when}))
             bake(telemetry)
 
             began = time.monotonic()
@@ -297,9 +296,9 @@ class TestAnswers:
     def test_a_page_is_no_answer_of_a_collector(
         self, kind: str, body: bytes, status: str, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port)
-            receiver.then(Reply(body=body, kind=kind))
+            receiver.enqueue(Response(body=body, kind=kind))
             bake(telemetry)
 
             assert bridge.flush(WAIT_TIMEOUT_S).status == status
@@ -326,33 +325,33 @@ class TestAnswers:
     @pytest.mark.parametrize(
         ("reply", "sent"),
         [
-            (Reply(body=bytes(5 * 2**20)), 1),
-            (Reply(body=b"no gzip", headers={"content-encoding": "gzip"}), 1),
-            (Reply(503, bytes(5 * 2**20), headers={"retry-after": "0"}), 2),
+            (Response(body=bytes(5 * 2**20)), 1),
+            (Response(body=b"no gzip", headers={"content-encoding": "gzip"}), 1),
+            (Response(503, bytes(5 * 2**20), headers={"retry-after": "0"}), 2),
         ],
         ids=["too long", "broken", "busy"],
     )
     def test_the_status_counts_where_the_answer_cannot_be_read(
-        self, reply: Reply, sent: int, start: Start, telemetry: Telemetry
+        self, reply: Response, sent: int, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver() as receiver:
+        with serve_otlp_http() as receiver:
             bridge = start(receiver.port, backoff=Backoff(0.01, 0.01))
-            receiver.then(reply)
+            receiver.enqueue(reply)
             bake(telemetry)
 
             assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 1}
-            assert len(receiver.arrived) == sent
+            assert len(receiver.received) == sent
 
     def test_batch_with_an_oversized_grpc_response_is_not_resent(
         self, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
     ) -> None:
-        with grpc_receiver() as receiver:
+        with serve_otlp_grpc() as receiver:
             bridge = start(receiver.port, protocol="grpc")
-            receiver.then(Reply(body=bytes(5 * 2**20)))
+            receiver.enqueue(Response(body=bytes(5 * 2**20)))
             bake(telemetry, 3)
 
             assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 3}
-            assert len(receiver.taken("traces")) == 3
+            assert len(receiver.accepted("traces")) == 3
         assert "accepted 3 spans with a warning: the response exceeds 4 MiB" in caplog.text
 
     @pytest.mark.medium
@@ -370,7 +369,7 @@ class TestAnswers:
     def test_grpc_statuses_mean_the_same(
         self, code: grpc.StatusCode, kept: bool, start: Start, telemetry: Telemetry
     ) -> None:
-        with grpc_receiver(codes=[(code, "no", ())]) as receiver:
+        with serve_otlp_grpc(codes=[(code, "no", ())]) as receiver:
             bridge = start(receiver.port, protocol="grpc")
             bake(telemetry)
 
@@ -384,7 +383,7 @@ class TestAnswers:
         self, start: Start, telemetry: Telemetry
     ) -> None:
         quota = (grpc.StatusCode.RESOURCE_EXHAUSTED, "quota exceeded for today", ())
-        with grpc_receiver(codes=[quota] * 1000) as receiver:
+        with serve_otlp_grpc(codes=[quota] * 1000) as receiver:
             bridge = start(receiver.port, protocol="grpc", batch_size=10)
             bake(telemetry, 100)
             bridge.flush(WAIT_TIMEOUT_S)
@@ -400,8 +399,8 @@ class TestAnswers:
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         size = (grpc.StatusCode.RESOURCE_EXHAUSTED, "Received message larger than max", ())
-        with http_receiver() as http, grpc_receiver(codes=[size] * 1000) as other:
-            http.then(*[Reply(413)] * 1000)
+        with serve_otlp_http() as http, serve_otlp_grpc(codes=[size] * 1000) as other:
+            http.enqueue(*[Response(413)] * 1000)
             bridge = start((other if protocol == "grpc" else http).port, protocol=protocol)
             bake(telemetry, 64)
             bridge.flush(WAIT_TIMEOUT_S)
@@ -414,7 +413,7 @@ class TestAnswers:
     def test_the_port_of_the_other_protocol_is_named(
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
-        with (grpc_receiver if protocol == "http/protobuf" else http_receiver)() as receiver:
+        with (serve_otlp_grpc if protocol == "http/protobuf" else serve_otlp_http)() as receiver:
             bridge = start(receiver.port, protocol=protocol)
             bake(telemetry)
             error = bridge.flush(WAIT_TIMEOUT_S).errors["traces"]
@@ -439,7 +438,7 @@ class TestAnswers:
             "broken": ("google.rpc.retryinfo-bin", b"\xff"),
         }[form]
         codes = [(grpc.StatusCode.UNAVAILABLE, "busy", (trailing,))]
-        with grpc_receiver(codes=codes) as receiver:
+        with serve_otlp_grpc(codes=codes) as receiver:
             pause = Backoff(600, 600) if form == "broken" else Backoff(0.001, 0.001)
             bridge = start(receiver.port, protocol="grpc", backoff=pause)
             bake(telemetry)
@@ -469,12 +468,12 @@ class TestTls:
     def test_a_trusted_collector_gets_everything(
         self, context: ssl.SSLContext, trusted: str, start: Start, telemetry: Telemetry
     ) -> None:
-        with http_receiver(tls=context) as receiver:
+        with serve_otlp_http(tls=context) as receiver:
             bridge = start(receiver.port, "https", certificate_file=trusted)
             bake(telemetry)
 
             assert bridge.flush(WAIT_TIMEOUT_S)
-            assert len(receiver.taken("traces")) == 1
+            assert len(receiver.accepted("traces")) == 1
 
     def test_a_trusted_collector_gets_everything_over_grpc(
         self, authority: trustme.CA, trusted: str, start: Start, telemetry: Telemetry
@@ -483,12 +482,12 @@ class TestTls:
         credentials = grpc.ssl_server_credentials(
             [(issued.private_key_pem.bytes(), issued.cert_chain_pems[0].bytes())]
         )
-        with grpc_receiver(credentials=credentials) as receiver:
+        with serve_otlp_grpc(credentials=credentials) as receiver:
             bridge = start(receiver.port, "https", protocol="grpc", certificate_file=trusted)
             bake(telemetry)
 
             assert bridge.flush(WAIT_TIMEOUT_S), bridge.health()
-            assert len(receiver.taken("traces")) == 1
+            assert len(receiver.accepted("traces")) == 1
 
     @pytest.mark.thorough
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
@@ -504,7 +503,7 @@ class TestTls:
     ) -> None:
         tls = None if mismatch == "plain server" else context
         scheme = "http" if mismatch == "plain client" else "https"
-        with http_receiver(tls=tls) as receiver:
+        with serve_otlp_http(tls=tls) as receiver:
             bridge = start(receiver.port, scheme, protocol=protocol)
             bake(telemetry)
             for _ in range(3):
@@ -523,8 +522,8 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     protocol: str, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO, "heliograph.otel")
-    serve = http_receiver if protocol == "http/protobuf" else grpc_receiver
-    receiver = Receiver()
+    serve = serve_otlp_http if protocol == "http/protobuf" else serve_otlp_grpc
+    receiver = ScriptedCollector()
     options: dict[str, Any] = {
         "protocol": protocol,
         "queue_size": 100,
@@ -535,7 +534,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     with serve(receiver=receiver):
         bridge = start(receiver.port, **options)
         bake(telemetry, 20)
-        receiver.wait_for(lambda: len(receiver.taken("traces")) == 20)
+        receiver.wait_until(lambda: len(receiver.accepted("traces")) == 20)
         assert bridge.flush(WAIT_TIMEOUT_S)
 
     bake(telemetry, 150)
@@ -544,15 +543,15 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
     assert (away.queued, away.dropped, away.away) == (100, {"queue_full": 50}, True)
 
     with serve(port=receiver.port, receiver=receiver):
-        receiver.wait_for(lambda: len(receiver.taken("traces")) == 120)
+        receiver.wait_until(lambda: len(receiver.accepted("traces")) == 120)
         bake(telemetry, 30)
-        receiver.wait_for(lambda: len(receiver.taken("traces")) == 150)
+        receiver.wait_until(lambda: len(receiver.accepted("traces")) == 150)
         assert bridge.flush(WAIT_TIMEOUT_S)
 
     back = bridge.health().signals["traces"]
     assert (back.queued, back.exported, back.dropped) == (0, 150, {"queue_full": 50})
     assert not back.away
-    assert len({span.span_id for span in receiver.taken("traces")}) == 150
+    assert len({span.span_id for span in receiver.accepted("traces")}) == 150
     assert len(lines(caplog, logging.WARNING)) == 1
     (recovered,) = lines(caplog, logging.INFO)
     assert "50 dropped" in recovered
@@ -563,7 +562,7 @@ def test_sending_resumes_by_itself_and_nothing_that_was_kept_is_lost(
 def test_several_signals_share_one_warning(
     start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    bridge = start(refusing_port(), signals=["traces", "logs"])
+    bridge = start(free_port(), signals=["traces", "logs"])
     bake(telemetry)
     telemetry.execute("bakery.door.opened", {"count": 1})
 
@@ -608,7 +607,7 @@ def test_drops_become_few_events_however_many_they_are(
         "heliograph.otel.dropped",
         lambda _, measurements, *__: told.append(measurements["count"]),
     )
-    bridge = start(refusing_port(), queue_size=10, batch_size=10)
+    bridge = start(free_port(), queue_size=10, batch_size=10)
     for _ in range(20):
         bake(telemetry, 50)
         bridge.flush(WAIT_TIMEOUT_S)
@@ -626,7 +625,7 @@ def test_an_observer_that_raises_does_not_end_the_worker(
         if event == "heliograph.otel.export":
             raise RuntimeError("not in my test")
 
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         bridge = start(receiver.port)
         with telemetry.observe(refuse, on_failure="raise"):
             bake(telemetry)
@@ -634,7 +633,7 @@ def test_an_observer_that_raises_does_not_end_the_worker(
         bake(telemetry)
 
         assert bridge.flush(WAIT_TIMEOUT_S)
-        assert len(receiver.taken("traces")) == 2
+        assert len(receiver.accepted("traces")) == 2
     assert "failed unexpectedly" in caplog.text
 
 
@@ -659,7 +658,7 @@ EXITED = 60.0
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 @pytest.mark.parametrize(
-    "other_side", [hanging, garbage, closing, lambda: nullcontext(refusing_port())],
+    "other_side", [unresponsive_server, garbage_server, disconnecting_server, lambda: nullcontext(free_port())],
     ids=["hanging", "garbage", "closing", "refusing"],
 )  # fmt: skip
 def test_the_process_exits_within_seconds(
@@ -684,7 +683,7 @@ def test_the_process_exits_within_seconds(
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 def test_pending_data_is_exported_at_exit(protocol: str) -> None:
     script = EXIT.replace("catalogs=", "exit_timeout=120, catalogs=")
-    with (http_receiver if protocol == "http/protobuf" else grpc_receiver)() as receiver:
+    with (serve_otlp_http if protocol == "http/protobuf" else serve_otlp_grpc)() as receiver:
         subprocess.run(
             [sys.executable, "-c", script, f"http://127.0.0.1:{receiver.port}", protocol],
             check=True,
@@ -692,8 +691,8 @@ def test_pending_data_is_exported_at_exit(protocol: str) -> None:
             stdout=subprocess.DEVNULL,
         )
 
-        assert len(receiver.taken("traces")) == 100
-        assert receiver.taken("metrics")
+        assert len(receiver.accepted("traces")) == 100
+        assert receiver.accepted("metrics")
 
 
 @pytest.mark.slow
@@ -703,7 +702,7 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
     )
     urls = 'urls = [sys.argv[1], sys.argv[1].replace("127.0.0.1", "localhost")]'
     script = script.replace("for url", f"{urls}\nfor url")
-    with hanging() as port:
+    with unresponsive_server() as port:
         child = subprocess.run(
             [sys.executable, "-c", script, f"http://127.0.0.1:{port}", "http/protobuf"],
             check=True,
@@ -719,7 +718,7 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
 def test_the_last_message_says_how_much_was_lost(
     telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    url = f"http://127.0.0.1:{refusing_port()}"
+    url = f"http://127.0.0.1:{free_port()}"
     with configure(url, catalogs=bakery(), telemetry=telemetry, queue_size=5, exit_timeout=1):
         for _ in range(7):
             with telemetry.span("bakery.bake", {"oven": "stone"}):
@@ -734,10 +733,10 @@ def test_the_last_message_says_how_much_was_lost(
 def test_a_busy_collector_is_reported_once(
     start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         bridge = start(receiver.port)
         for _ in range(3):
-            receiver.then(Reply(503))
+            receiver.enqueue(Response(503))
             bake(telemetry)
             assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
             assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"

@@ -35,8 +35,8 @@ from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.delivery.export_queues import MetricBatch
 from heliograph.otel.metrics import to_metrics_data
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord, SeverityNumber
-from tests.otel.endpoints import REQUESTS
 from tests.otel.sdk_logs import encode_logs
+from tests.support.scripted_collector import REQUESTS
 
 REMOTE = SpanContext(2**127 + 5, 7, True, TraceFlags(1), TraceState([("a", "b"), ("c", "d")]))
 VALUES: dict[str, Any] = {

@@ -19,14 +19,19 @@ import trustme
 from heliograph import Telemetry
 from heliograph.otel import Backoff, FlushResult, configure
 from heliograph.otel.delivery.http_settings import find_proxy
-from tests.otel.bakery import bakery
-from tests.otel.endpoints import Receiver, Reply, grpc_receiver, http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.bakery import bakery
+from tests.support.scripted_collector import (
+    Response,
+    ScriptedCollector,
+    serve_otlp_grpc,
+    serve_otlp_http,
+)
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
-def receiver() -> Iterator[Receiver]:
-    with http_receiver() as receiver:
+def receiver() -> Iterator[ScriptedCollector]:
+    with serve_otlp_http() as receiver:
         yield receiver
 
 
@@ -57,19 +62,19 @@ def test_a_collector_on_this_machine_needs_no_proxy(
     protocol: str, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
-    with (grpc_receiver if protocol == "grpc" else http_receiver)() as receiver:
+    with (serve_otlp_grpc if protocol == "grpc" else serve_otlp_http)() as receiver:
         for host in ("127.0.0.1", "localhost"):
             assert export(f"http://{host}:{receiver.port}", protocol=protocol)
 
 
 @pytest.mark.medium
 def test_a_failure_names_the_proxy(
-    receiver: Receiver, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
+    receiver: ScriptedCollector, export: Callable[..., FlushResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("http_proxy", f"http://me:secret@127.0.0.1:{receiver.port}")
     monkeypatch.delenv("no_proxy", raising=False)
     monkeypatch.delenv("NO_PROXY", raising=False)
-    receiver.then(Reply(403))
+    receiver.enqueue(Response(403))
 
     result = export("http://collector.example:4318")
 
@@ -78,7 +83,7 @@ def test_a_failure_names_the_proxy(
 
 
 def test_netrc_does_not_replace_a_header(
-    receiver: Receiver,
+    receiver: ScriptedCollector,
     export: Callable[..., FlushResult],
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -89,7 +94,7 @@ def test_netrc_does_not_replace_a_header(
 
     assert export(f"http://127.0.0.1:{receiver.port}", headers={"Authorization": "Bearer key"})
 
-    (request,) = receiver.arrived
+    (request,) = receiver.received
     assert request.headers["authorization"] == "Bearer key"
 
 
@@ -105,7 +110,7 @@ def test_credentials_come_from_netrc_or_the_url(
 
     assert export(f"http://url:p%40ss@127.0.0.1:{receiver.port}")
 
-    (request,) = receiver.arrived
+    (request,) = receiver.received
     assert request.headers["authorization"] == f"Basic {b64encode(expected).decode()}"
 
 
@@ -115,7 +120,7 @@ def test_proxy_gets_its_credentials(receiver, export, monkeypatch):
 
     export("http://collector.example:4318")
 
-    assert receiver.arrived[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
+    assert receiver.received[0].headers["proxy-authorization"] == "Basic bWU6c2VjcmV0"
 
 
 def test_no_proxy_accepts_address_ranges(monkeypatch):
@@ -165,7 +170,7 @@ def test_mutual_tls_through_a_proxy(variable, export, monkeypatch, tmp_path):
     monkeypatch.setenv("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", client)
     monkeypatch.setenv("no_proxy", "other.example")
 
-    with http_receiver(tls=context) as receiver, socket.create_server(("127.0.0.1", 0)) as proxy:
+    with serve_otlp_http(tls=context) as receiver, socket.create_server(("127.0.0.1", 0)) as proxy:
         monkeypatch.setenv("https_proxy", f"http://127.0.0.1:{proxy.getsockname()[1]}")
         relay = threading.Thread(target=tunnel, args=(proxy, receiver.port, targets), daemon=True)
         relay.start()

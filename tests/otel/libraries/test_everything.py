@@ -12,17 +12,19 @@ from pathlib import Path
 import pytest
 
 from heliograph.apps.collect import NumberPoint
-from tests.otel.endpoints import http_receiver
-from tests.otel.process.test_servers import BIN, HERE, PATIENCE, listens, retry
-from tests.otel.receiver import FarSide, Rotel
-from tests.ports import free_port
+from tests.otel.process.test_servers import HERE, PATIENCE
+from tests.support.collectors import FakeCollector, Rotel
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import BIN
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.thorough
 def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Path) -> None:
     port = free_port()
     with (
-        FarSide() as far,
+        FakeCollector() as far,
         Rotel(far.http, "http", tmp_path) as collector,
         (tmp_path / "log").open("wb") as output,
     ):
@@ -39,7 +41,7 @@ def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Pat
             stderr=output,
         )
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             url = f"http://127.0.0.1:{port}/order/A-17"
             with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
                 assert answer.read() == b'"sold"'
@@ -51,7 +53,7 @@ def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Pat
             server.kill()
         place, sell = far.span("GET /order/{order}"), far.span("GET /stock/{order}")
         checkout, placed = far.span("shop.checkout"), far.log("shop.order.placed")
-        far.wait(lambda: any(log.body == "Only 3 left" for log in far.logs))
+        far.wait_until(lambda: any(log.body == "Only 3 left" for log in far.logs))
         (left,) = [log for log in far.logs if log.body == "Only 3 left"]
         counted, ours = far.metric("shop.page.orders"), far.metric("shop.orders")
         spans = {span.span_id: span for span in far.spans}
@@ -124,13 +126,13 @@ logging.getLogger("library").warning("logged")
 
 @pytest.mark.thorough
 def test_a_provider_of_the_application_stays_and_is_named(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(OWN_PROVIDERS, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
 
         assert "its own tracer provider, opentelemetry.sdk.trace.TracerProvider" in said
-        assert receiver.taken("traces") == []
-        assert "counted" in {each.name for each in receiver.taken("metrics")}
-        bodies = [each.body.string_value for each in receiver.taken("logs")]
+        assert receiver.accepted("traces") == []
+        assert "counted" in {each.name for each in receiver.accepted("metrics")}
+        bodies = [each.body.string_value for each in receiver.accepted("logs")]
         assert bodies[-2:] == ["by the API", "logged"]
 
 
@@ -153,11 +155,11 @@ os._exit(0)
 
 @pytest.mark.thorough
 def test_flushed_data_survives_the_process(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         run(KILLED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        assert "boxes" in {each.name for each in receiver.taken("metrics")}
-        assert [each.name for each in receiver.taken("traces")] == ["unload"]
-        assert "cold" in [each.body.string_value for each in receiver.taken("logs")]
+        assert "boxes" in {each.name for each in receiver.accepted("metrics")}
+        assert [each.name for each in receiver.accepted("traces")] == ["unload"]
+        assert "cold" in [each.body.string_value for each in receiver.accepted("logs")]
 
 
 AGAIN = """
@@ -190,10 +192,10 @@ span("unwanted", sampler="always_off")
 
 @pytest.mark.slow
 def test_a_later_bridge_takes_the_providers_over(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         run(AGAIN, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
 
-        assert [span.name for span in receiver.taken("traces")] == ["first", "second"]
+        assert [span.name for span in receiver.accepted("traces")] == ["first", "second"]
 
 
 LOGGING = """
@@ -229,14 +231,14 @@ for _ in range(3):
 
 @pytest.mark.thorough
 def test_records_of_logging_arrive_once_and_change_nothing(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(
             LOGGING,
             tmp_path,
             COLLECTOR=f"http://127.0.0.1:{receiver.port}",
             OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT="30",
         )
-        before, odd, failed, event = receiver.taken("logs")
+        before, odd, failed, event = receiver.accepted("logs")
 
     assert "WARNING:root:before" in said
     assert (before.body.string_value, before.severity_number) == ("before" * 10, 13)
@@ -278,16 +280,16 @@ assert os.waitpid(child, 0)[1] == 0
 
 @pytest.mark.thorough
 def test_a_forked_child_counts_from_zero_and_has_an_instance_of_its_own(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         run(FORKED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
 
         counted = [
             each.sum.data_points[0].as_int
-            for each in receiver.taken("metrics")
+            for each in receiver.accepted("metrics")
             if each.name == "counted"
         ]
         assert counted == [1, 5]
-        assert [span.name for span in receiver.taken("traces")] == ["child", "parent"]
+        assert [span.name for span in receiver.accepted("traces")] == ["child", "parent"]
 
 
 FORKED_MEANWHILE = """
@@ -337,14 +339,14 @@ def test_other_libraries_data_are_kept_through_an_outage(tmp_path: Path) -> None
     folder = {"FOLDER": str(tmp_path / "kept")}
     nowhere = f"http://127.0.0.1:{free_port()}"
     run(KEPT, tmp_path, COLLECTOR=nowhere, NAME="during", SECONDS="2", **folder)
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         there = f"http://127.0.0.1:{receiver.port}"
         run(KEPT, tmp_path, COLLECTOR=there, NAME="after", SECONDS="30", **folder)
 
         names = {"during", "after"}
-        assert {span.name for span in receiver.taken("traces")} == names
-        assert {each.name for each in receiver.taken("metrics")} >= names
-        assert {each.body.string_value for each in receiver.taken("logs")} >= names
+        assert {span.name for span in receiver.accepted("traces")} == names
+        assert {each.name for each in receiver.accepted("metrics")} >= names
+        assert {each.body.string_value for each in receiver.accepted("logs")} >= names
 
 
 LAUNCHED = """
@@ -363,7 +365,7 @@ assert hasattr(requests.Session.send, "__wrapped__")
 @pytest.mark.slow
 def test_the_launcher_finds_the_distribution(tmp_path: Path) -> None:
     launcher = BIN / "opentelemetry-instrument"
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(
             LAUNCHED,
             tmp_path,
@@ -372,8 +374,8 @@ def test_the_launcher_finds_the_distribution(tmp_path: Path) -> None:
             OTEL_PYTHON_DISTRO="heliograph",
             OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{receiver.port}",
         )
-        ours, theirs = receiver.taken("traces")
-        logs = receiver.taken("logs")
+        ours, theirs = receiver.accepted("traces")
+        logs = receiver.accepted("logs")
         assert [each.body.string_value for each in logs] == ["logged"]
         (logged,) = logs
 
@@ -404,7 +406,7 @@ assert bridge.shutdown(60)
 @pytest.mark.slow
 @pytest.mark.parametrize("distribution", ["heliograph", "distro"])
 def test_the_code_has_the_last_word_under_the_launcher(distribution: str, tmp_path: Path) -> None:
-    with http_receiver() as platforms, http_receiver() as codes:
+    with serve_otlp_http() as platforms, serve_otlp_http() as codes:
         said = run(
             TAKEN_OVER,
             tmp_path,
@@ -416,14 +418,14 @@ def test_the_code_has_the_last_word_under_the_launcher(distribution: str, tmp_pa
             OTEL_SERVICE_NAME="platform",
             COLLECTOR=f"http://127.0.0.1:{codes.port}",
         )
-        ours, theirs = codes.taken("traces")
+        ours, theirs = codes.accepted("traces")
         assert (ours.name, theirs.name) == ("modboss.read", "theirs")
-        assert platforms.taken("traces") == []
-        logs = [each.body.string_value or each.event_name for each in codes.taken("logs")]
+        assert platforms.accepted("traces") == []
+        logs = [each.body.string_value or each.event_name for each in codes.accepted("logs")]
         assert sorted(logs) == ["heliograph.catalog.violation", "logged"]
-        names = [each.name for each in codes.taken("metrics")]
+        names = [each.name for each in codes.accepted("metrics")]
         assert names.count("library.calls") == names.count("heliograph.catalog.violations") == 1
-        for arrived in codes.arrived:
+        for arrived in codes.received:
             for block in next(iter(arrived.request.ListFields()))[1]:
                 (name,) = [
                     each.value.string_value
@@ -462,9 +464,9 @@ for _ in range(2):
 
 @pytest.mark.thorough
 def test_prometheus_scrape_does_not_consume_exported_data(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(SCRAPED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        exported = {each.name: each for each in receiver.taken("metrics")}
+        exported = {each.name: each for each in receiver.accepted("metrics")}
 
     scope = 'otel_scope_name="shop",otel_scope_version="1.0"'
     orders = f'shop_orders_total{{to="[\\"de\\", \\"fr\\"]",{scope}}} 2'
@@ -495,9 +497,9 @@ print(show_metrics(WebRequest("GET", "/metrics")).body.decode(), file=sys.stderr
 
 @pytest.mark.thorough
 def test_metrics_that_are_not_exported_are_there_for_prometheus(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(UNEXPORTED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        assert receiver.taken("metrics") == []
+        assert receiver.accepted("metrics") == []
 
     assert '\nshop_orders_total{otel_scope_name="shop"} 2\n' in said
     assert '\nshop_queue{worker="0",otel_scope_name="shop"} 7\n' in said
@@ -531,11 +533,11 @@ for _ in range(2):
 @pytest.mark.thorough
 @pytest.mark.parametrize("first", ["web", "otel"])
 def test_prometheus_gets_totals_while_differences_are_exported(first: str, tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         said = run(DELTAS, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}", FIRST=first)
         exported = [
             (each.name, point.as_int)
-            for each in receiver.taken("metrics")
+            for each in receiver.accepted("metrics")
             for point in each.sum.data_points
         ]
 

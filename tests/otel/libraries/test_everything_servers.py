@@ -9,18 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.otel.endpoints import http_receiver
-from tests.otel.process.test_servers import (
-    BIN,
-    PATIENCE,
-    REQUESTS,
-    SERVERS,
-    counted,
-    environment,
-    listens,
-    retry,
-)
-from tests.ports import free_port
+from tests.otel.process.test_servers import PATIENCE, REQUESTS, SERVERS, counted, environment
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import BIN
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +23,7 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
     port = free_port()
     command = SERVERS[kind][0].replace("shop:wsgi", "library_shop:wsgi")
     program, *arguments = command.format(port=port).split()
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         server = subprocess.Popen(
             [BIN / program, *arguments],
             cwd=tmp_path,
@@ -39,7 +32,7 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
             stderr=log,
         )
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             for number in range(REQUESTS):
                 url = f"http://127.0.0.1:{port}/{number}"
                 with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
@@ -47,13 +40,16 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
             assert counted(receiver) == (0, 0, 0)
             if kind == "uWSGI":
                 # A worker skips its exit handlers if it is stopped before it has logged a request.
-                retry(lambda: (tmp_path / "log").read_bytes().count(b" GET /") == REQUESTS, server)
+                wait_until(
+                    lambda: (tmp_path / "log").read_bytes().count(b" GET /") == REQUESTS,
+                    process=server,
+                )
             server.terminate()
             server.wait(PATIENCE)
         finally:
             server.kill()
-        spans = [each for each in receiver.taken("traces") if each.name == "order"]
-        sold = [each for each in receiver.taken("logs") if each.body.string_value == "sold"]
+        spans = [each for each in receiver.accepted("traces") if each.name == "order"]
+        sold = [each for each in receiver.accepted("logs") if each.body.string_value == "sold"]
 
         assert len({span.span_id for span in spans}) == len(spans) == REQUESTS
         assert len({span.trace_id for span in spans}) == REQUESTS

@@ -19,8 +19,8 @@ from heliograph.otel.libraries import prometheus_metrics
 from heliograph.otel.libraries.prometheus_families import family_of
 from heliograph.otel.process import hooks
 from tests.otel.libraries.test_prometheus_metrics import Saying, exported, register
-from tests.otel.process.test_service import run_in_child
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.processes import fork_child
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 __all__ = ["exported", "register"]  # fixtures
 
@@ -135,7 +135,7 @@ def test_forked_child_exports_only_its_increase(
 
     collections = []
     monkeypatch.setattr(metric, "collect", lambda: collections.append(1) or [])
-    assert os.waitpid(run_in_child(child), 0)[1] == 0
+    assert os.waitpid(fork_child(child), 0)[1] == 0
     assert not collections
 
 

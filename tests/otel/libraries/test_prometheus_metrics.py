@@ -24,7 +24,7 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import prometheus_families, prometheus_metrics
 from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
 from tests.metrics.shared.service import ORDERS
-from tests.otel.process.test_service import run_in_child
+from tests.support.processes import fork_child
 
 SERVICE = Path(__file__).with_name("prometheus_service.py")
 MOVING = ("process_", "python_gc_")
@@ -328,7 +328,7 @@ def test_a_child_exports_what_it_has_counted_itself(register, exported):
         orders.inc(2)
         assert totals(programs.collect())["orders"] == 2
 
-    assert os.waitpid(run_in_child(child), 0)[1] == 0
+    assert os.waitpid(fork_child(child), 0)[1] == 0
 
 
 def test_values_name_the_sampled_span_that_they_are_of(register, exported):
@@ -372,7 +372,7 @@ def test_a_new_worker_leaves_the_most_recent_value_as_it_is(register, exported, 
         exported(folder=tmp_path)
         prometheus_client.Gauge("succeeded", "Time", multiprocess_mode="mostrecent").set(11)
 
-    assert os.waitpid(run_in_child(worker_before), 0)[1] == 0
+    assert os.waitpid(fork_child(worker_before), 0)[1] == 0
 
     programs = exported(folder=tmp_path)
     succeeded = prometheus_client.Gauge("succeeded", "Time", multiprocess_mode="mostrecent")

@@ -22,9 +22,9 @@ from heliograph.otel.libraries import request_boundaries
 from heliograph.otel.libraries.streamed_bodies import SyncBody
 from heliograph.otel.process import hooks
 from heliograph.otel.recording.handled_request import HandledRequest
-from tests.otel.process.test_servers import listens, retry
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port, is_listening
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 APPS = Path(__file__).with_name("boundary_apps")
 # Only asyncio's own event loop passes a request's context to its connection.
@@ -129,7 +129,7 @@ def serving(command, variables):
         arguments = [sys.executable, "-m", *command.format(port=shop.port).split()]
         with subprocess.Popen(arguments, cwd=APPS, env=env | variables) as server:
             try:
-                retry(lambda: listens(shop.port), server)
+                wait_until(lambda: is_listening(shop.port), process=server)
                 with closing(shop.connection):
                     yield shop
             finally:

@@ -27,9 +27,9 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import library_points
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
-from tests.core.test_concurrency import together
 from tests.metrics.shared.service import ORDERS
-from tests.otel.process.test_service import run_in_child
+from tests.support.processes import fork_child
+from tests.support.threads import run_concurrently
 
 NOTHING = Resource({})
 
@@ -146,7 +146,7 @@ def test_a_process_alone_says_the_same_and_so_does_a_reader_of_the_application()
     assert [name for name, twice in once.items() if not twice] == ["shop.cpu", "shop.threads"]
 
 
-def test_a_library_makes_instruments_during_an_export(often: None) -> None:
+def test_a_library_makes_instruments_during_an_export(frequent_thread_switches: None) -> None:
     service = Service(None)
     instruments = service.meters.instruments
     instruments.share(service.aggregate)
@@ -160,7 +160,7 @@ def test_a_library_makes_instruments_during_an_export(often: None) -> None:
     def export() -> None:
         assert not any(instruments.is_duplicate("shop.page", unknown) for _ in range(3_000))
 
-    together(make, export)
+    run_concurrently(make, export)
 
 
 def test_metrics_shows_the_same_of_one_process_and_of_all_workers(
@@ -421,7 +421,7 @@ def test_a_child_does_not_count_what_it_inherits(
         service.meters.instruments.observe()
 
     for _ in range(3):
-        assert os.waitpid(run_in_child(work), 0)[1] == 0
+        assert os.waitpid(fork_child(work), 0)[1] == 0
 
     assert values(service) == {"a": 100 + 3 * 5, "b": 100 + 3 * 1}
 

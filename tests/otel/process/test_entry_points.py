@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 

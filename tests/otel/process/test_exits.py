@@ -13,8 +13,9 @@ from textwrap import indent
 
 import pytest
 
-from tests.otel.endpoints import Receiver, Reply, http_receiver, refusing_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 BEGIN = """
 import atexit, os, sys, threading
@@ -30,14 +31,14 @@ otel.configure(sys.argv[1], catalogs="modboss", delay=600, metric_interval=600, 
 """
 
 
-def schemas(receiver: Receiver, program: str, status: int = 0) -> list[str]:
+def schemas(receiver: ScriptedCollector, program: str, status: int = 0) -> list[str]:
     """The spans that arrive from a program, by a name that it gives them."""
     url = f"http://127.0.0.1:{receiver.port}"
     done = subprocess.run([sys.executable, "-c", program, url], check=False, timeout=240)
     assert done.returncode == status
     return sorted(
         attribute.value.string_value
-        for span in receiver.taken("traces")
+        for span in receiver.accepted("traces")
         for attribute in span.attributes
         if attribute.key == "modboss.schema"
     )
@@ -46,7 +47,7 @@ def schemas(receiver: Receiver, program: str, status: int = 0) -> list[str]:
 @pytest.mark.thorough
 def test_events_that_a_library_emits_at_exit_arrive() -> None:
     closes = 'atexit.register(read, "library")\n'
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         arrived = schemas(receiver, f'{BEGIN}{closes}{CONFIGURE}atexit.register(read, "program")\n')
 
     assert arrived == ["library", "program"]
@@ -64,7 +65,7 @@ def work():
 
 multiprocessing.get_context("fork").Process(target=work).start()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + starts) == ["child"]
 
 
@@ -91,7 +92,7 @@ if os.fork() == 0:
 assert os.waitstatus_to_exitcode(os.wait()[1]) == -signal.SIGTERM
 assert not is_blocked()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + early + CONFIGURE + forks) == ["parent"]
 
 
@@ -122,7 +123,7 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
 
 
@@ -138,7 +139,7 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, patches + BEGIN + CONFIGURE + starts) == ["worker"]
 
 
@@ -155,7 +156,7 @@ def work():
 os.environ["OTEL_SERVICE_NAME"] = "shop"
 threading.Thread(target=work).start()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + late) == ["late"]
         (spans,) = receiver.requests("traces")[0].request.resource_spans
 
@@ -188,9 +189,9 @@ os.chdir("/")
 pays = "import heliograph; heliograph.execute('till.paid', dict(), dict(card='4711'))"
 multiprocessing.get_context("forkserver").Process(target=exec, args=(pays,)).start()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         schemas(receiver, BEGIN + program)
-        (record,) = receiver.taken("logs")
+        (record,) = receiver.accepted("logs")
 
     assert record.event_name == "till.paid"
     assert not record.attributes
@@ -210,7 +211,7 @@ atexit.register(end)
 with uvicorn.Server(uvicorn.Config(None)).capture_signals():
 {indent(CONFIGURE, "    ")}
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + ends, -signal.SIGTERM) == ["last"]
 
 
@@ -229,7 +230,7 @@ thread = threading.Thread(target=fork)
 thread.start()
 thread.join()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + CONFIGURE + forks) == ["child", "parent"]
 
 
@@ -244,12 +245,12 @@ for number in range(10_000):
     read("after")
     time.sleep(0.1)
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         command = [sys.executable, "-c", BEGIN + CONFIGURE + ignores, url]
         with subprocess.Popen(command) as process:
             try:
-                receiver.wait_for(lambda: len(receiver.requests("traces")) >= 2)
+                receiver.wait_until(lambda: len(receiver.requests("traces")) >= 2)
                 assert process.poll() is None
             finally:
                 process.kill()
@@ -287,7 +288,7 @@ if HOW == "signal":
 @pytest.mark.parametrize("how", ["return", "signal"])
 @pytest.mark.parametrize("held", ["callback", "changing"])
 def test_a_process_ends_in_time_whatever_its_bridge_waits_for(held: str, how: str) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         done = subprocess.run(
             [sys.executable, "-c", HANGING, url, held, how],
@@ -297,7 +298,7 @@ def test_a_process_ends_in_time_whatever_its_bridge_waits_for(held: str, how: st
             timeout=WAIT_TIMEOUT_S,
             env={**os.environ, "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "*"},
         )
-        arrived = [span.name for span in receiver.taken("traces")]
+        arrived = [span.name for span in receiver.accepted("traces")]
 
     assert done.returncode == (0 if how == "return" else -signal.SIGTERM), done.stderr
     assert arrived == (["unload"] if held == "callback" else [])
@@ -336,12 +337,12 @@ def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
     before: str, after: str
 ) -> None:
     program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}{after}"
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         done = subprocess.run(
             [sys.executable, "-c", program, url], check=False, timeout=WAIT_TIMEOUT_S
         )
-        arrived = [span.name for span in receiver.taken("traces")]
+        arrived = [span.name for span in receiver.accepted("traces")]
 
     assert (done.returncode, arrived) == (-signal.SIGTERM, ["modboss.read"])
 
@@ -366,9 +367,9 @@ with lock:
     os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         schemas(receiver, BEGIN + program, -signal.SIGTERM)
-        assert "quay.depth" in [each.name for each in receiver.taken("metrics")]
+        assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
@@ -389,7 +390,7 @@ read("last")
 logging.warning("interrupted")
 threading.Event().wait()
 """
-    command = [sys.executable, "-c", BEGIN + program, f"http://127.0.0.1:{refusing_port()}"]
+    command = [sys.executable, "-c", BEGIN + program, f"http://127.0.0.1:{free_port()}"]
     done = subprocess.run(
         command, check=False, capture_output=True, text=True, timeout=WAIT_TIMEOUT_S
     )
@@ -409,9 +410,9 @@ read("last")
 os.kill(os.getpid(), signal.SIGTERM)
 {then}
 """
-    receiver, late = Receiver(), threading.Event()
-    receiver.then(*[Reply(release=late)] * 9)
-    with http_receiver(receiver=receiver):
+    receiver, late = ScriptedCollector(), threading.Event()
+    receiver.enqueue(*[Response(release=late)] * 9)
+    with serve_otlp_http(receiver=receiver):
         try:
             schemas(receiver, BEGIN + program, -signal.SIGTERM)
         finally:
@@ -431,7 +432,7 @@ def hang():
 
 atexit.register(hang)
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + hangs + CONFIGURE, -signal.SIGTERM) == ["last"]
 
 
@@ -459,9 +460,9 @@ os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
 otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
-        assert "quay.depth" in [each.name for each in receiver.taken("metrics")]
+        assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
@@ -480,7 +481,7 @@ pool.apply(exec, ({works!r}, dict()))
 pool.close()
 pool.join()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
 
 
@@ -509,7 +510,7 @@ pool.apply(work)
 pool.close()
 pool.join()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["saved"]
 
 
@@ -536,7 +537,7 @@ metrics.get_meter("quay").create_observable_gauge("quay.depth", [replace])
 os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         command = [sys.executable, "-c", BEGIN + starts, f"http://127.0.0.1:{receiver.port}"]
         done = subprocess.run(command, check=False, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
 
@@ -571,7 +572,7 @@ otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=3
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
 threading.Thread(target=fork, daemon=True).start()
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         command = [sys.executable, "-c", BEGIN + forks, f"http://127.0.0.1:{receiver.port}"]
         done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
 

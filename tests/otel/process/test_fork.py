@@ -14,8 +14,8 @@ import pytest
 from opentelemetry.sdk.resources import Resource
 
 from heliograph.otel.process.resource import ProcessResource
-from tests.otel.endpoints import grpc_receiver, hanging, http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.scripted_collector import serve_otlp_grpc, serve_otlp_http, unresponsive_server
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 # Threads of the parent are in the middle of everything when it forks: spans, exports, collections.
 UNDER_LOAD = """
@@ -70,7 +70,7 @@ sys.exit(3 if failed or not health else 0)
 @pytest.mark.slow
 @pytest.mark.parametrize("options", ["{}", "{'temporality': 'delta'}"], ids=["totals", "deltas"])
 def test_children_forked_under_load_export_their_own_and_nothing_twice(options: str) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         child = subprocess.run(
             [
                 sys.executable, "-W", "ignore", "-c", UNDER_LOAD,
@@ -83,7 +83,7 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(options: 
         )  # fmt: skip
 
         assert child.returncode == 0, child.stderr
-        spans = receiver.taken("traces")
+        spans = receiver.accepted("traces")
         assert len({(span.trace_id, span.span_id) for span in spans}) == len(spans)
         schemas = Counter(
             attribute.value.string_value
@@ -111,7 +111,7 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(options: 
 )
 def test_a_child_exports_over_grpc_too() -> None:
     script = UNDER_LOAD.replace("range(8)", "range(1)").replace("range(4)", "range(1)")
-    with grpc_receiver() as receiver:
+    with serve_otlp_grpc() as receiver:
         child = subprocess.run(
             [
                 sys.executable, "-W", "ignore", "-c", script,
@@ -178,7 +178,7 @@ os.waitpid(pid, 0)
 
 @pytest.mark.slow
 def test_forking_does_not_wait_for_a_collector_that_hangs() -> None:
-    with hanging() as port:
+    with unresponsive_server() as port:
         child = subprocess.run(
             [sys.executable, "-W", "ignore", "-c", HANGING, f"http://127.0.0.1:{port}"],
             check=False,
@@ -225,7 +225,7 @@ def test_processes_that_share_a_named_instance_differ() -> None:
             assert program.stdout is not None
             yield [tuple(program.stdout.readline().split()) for _ in range(2)]
 
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         with worker(receiver.port) as one, worker(receiver.port) as two:
             (_, first), *others = [*one, *two]
         with worker(receiver.port) as three:
@@ -261,7 +261,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 @pytest.mark.medium
 def test_a_child_exports_only_when_grpc_is_ready_there() -> None:
-    with grpc_receiver() as receiver:
+    with serve_otlp_grpc() as receiver:
         child = subprocess.run(
             [sys.executable, "-W", "ignore", "-c", ORDERED, f"http://127.0.0.1:{receiver.port}"],
             check=False,

@@ -19,7 +19,7 @@ from heliograph import Telemetry
 from heliograph.otel import ConfigurationError, configure
 from heliograph.otel.process import hooks
 from heliograph.otel.recording.exceptions import span_tagged_on, tag_with_span
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PAGE = Path(__file__).parents[3] / "docs/reference/processes.md"
 ALWAYS = "none"

@@ -11,22 +11,22 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 import urllib.request
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.otel.endpoints import Receiver, http_receiver
-from tests.ports import free_port
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import BIN
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 HERE = Path(__file__).parent
-BIN = Path(sys.executable).parent
 REQUESTS = int(os.environ.get("HELIOGRAPH_REQUESTS", "8"))  # the documentation has a run with 1,000
 PATIENCE = 240.0 + REQUESTS / 4  # celery may start a process for each
 
@@ -56,7 +56,7 @@ SERVERS = {
 }
 
 
-def environment(receiver: Receiver) -> Mapping[str, str]:
+def environment(receiver: ScriptedCollector) -> Mapping[str, str]:
     return {
         **{key: value for key, value in os.environ.items() if not key.startswith("OTEL_")},
         "COLLECTOR": f"http://127.0.0.1:{receiver.port}",
@@ -64,33 +64,17 @@ def environment(receiver: Receiver) -> Mapping[str, str]:
     }
 
 
-def counted(receiver: Receiver) -> tuple[int, int, int]:
+def counted(receiver: ScriptedCollector) -> tuple[int, int, int]:
     """How many spans, log events and orders, by the metric, have arrived."""
-    orders = [each for each in receiver.taken("metrics") if each.name == "shop.orders"]
+    orders = [each for each in receiver.accepted("metrics") if each.name == "shop.orders"]
     points = [point for each in orders for point in each.sum.data_points]
     # The latest total of each process: a server that takes long to end exports several times.
     totals = {point.start_time_unix_nano: point.as_int for point in points}
-    return len(receiver.taken("traces")), len(receiver.taken("logs")), sum(totals.values())
-
-
-def retry(until: Callable[[], bool], process: subprocess.Popen[bytes]) -> None:
-    """Wait for what a foreign program tells nobody."""
-    pause = threading.Event()
-    for _ in range(int(PATIENCE * 50)):
-        assert process.poll() is None, "it ended"
-        if until():
-            return
-        pause.wait(0.02)
-    raise AssertionError("it did not happen")
-
-
-def listens(port: int) -> bool:
-    with socket.socket() as sock:
-        return sock.connect_ex(("127.0.0.1", port)) == 0
+    return len(receiver.accepted("traces")), len(receiver.accepted("logs")), sum(totals.values())
 
 
 @contextmanager
-def serving(command: str, folder: Path, receiver: Receiver) -> Iterator[tuple[Any, int]]:
+def serving(command: str, folder: Path, receiver: ScriptedCollector) -> Iterator[tuple[Any, int]]:
     """Run a server; give its process and its port once it listens."""
     port = free_port()
     program, *arguments = command.format(port=port).split()
@@ -104,7 +88,7 @@ def serving(command: str, folder: Path, receiver: Receiver) -> Iterator[tuple[An
             start_new_session=True,
         )
         try:
-            retry(lambda: listens(port), server)
+            wait_until(lambda: is_listening(port), process=server)
             yield server, port
         finally:
             with suppress(ProcessLookupError):  # all have ended
@@ -115,13 +99,18 @@ def serving(command: str, folder: Path, receiver: Receiver) -> Iterator[tuple[An
 @pytest.mark.parametrize("kind", SERVERS)
 def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
     command, more = SERVERS[kind]
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         with serving(command, tmp_path, receiver) as (server, port):
             # A worker that is ended before it has started sells nothing at its end.
             started = b"Application startup complete"
-            retry(lambda: (tmp_path / "log").read_bytes().count(started) >= more, server)
+            wait_until(
+                lambda: (tmp_path / "log").read_bytes().count(started) >= more, process=server
+            )
             if "--lazy-apps" in command:  # a worker that still loads misses the signal to end
-                retry(lambda: (tmp_path / "log").read_bytes().count(b"WSGI app 0") >= 2, server)
+                wait_until(
+                    lambda: (tmp_path / "log").read_bytes().count(b"WSGI app 0") >= 2,
+                    process=server,
+                )
             for number in range(REQUESTS):
                 url = f"http://127.0.0.1:{port}/{number}"
                 with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
@@ -130,7 +119,7 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
                 assert counted(receiver) == (0, 0, 0)
             if kind == "uWSGI":  # a worker that is busy when it must end runs nothing at its exit
                 last = f"GET /{REQUESTS - 1} ".encode()
-                retry(lambda: last in (tmp_path / "log").read_bytes(), server)
+                wait_until(lambda: last in (tmp_path / "log").read_bytes(), process=server)
             if kind.endswith("interrupted"):  # as a terminal does it: every process
                 os.killpg(server.pid, signal.SIGINT)
             else:
@@ -144,8 +133,8 @@ def test_a_server_delivers_each_request(kind: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("lazy", ["", "--lazy-apps"])
 def test_the_log_says_if_uwsgi_needs_lazy_apps(lazy: str, tmp_path: Path) -> None:
     command = f"uwsgi --http-socket 127.0.0.1:{{port}} --module shop:wsgi --master {lazy}"
-    with http_receiver() as receiver, serving(command, tmp_path, receiver) as (server, _):
-        retry(lambda: b"WSGI app 0" in (tmp_path / "log").read_bytes(), server)
+    with serve_otlp_http() as receiver, serving(command, tmp_path, receiver) as (server, _):
+        wait_until(lambda: b"WSGI app 0" in (tmp_path / "log").read_bytes(), process=server)
 
     warned = "Start uWSGI with --lazy-apps" in (tmp_path / "log").read_text()
     assert warned == (NEEDS_LAZY_APPS and not lazy)
@@ -164,22 +153,22 @@ def test_a_server_that_waits_for_a_request_delivers_before_it_is_killed(
     command: str, tmp_path: Path
 ) -> None:
     with (
-        http_receiver() as receiver,
+        serve_otlp_http() as receiver,
         serving(command, tmp_path, receiver) as (server, port),
         socket.create_connection(("127.0.0.1", port)) as client,
     ):
         client.sendall(b"GET /endless HTTP/1.1\r\nhost: shop\r\n\r\n")
-        retry(lambda: b"it waits" in (tmp_path / "log").read_bytes(), server)
+        wait_until(lambda: b"it waits" in (tmp_path / "log").read_bytes(), process=server)
         assert counted(receiver) == (0, 0, 0)
         server.terminate()
-        receiver.wait_for(lambda: counted(receiver) == (1, 1, 1))
+        receiver.wait_until(lambda: counted(receiver) == (1, 1, 1))
 
 
 @pytest.mark.parametrize("options", [["--max-tasks-per-child", "1"], []], ids=["one task", "many"])
 def test_celery_delivers_each_task(options: list[str], tmp_path: Path) -> None:
     (tmp_path / "broker").mkdir()
     order = f"import shop\nfor n in range({REQUESTS}): shop.order.delay(str(n))"
-    with http_receiver() as receiver, (tmp_path / "log").open("wb") as log:
+    with serve_otlp_http() as receiver, (tmp_path / "log").open("wb") as log:
         variables = {**environment(receiver), "BROKER": str(tmp_path / "broker")}
         subprocess.run([sys.executable, "-c", order], env=variables, check=True, cwd=tmp_path)
         worker = subprocess.Popen(
@@ -191,7 +180,7 @@ def test_celery_delivers_each_task(options: list[str], tmp_path: Path) -> None:
         )
         try:
             said = (tmp_path / "log").read_text
-            retry(lambda: said().count("succeeded in") == REQUESTS, worker)
+            wait_until(lambda: said().count("succeeded in") == REQUESTS, process=worker)
             worker.terminate()
             worker.wait(PATIENCE)
         finally:
@@ -216,7 +205,7 @@ jobs = [queue.enqueue("shop.sell", str(number)) for number in range({REQUESTS})]
 Worker([queue], connection=queue.connection).work(burst=True)
 assert all(job.is_finished for job in jobs)
 """
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         done = subprocess.run(
             [sys.executable, "-c", start],
             env=environment(receiver),
@@ -280,7 +269,7 @@ if __name__ == "__main__":
 def test_children_and_pools_deliver_each_event(method: str, tmp_path: Path) -> None:
     script = tmp_path / "children.py"
     script.write_text(CHILDREN, encoding="utf-8")
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         ended = subprocess.run(
             [sys.executable, "-W", "ignore", script, method],
             env=environment(receiver),
@@ -315,7 +304,7 @@ assert os.waitpid(child, 0)[1] == 0
 
 @pytest.mark.flaky(reason="on Python 3.14, a real process forked without hooks fails 1 run in 120")
 def test_a_child_of_a_fork_in_c_delivers_its_own_events(tmp_path: Path) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         subprocess.run(
             [sys.executable, "-W", "ignore", "-c", FORKED_IN_C],
             env=environment(receiver),
@@ -338,7 +327,7 @@ while True:  # Python misses a signal that comes just as a wait begins, until th
 
 @pytest.mark.parametrize("number", ["SIGTERM", "SIGHUP", "SIGINT"])
 def test_a_program_ended_by_a_signal_delivers_and_ends_by_it(number: str) -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         program = subprocess.Popen(
             [sys.executable, "-c", KILLED],
             env=environment(receiver),

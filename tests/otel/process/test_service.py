@@ -21,21 +21,22 @@ from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
 from heliograph.otel.process.worker_reports import WorkerUpkeep
-from tests.otel.endpoints import Receiver, http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.processes import fork_child
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SHOP = Path(__file__).with_name("shop.yaml")
 Start = Callable[..., Bridge]
 
 
 @pytest.fixture
-def receiver() -> Iterator[Receiver]:
-    with http_receiver() as receiver:
+def receiver() -> Iterator[ScriptedCollector]:
+    with serve_otlp_http() as receiver:
         yield receiver
 
 
 @pytest.fixture
-def start(receiver: Receiver) -> Iterator[Start]:
+def start(receiver: ScriptedCollector) -> Iterator[Start]:
     started: list[Bridge] = []
 
     def make(**options: Any) -> Bridge:
@@ -53,23 +54,23 @@ def sell(bridge: Bridge) -> None:
         bridge._telemetry.execute("shop.order.placed", {"count": 2}, {"order": "1"})
 
 
-def resource(receiver: Receiver, signal_: str) -> dict[str, str]:
+def resource(receiver: ScriptedCollector, signal_: str) -> dict[str, str]:
     request = receiver.requests(signal_)[0].request
     [found] = request.resource_metrics if signal_ == "metrics" else request.resource_spans
     return {each.key: each.value.string_value for each in found.resource.attributes}
 
 
-def orders(receiver: Receiver) -> list[int]:
+def orders(receiver: ScriptedCollector) -> list[int]:
     return [
         point.as_int
-        for metric in receiver.taken("metrics")
+        for metric in receiver.accepted("metrics")
         if metric.name == "shop.orders"
         for point in metric.sum.data_points
     ]
 
 
 def test_the_service_is_one_resource_and_its_processes_are_many(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(service_name="shop", workers=tmp_path)
     sell(bridge)
@@ -84,7 +85,7 @@ def test_the_service_is_one_resource_and_its_processes_are_many(
 
 
 def test_the_instance_that_a_user_has_named_stays(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(workers=tmp_path, resource_attributes={"service.instance.id": "till-1"})
     sell(bridge)
@@ -118,20 +119,20 @@ def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
 
 
 def test_killed_leader_is_replaced_immediately(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()) as kill:
         bridge = start(service_name="shop", workers=tmp_path)
         sell(bridge)
         before = orders(receiver)
         kill()
-        receiver.wait_for(lambda: bool(orders(receiver)))
+        receiver.wait_until(lambda: bool(orders(receiver)))
 
     assert (before, orders(receiver)[0]) == ([], 2)
 
 
 def test_only_one_worker_exports_per_interval(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     telemetry, rounds = Telemetry(), threading.Semaphore(0)
     telemetry.attach("rounds", PROCESS_MEMORY.name, lambda *_: rounds.release())
@@ -141,14 +142,14 @@ def test_only_one_worker_exports_per_interval(
             assert rounds.acquire(timeout=WAIT_TIMEOUT_S)
         meanwhile = orders(receiver)
         kill()
-        receiver.wait_for(lambda: len(orders(receiver)) > 3)
+        receiver.wait_until(lambda: len(orders(receiver)) > 3)
 
     assert (meanwhile, set(orders(receiver))) == ([], {2})
 
 
 @pytest.mark.thorough
 def test_worker_takes_over_when_a_preloading_master_dies(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     reading, writing = os.pipe()
 
@@ -170,7 +171,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
         try:
             known = len(orders(receiver))
             kill()
-            receiver.wait_for(lambda: len(orders(receiver)) > known)
+            receiver.wait_until(lambda: len(orders(receiver)) > known)
         finally:
             os.kill(worker, signal.SIGKILL)
             os.close(reading)
@@ -210,7 +211,7 @@ def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -
 
 @pytest.mark.medium
 def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_when_it_ends(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").exports()):
         bridge = start(service_name="shop", workers=tmp_path)
@@ -224,7 +225,7 @@ def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_wh
 
 
 def test_a_worker_waits_while_another_one_exports(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     with another_worker(lambda: Workers(tmp_path, "shop").take_turn(0)) as kill:
         bridge = start(service_name="shop", workers=tmp_path)
@@ -239,7 +240,7 @@ def test_a_worker_waits_while_another_one_exports(
 
 @pytest.mark.medium
 def test_no_total_goes_back_whichever_workers_export(
-    start: Start, receiver: Receiver, tmp_path: Path
+    start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
     bridge = start(service_name="shop", workers=tmp_path)
 
@@ -249,11 +250,11 @@ def test_no_total_goes_back_whichever_workers_export(
             assert bridge.flush(WAIT_TIMEOUT_S)
         assert bridge.shutdown(120)
 
-    children = [run_in_child(work) for _ in range(3)]
+    children = [fork_child(work) for _ in range(3)]
     assert [os.waitpid(child, 0)[1] for child in children] == [0, 0, 0]
     found = [
         (point.time_unix_nano, point.as_int)
-        for metric in receiver.taken("metrics")
+        for metric in receiver.accepted("metrics")
         if metric.name == "shop.orders"
         for point in metric.sum.data_points
     ]
@@ -263,20 +264,8 @@ def test_no_total_goes_back_whichever_workers_export(
     assert found[-1][1] == 60
 
 
-def run_in_child(task: Callable[[], object]) -> int:
-    child = os.fork()
-    if not child:  # pragma: no cover - a child reports no coverage
-        code = 1
-        try:
-            task()
-            code = 0
-        finally:
-            os._exit(code)
-    return child
-
-
 def test_a_folder_that_can_not_be_shared_does_not_keep_the_service_from_starting(
-    start: Start, receiver: Receiver, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    start: Start, receiver: ScriptedCollector, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "file").touch()
     bridge = start(workers=tmp_path / "file")

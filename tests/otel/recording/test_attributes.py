@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from heliograph.catalog.exported import TRUNCATED, span_attributes
 from heliograph.otel.recording.attributes import AttributeLimits, Extractor
 from heliograph.plain import plain
-from tests.otel.bakery import bakery
+from tests.support.bakery import bakery
 
 LIMITS = AttributeLimits(text=12, items=3)
 [DOCUMENT] = bakery().documents

@@ -18,7 +18,7 @@ from opentelemetry.trace import Link, StatusCode
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
 from heliograph.otel.settings.configuration import Options, Signal, resolve_settings
-from tests.otel.endpoints import REQUESTS, metrics_of, records_of, spans_of
+from tests.support.scripted_collector import REQUESTS, metrics_of, records_of, spans_of
 
 GREAT = 2**64 - 1
 BROKEN = "caf\udce9"

@@ -24,8 +24,8 @@ from opentelemetry.trace import SpanContext, TraceFlags, TraceState
 from heliograph import Telemetry
 from heliograph.otel import TailSampling, configure
 from heliograph.otel.recording import tail_sampling
-from tests.otel.bakery import bakery
-from tests.otel.endpoints import http_receiver, spans_of
+from tests.support.bakery import bakery
+from tests.support.scripted_collector import serve_otlp_http, spans_of
 
 
 @pytest.fixture(autouse=True)
@@ -51,7 +51,7 @@ class Ids(RandomIdGenerator):
 
 @contextmanager
 def bridged(**options):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         telemetry = Telemetry()
         bridge = configure(
             f"http://127.0.0.1:{receiver.port}",
@@ -66,7 +66,7 @@ def bridged(**options):
             yield telemetry, found
         finally:
             assert bridge.shutdown(60)
-            found += [span for each in receiver.arrived for span in spans_of(each.request)]
+            found += [span for each in receiver.received for span in spans_of(each.request)]
 
 
 def bake(telemetry, *, fails=False):

@@ -16,8 +16,8 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.otel import configure
-from tests.otel.endpoints import http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SHOP = Path(__file__).parents[1] / "process" / "shop.yaml"
 SECRET = """
@@ -49,14 +49,14 @@ def folder(tmp_path, monkeypatch):
 
 def sold(**options):
     telemetry = Telemetry()
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, telemetry=telemetry, exit_timeout=120, **options):
             for _ in range(3):
                 telemetry.execute("shop.order.placed", {"count": 1}, {"order": "A-1"})
                 telemetry.execute("mail.sent", {"count": 1})
             telemetry.execute("heliograph.catalog.violation", {"count": 1}, {"event_name": "x"})
-        return [each.event_name for each in receiver.taken("logs")]
+        return [each.event_name for each in receiver.accepted("logs")]
 
 
 @pytest.mark.medium
@@ -75,7 +75,7 @@ def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_fa
     service = folder / "app" / "service.py"
     service.write_text(SERVICE)
 
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         subprocess.run(
             [sys.executable, str(service)],
             cwd=tmp_path_factory.mktemp("elsewhere"),
@@ -87,7 +87,7 @@ def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_fa
             check=True,
             timeout=WAIT_TIMEOUT_S,
         )
-        (event,) = receiver.taken("logs")
+        (event,) = receiver.accepted("logs")
 
     assert [each.key for each in event.attributes] == ["ferry.port"]
 
@@ -188,14 +188,14 @@ metrics:
 def test_renamed_event_is_exported_under_its_current_name(folder, caplog):
     (folder / "ferry.yaml").write_text(FERRY)
     telemetry = Telemetry()
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, telemetry=telemetry, exit_timeout=120, catalogs="ferry.yaml"):
             telemetry.execute("ferry.ticket.sold", {"count": 1})
             with telemetry.span("ferry.trip"), telemetry.span("ferry.cross"):
                 telemetry.execute("ferry.ticket.bought", {"count": 10})
-        logs, spans = receiver.taken("logs"), receiver.taken("traces")
-        (sold,) = [each for each in receiver.taken("metrics") if each.name == "ferry.sold"]
+        logs, spans = receiver.accepted("logs"), receiver.accepted("traces")
+        (sold,) = [each for each in receiver.accepted("metrics") if each.name == "ferry.sold"]
 
     assert [each.event_name for each in logs] == ["ferry.ticket.sold"] * 2
     assert sold.sum.data_points[0].as_int == 11

@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
-from tests.otel.endpoints import http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SERVICE = """
 import heliograph
@@ -47,12 +47,12 @@ def run(code: str = SERVICE, **variables: str) -> subprocess.CompletedProcess[st
 
 @pytest.mark.thorough
 def test_faulty_variables_are_named_in_the_log_and_all_is_exported() -> None:
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         service = run(OTEL_EXPORTER_OTLP_ENDPOINT=url, **FAULTY, **PROVIDERS)
 
         assert service.stdout == "it runs, and sends traceparent\n", service.stderr
-        assert [span.name for span in receiver.taken("traces")] == ["modboss.read"]
+        assert [span.name for span in receiver.accepted("traces")] == ["modboss.read"]
     assert {name for name in FAULTY if f"{name} " in service.stderr} == set(FAULTY)
 
 

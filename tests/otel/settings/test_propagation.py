@@ -14,7 +14,7 @@ from redis import Redis
 
 import heliograph
 from heliograph.otel.settings.propagation import OtelPropagator
-from tests.otel.bakery import Kitchen
+from tests.support.bakery import Kitchen
 
 PARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 

@@ -13,21 +13,21 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph import Telemetry
 from heliograph.otel import Bridge, ConfigurationError, configure, instrument
 from heliograph.otel.process import bridge_registry
-from tests.otel.bakery import bakery
-from tests.otel.endpoints import http_receiver
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.bakery import bakery
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
-def telemetry():
-    yield (dispatcher := Telemetry())
+def telemetry(telemetry):
+    """Shut down every bridge after the test, and check that no handler is left."""
+    yield telemetry
     for each in bridge_registry.running_bridges():
         if isinstance(each, Bridge):
             each.shutdown(0)
-    assert dispatcher.list_handlers() == []
+    assert telemetry.list_handlers() == []
 
 
 def bake(telemetry):
@@ -36,11 +36,11 @@ def bake(telemetry):
 
 
 def counted(receiver):
-    return len(receiver.taken("traces")), len(receiver.taken("logs"))
+    return len(receiver.accepted("traces")), len(receiver.accepted("logs"))
 
 
 def test_the_same_settings_give_the_same_bridge(telemetry):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         bridges = [configure(url, catalogs=bakery(), telemetry=telemetry) for _ in range(3)]
         bake(telemetry)
@@ -52,7 +52,7 @@ def test_the_same_settings_give_the_same_bridge(telemetry):
 
 @pytest.mark.parametrize("more", [{"service_name": "b"}, {"delay": 7}, {"headers": {"a": "b"}}])
 def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         first = configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120)
         bake(telemetry)
@@ -66,7 +66,7 @@ def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more):
 
 
 def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         first = configure(url, catalogs=bakery(), telemetry=telemetry)
         monkeypatch.setenv("OTEL_SERVICE_NAME", "other")
@@ -75,7 +75,7 @@ def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch):
 
 
 def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         first = configure(url, catalogs=bakery(), telemetry=telemetry)
 
@@ -88,7 +88,7 @@ def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry):
 
 
 def test_bridges_for_different_data_stand_side_by_side(telemetry):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         one = configure(url, catalogs=bakery(), telemetry=telemetry, signals=["traces"])
         two = configure(url, catalogs=bakery(), telemetry=telemetry, signals=["logs"])
@@ -102,7 +102,7 @@ def test_bridges_for_different_data_stand_side_by_side(telemetry):
 
 
 def test_blocks_may_be_nested(telemetry):
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
             with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
@@ -125,7 +125,7 @@ def test_a_cell_that_makes_a_new_provider_each_time(telemetry):
 
 def test_configure_replaces_what_a_launcher_turned_on(telemetry):
     launched = instrument(bakery(), telemetry=telemetry)
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
             assert repr(launched).endswith("off>")
@@ -136,7 +136,7 @@ def test_configure_replaces_what_a_launcher_turned_on(telemetry):
 def test_code_replaces_all_that_a_launcher_turned_on(telemetry, signals):
     launched = instrument(telemetry=telemetry)
     launched.launched = True
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         options = {"catalogs": bakery(), "telemetry": telemetry, "signals": signals}
         with configure(f"http://127.0.0.1:{receiver.port}", exit_timeout=120, **options):
             bake(telemetry)
@@ -150,7 +150,7 @@ def test_a_provider_of_the_applications_own_stands_beside(telemetry):
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     instrument(bakery(), tracer_provider=provider, signals=["traces"], telemetry=telemetry)
-    with http_receiver() as receiver:
+    with serve_otlp_http() as receiver:
         url = f"http://127.0.0.1:{receiver.port}"
         with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
             bake(telemetry)

@@ -14,10 +14,11 @@ import pytest
 from heliograph.partisan import Inbox, Limits, Node
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import SLOW_PINGS, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import SLOW_PINGS, cluster, make_node, wait_until_connected
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 MEGABYTE = 1_000_000
 
@@ -39,7 +40,7 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
     taken: list[Any] = []
 
     async def main() -> None:
-        async with make("client", protocol=SLOW_PINGS) as client:
+        async with make_node("client", protocol=SLOW_PINGS) as client:
             results = client.register("results", capacity=5)
 
             async def read() -> None:
@@ -47,7 +48,7 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
 
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(read)
-                async with make("worker", protocol=SLOW_PINGS, limits=Limits()) as worker:
+                async with make_node("worker", protocol=SLOW_PINGS, limits=Limits()) as worker:
                     await worker.sync_join(client.name, *client.listen_addrs)
                     for number in range(200):
                         await worker.send(client.name, "results", b"%d" % number, ack=True)
@@ -66,12 +67,12 @@ def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
     async def main() -> None:
         address = f"127.0.0.1:{free_port()}"
         async with (
-            make("worker", protocol=SLOW_PINGS) as worker,
+            make_node("worker", protocol=SLOW_PINGS) as worker,
             anyio.create_task_group() as tasks,
         ):
-            async with make("client", listen=address, protocol=SLOW_PINGS) as client:
+            async with make_node("client", listen=address, protocol=SLOW_PINGS) as client:
                 await worker.sync_join(client.name, address)
-            await until(lambda: worker.members()[0].state == "down")
+            await async_wait_until(lambda: worker.members()[0].state == "down")
             for number in range(10):
                 await worker.send(client.name, "results", number, ack=True)
             assert await worker.flush(timeout=0.01) == 10
@@ -81,12 +82,12 @@ def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
                 left.append(await worker.leave(timeout=WAIT_TIMEOUT_S))
 
             tasks.start_soon(leave)
-            client = make("client", listen=address, protocol=SLOW_PINGS)
+            client = make_node("client", listen=address, protocol=SLOW_PINGS)
             results = client.register("results")
             async with client:
                 await client.join(worker.name, worker.listen_addrs[0])
                 assert await take(results, 10) == [*range(10)]
-                await until(lambda: left)
+                await async_wait_until(lambda: left)
                 assert left == [0]
 
     run(main)
@@ -97,8 +98,8 @@ def test_leave_returns_the_unacknowledged_count(
     run: Run, telemetry_events: Captured, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
-        async with make("worker") as worker:
-            async with make("client") as client:
+        async with make_node("worker") as worker:
+            async with make_node("client") as client:
                 await worker.sync_join(client.name, *client.listen_addrs)
             for number in range(3):
                 await worker.send(client.name, "results", number, ack=True)
@@ -117,14 +118,14 @@ def test_leave_returns_the_unacknowledged_count(
 def test_megabytes_arrive_that_were_sent_and_replied_last(run: Run, *, leave: bool) -> None:
     async def main() -> None:
         async with (
-            make("client", protocol=SLOW_PINGS) as client,
+            make_node("client", protocol=SLOW_PINGS) as client,
             anyio.create_task_group() as tasks,
         ):
             results = client.register("results")
             joined = anyio.Event()
 
             async def work() -> None:
-                async with make("worker", protocol=SLOW_PINGS) as worker:
+                async with make_node("worker", protocol=SLOW_PINGS) as worker:
                     questions = worker.register("questions")
                     await worker.sync_join(client.name, *client.listen_addrs)
                     joined.set()
@@ -161,14 +162,14 @@ def test_a_peer_may_reset_its_connections_as_it_is_removed(
         async with cluster("a", "b", protocol=SLOW_PINGS) as (a, b):
             reset(b)
             await a.leave(b.name)
-            await until(lambda: [each.name for each in a.members()] == [a.name])
+            await async_wait_until(lambda: [each.name for each in a.members()] == [a.name])
             left = telemetry_events.named("partisan.membership.peer.leave")
             assert [each.metadata["node"] for each in left][:1] == [a.name]
             downs = telemetry_events.named("partisan.membership.peer.channel.down")
             assert len([each for each in downs if each.metadata["node"] == a.name]) == 3
             await b.leave()
             await a.join(b.name, *b.listen_addrs)
-            await all_up([a, b])
+            await wait_until_connected([a, b])
 
     run_asyncio(main)
 

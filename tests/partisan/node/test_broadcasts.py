@@ -16,8 +16,9 @@ from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.services import broadcasts
 from heliograph.partisan.wire import encode
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import QUICK, cluster, make, until
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import QUICK, cluster, make_node
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 FAST = replace(QUICK, broadcast=PlumtreeConfig.in_seconds(lazy_tick=0.02, gap_timeout=0.1))
 PATIENT = DiscoveryConfig(timeout=WAIT_TIMEOUT_S)
@@ -41,7 +42,7 @@ def test_each_subscriber_gets_its_own_copy(run):
             assert await take(second, 2) == [{"room": "lobby"}, "bye"]
 
             await a.leave()
-            async with make("c", protocol=FAST) as c:
+            async with make_node("c", protocol=FAST) as c:
                 late = c.subscribe("chat")
                 await c.join(b.name, *b.listen_addrs)
                 assert await take(late, 2) == [{"room": "lobby"}, "bye"]
@@ -52,9 +53,9 @@ def test_each_subscriber_gets_its_own_copy(run):
 @short_timeout
 def test_subscription_without_replay_only_gets_new_messages(run):
     async def main():
-        async with make("a", protocol=FAST) as a:
+        async with make_node("a", protocol=FAST) as a:
             await a.broadcast("chat", "old")
-            b = make("b", protocol=FAST)
+            b = make_node("b", protocol=FAST)
             everything, only_new = b.subscribe("chat"), b.subscribe("chat", replay=False)
             async with b:
                 await b.sync_join(a.name, *a.listen_addrs)
@@ -70,12 +71,12 @@ def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplo
     small = replace(FAST, broadcast=replace(FAST.broadcast, memory=4))
 
     async def main():
-        async with make("a", protocol=small) as a, make("b", protocol=FAST) as b:
+        async with make_node("a", protocol=small) as a, make_node("b", protocol=FAST) as b:
             told, untold = b.subscribe("stale", gaps=True), b.subscribe("stale")
             for number in range(10):
                 await a.broadcast("stale", number)
             await b.sync_join(a.name, *a.listen_addrs)
-            await until(lambda: len(untold) == 4 and untold.dropped >= 6)
+            await async_wait_until(lambda: len(untold) == 4 and untold.dropped >= 6)
 
             assert await take(told, 5) == [Gap(told.dropped), 6, 7, 8, 9]
             assert await take(untold, 4) == [6, 7, 8, 9]
@@ -95,7 +96,7 @@ def test_overflow_is_reported_as_a_gap(run, overflow, kept):
             inbox = b.subscribe("ticks", capacity=2, overflow=overflow, gaps=True)
             for number in range(5):
                 await a.broadcast("ticks", number)
-            await until(lambda: inbox.dropped == 3)
+            await async_wait_until(lambda: inbox.dropped == 3)
             assert await take(inbox, 3) == [Gap(3), *kept]
 
     run(main)
@@ -107,7 +108,7 @@ def test_full_subscription_applies_backpressure_and_loses_nothing(run):
             inbox = b.subscribe("ticks", capacity=1)
             for number in range(3):
                 await a.broadcast("ticks", number)
-                await until(lambda: any(each.held for each in b._driver.links.values()))
+                await async_wait_until(lambda: any(each.held for each in b._driver.links.values()))
             assert await take(inbox, 3) == [0, 1, 2]
 
     run(main)
@@ -115,10 +116,10 @@ def test_full_subscription_applies_backpressure_and_loses_nothing(run):
 
 def test_script_with_discovery_delivers_what_it_broadcasts_before_exiting(run):
     async def main():
-        async with make("web") as web:
+        async with make_node("web") as web:
             stale = web.subscribe("stale")
             sources = [ListSource(web.listen_addrs)]
-            async with make("script", discovery=sources, discovery_config=PATIENT) as script:
+            async with make_node("script", discovery=sources, discovery_config=PATIENT) as script:
                 for number in range(100):
                     await script.broadcast("stale", number)
             assert await take(stale, 100) == [*range(100)]
@@ -132,7 +133,7 @@ def test_first_node_of_a_cluster_broadcasts_without_waiting_for_the_timeout(run)
             unused.bind(("127.0.0.1", 0))
             sources = [ListSource([f"127.0.0.1:{unused.getsockname()[1]}"])]
             config = DiscoveryConfig(timeout=10 * WAIT_TIMEOUT_S)
-            async with make("a", discovery=sources, discovery_config=config) as a:
+            async with make_node("a", discovery=sources, discovery_config=config) as a:
                 with anyio.fail_after(WAIT_TIMEOUT_S):
                     await a.broadcast("stale", 1)
                 with pytest.raises(JoinError, match="connected to 0 of 1 peers"):

@@ -26,9 +26,9 @@ from heliograph.partisan.wire.refs import RemoteRef
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import cluster
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying
+from tests.support.cluster import cluster
 
 
 def test_functions_of_either_kind_give_their_results(run: Run, telemetry_events: Captured) -> None:

@@ -15,9 +15,10 @@ from heliograph.partisan.wire.messages import Causal
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import MILLISECOND, QUICK, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying
+from tests.support.cluster import MILLISECOND, QUICK, cluster, make_node, wait_until_connected
+from tests.support.waiting import async_wait_until
 
 IMPATIENT = replace(QUICK, causal=CausalConfig(patience=50 * MILLISECOND))
 
@@ -92,7 +93,7 @@ def test_a_node_may_be_left_while_messages_wait(run: Run) -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
             b.register("sink")
             await a.send(b.name, "sink", unfounded(b, 1))
-            await until(lambda: b._messaging.ordering._timer is not None)
+            await async_wait_until(lambda: b._messaging.ordering._timer is not None)
 
     run(main)
 
@@ -120,10 +121,10 @@ def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> N
 @pytest.mark.medium
 def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> None:
     async def main() -> None:
-        async with make("a", causal_labels=["talk"]) as a, make("b") as b:
+        async with make_node("a", causal_labels=["talk"]) as a, make_node("b") as b:
             inbox = b.register("sink")
             await a.sync_join(b.name, b.listen_addrs[0])
-            await all_up([a, b])
+            await wait_until_connected([a, b])
             await a.send(b.name, "sink", b"hello", causal="talk")
             assert await inbox.receive() == b"hello"
 
@@ -132,7 +133,7 @@ def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> Non
 
 def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     async def main() -> None:
-        async with make("a", causal_labels=["talk", "walk"]) as a:
+        async with make_node("a", causal_labels=["talk", "walk"]) as a:
             with pytest.raises(ValueError, match="'balk' is unknown; this node has talk, w"):
                 await a.send(a.name, "sink", b"", causal="balk")
             with pytest.raises(EncodeError):
@@ -151,17 +152,17 @@ def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
 def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run) -> None:
     async def main() -> None:
         options: dict[str, Any] = {"causal_labels": ["talk"]}
-        async with make("a", **options) as a:
-            async with make("b", **options) as b:
+        async with make_node("a", **options) as a:
+            async with make_node("b", **options) as b:
                 inbox = b.register("sink")
                 await b.sync_join(a.name, a.listen_addrs[0])
                 await a.send(b.name, "sink", 1, ack=True, causal="talk")
                 assert await inbox.receive() == 1
                 address = b.listen_addrs[0]
-            async with make("b", listen=address, **options) as b:
+            async with make_node("b", listen=address, **options) as b:
                 inbox = b.register("sink")
                 await b.sync_join(a.name, a.listen_addrs[0])
-                await all_up([a, b])
+                await wait_until_connected([a, b])
                 await a.send(b.name, "sink", 2, ack=True, causal="talk")
                 assert await inbox.receive() == 2  # in no time, while patience is half a minute
                 await b.leave()

@@ -20,8 +20,9 @@ from heliograph.partisan.wire import Atom, ListenAddr, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import make, until
 from tests.partisan.node.conftest import Run
+from tests.support.cluster import make_node
+from tests.support.waiting import async_wait_until
 
 PEER = "b@127.0.0.1"
 HELLO = build_frame(encode((Atom("hello"), Atom(PEER))))
@@ -103,34 +104,34 @@ def crowded() -> Iterator[str]:
 
 async def give_up(peer: Listening) -> None:
     """Join through a node that says nothing, until it is wanted no more."""
-    async with make("a") as a:
+    async with make_node("a") as a:
         with pytest.raises(JoinError):
             await a.join(PEER, peer.address, deadline=0.5)
-        await until(lambda: peer.accepted)
+        await async_wait_until(lambda: peer.accepted)
         assert (peer.accepted, peer.ended) == (1, [])
         peer.greet()
-        await until(lambda: peer.ended)
+        await async_wait_until(lambda: peer.ended)
 
 
 async def leave(peer: Listening) -> None:
     """Leave while a node is being dialled."""
-    async with make("a") as a, anyio.create_task_group() as tasks:
+    async with make_node("a") as a, anyio.create_task_group() as tasks:
         tasks.start_soon(join, a, peer)
-        await until(lambda: peer.accepted)
+        await async_wait_until(lambda: peer.accepted)
         tasks.cancel_scope.cancel()
         peer.greet()
-    await until(lambda: peer.ended)
+    await async_wait_until(lambda: peer.ended)
 
 
 async def be_cancelled(peer: Listening) -> None:
     """Be cancelled with all that belongs to it while a node is being dialled."""
     with anyio.CancelScope() as scope:
-        async with make("a") as a, anyio.create_task_group() as tasks:
+        async with make_node("a") as a, anyio.create_task_group() as tasks:
             tasks.start_soon(join, a, peer)
-            await until(lambda: peer.accepted)
+            await async_wait_until(lambda: peer.accepted)
             scope.cancel()
             peer.greet()
-    await until(lambda: peer.ended)
+    await async_wait_until(lambda: peer.ended)
 
 
 async def look(peer: Listening) -> None:
@@ -138,11 +139,11 @@ async def look(peer: Listening) -> None:
     host, port = peer.address.split(":")
     async with anyio.create_task_group() as tasks:
         tasks.start_soon(query_node_name, ListenAddr(host, int(port)), None)
-        await until(lambda: peer.accepted)
+        await async_wait_until(lambda: peer.accepted)
         await anyio.wait_all_tasks_blocked()  # until it knows that it is connected
         tasks.cancel_scope.cancel()
         peer.greet()
-    await until(lambda: peer.ended)
+    await async_wait_until(lambda: peer.ended)
 
 
 @contextmanager
@@ -173,7 +174,7 @@ async def ask_once(address: str) -> None:
 
 async def join_once(address: str) -> None:
     """Start a node and join another."""
-    async with make("a") as a:
+    async with make_node("a") as a:
         await a.join(PEER, address, deadline=100)
 
 
@@ -265,7 +266,7 @@ def test_expired_deadline_prevents_dialing(run: Run) -> None:
             host, port = peer.address.split(":")
             with anyio.move_on_after(0):
                 await query_node_name(ListenAddr(host, int(port)), None)
-            async with make("a") as a:
+            async with make_node("a") as a:
                 with pytest.raises(JoinError):
                     await a.join(PEER, peer.address, deadline=0)
             assert peer.accepted == 0
@@ -279,7 +280,7 @@ def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
 ) -> None:
     async def main() -> None:
         with crowded() as address:
-            async with make("a", limits=Limits(closing=100.0)) as a:
+            async with make_node("a", limits=Limits(closing=100.0)) as a:
                 with pytest.raises(JoinError):
                     await a.join(PEER, address, deadline=0.1)
                 before = anyio.current_time()
@@ -294,13 +295,13 @@ def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> No
     async def main() -> None:
         async with listening(greets=False) as peer:
             async with (
-                make("a", limits=Limits(closing=0.01)) as a,
+                make_node("a", limits=Limits(closing=0.01)) as a,
                 anyio.create_task_group() as tasks,
             ):
                 tasks.start_soon(join, a, peer)
-                await until(lambda: peer.accepted)
+                await async_wait_until(lambda: peer.accepted)
                 tasks.cancel_scope.cancel()
-            await until(lambda: peer.ended)
+            await async_wait_until(lambda: peer.ended)
             ((data, _),) = peer.ended
             assert data
 
@@ -309,14 +310,14 @@ def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> No
 
 def test_a_transport_is_not_closed_while_it_says_that_it_has_room(run_asyncio: Run) -> None:
     async def main() -> None:
-        async with make("a") as a, make("b") as b:
+        async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
             link = next(each for each in a._driver.links.values() if each.side == "client")
             link.pause_writing()
             link.close("failure")
             link.resume_writing()
             assert not link.transport.is_closing()
-            await until(link.transport.is_closing)
+            await async_wait_until(link.transport.is_closing)
 
     run_asyncio(main)
 
@@ -327,7 +328,7 @@ def test_broken_connection_receives_no_writes(
     """asyncio logs each write after the fifth, and a node has much to write after a pause."""
 
     async def main() -> None:
-        async with make("a") as a, make("b") as b:
+        async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
             link = next(each for each in a._driver.links.values() if each.side == "client")
             link.transport.abort()

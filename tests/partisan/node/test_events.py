@@ -17,11 +17,12 @@ from heliograph.partisan.events import SOCKET_RECV, SOCKET_SEND, SOCKET_TAG_MSG
 from heliograph.partisan.local.event_reporter import EventReporter
 from heliograph.telemetry import default, set_propagator
 from heliograph.testing import Captured
-from tests.partisan.node.clusters import QUICK, SLOW_PINGS, Proxy, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying, polling
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import QUICK, SLOW_PINGS, Proxy, cluster, make_node, wait_until_connected
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 # -- Why a peer is down ----------------------------------------------------------------------------
 
@@ -54,12 +55,12 @@ def test_down_because_it_hung_up_and_because_this_node_stops(
 ) -> None:
     async def main() -> None:
         # Whoever hangs up on what is under way to it breaks the connection: pings would be.
-        async with make("a", protocol=SLOW_PINGS) as a:
-            async with make("b", protocol=SLOW_PINGS) as b:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
+            async with make_node("b", protocol=SLOW_PINGS) as b:
                 await a.sync_join(b.name, b.listen_addrs[0])
-                await all_up([a, b])
+                await wait_until_connected([a, b])
             assert downs(telemetry_events, b) == ["shutdown"]
-            await until(lambda: downs(telemetry_events, a))
+            await async_wait_until(lambda: downs(telemetry_events, a))
             assert downs(telemetry_events, a) == ["closed"]
 
     run(main)
@@ -79,12 +80,12 @@ async def behind_proxy(
     second = options if behind is None else {**options, "protocol": behind}
     async with (
         Proxy() as proxy,
-        make("a", **options) as a,
-        make("b", advertise=proxy.address, **second) as b,
+        make_node("a", **options) as a,
+        make_node("b", advertise=proxy.address, **second) as b,
     ):
         proxy.to(b)
         await a.sync_join(b.name, proxy.address)
-        await all_up([a, b])
+        await wait_until_connected([a, b])
         yield a, b, proxy
 
 
@@ -94,7 +95,7 @@ def test_down_because_the_connections_broke(run_asyncio: Run, telemetry_events: 
             proxy.cut()
             await telemetry_events.until("partisan.membership.peer.down")
             assert downs(telemetry_events, a) == ["failure"]
-            await all_up([a, b])
+            await wait_until_connected([a, b])
 
     run_asyncio(main)
 
@@ -105,11 +106,11 @@ def test_down_because_pings_are_not_answered(run_asyncio: Run, telemetry_events:
         # Only the first pings, or the other one might be quicker to give up.
         async with behind_proxy(SLOW_PINGS) as (a, b, proxy):
             proxy.harm = "swallow"
-            await until(lambda: downs(telemetry_events, a))
+            await async_wait_until(lambda: downs(telemetry_events, a))
             assert downs(telemetry_events, a) == ["timeout"]
             proxy.harm = "none"
             proxy.cut()
-            await all_up([a, b])
+            await wait_until_connected([a, b])
 
     run_asyncio(main)
 
@@ -117,7 +118,7 @@ def test_down_because_pings_are_not_answered(run_asyncio: Run, telemetry_events:
 def test_neighbors_come_and_go_as_often(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         options: dict[str, Any] = {"manager": HyParView(), "protocol": SLOW_PINGS}
-        async with make("a", **options) as a, make("b", **options) as b:
+        async with make_node("a", **options) as a, make_node("b", **options) as b:
             await b.sync_join(a.name, *a.listen_addrs)
 
     run(main)
@@ -150,7 +151,7 @@ def test_gauges_of_connections(run: Run, telemetry_events: Captured) -> None:
             async with cluster("a", "b") as (a, b):
                 b.register("watched")
                 a.monitor(b.name, "watched")
-                await until(lambda: len(a.connections()) == 8)
+                await async_wait_until(lambda: len(a.connections()) == 8)
                 async with polling(a), anyio.create_task_group() as tasks:
                     seen = telemetry_events.until
                     where = {"node": a.name, "peer": b.name, "channel": "data"}
@@ -207,7 +208,7 @@ def test_gauges_of_queues(run_asyncio: Run, telemetry_events: Captured) -> None:
                 assert [await inbox.receive() for _ in range(5)] == [message] * 5
                 b._driver.listeners.opened.popitem()[1][0].close()
                 proxy.cut()
-                await until(lambda: a.members()[1].state == "down")
+                await async_wait_until(lambda: a.members()[1].state == "down")
                 await send(3)
                 await expect("undelivered", 3)
             assert len(inbox) == 0
@@ -222,7 +223,7 @@ def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             inbox = b.register("sink")
-            await until(lambda: len(b.connections()) == 8)
+            await async_wait_until(lambda: len(b.connections()) == 8)
             telemetry_events.clear()
             await a.send(b.name, "sink", b"x" * 100)
             await a.send(b.name, "sink", b"y" * 100_000)
@@ -291,7 +292,7 @@ def test_a_dial_tells_how_it_ended(run: Run, telemetry_events: Captured) -> None
 
 def test_channels_are_told_as_they_are_configured(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with make("a", channels=[Channel("bulk", 3, compression=9)]):
+        async with make_node("a", channels=[Channel("bulk", 3, compression=9)]):
             pass
 
     run(main)
@@ -372,7 +373,7 @@ def test_messages_that_were_not_written_when_a_connection_broke_are_told(
     async def main() -> None:
         async with behind_proxy(protocol=SLOW_PINGS) as (a, b, proxy):
             b.register("sink", capacity=1)
-            await until(lambda: not a.try_send(b.name, "sink", b"x" * 60_000))
+            await async_wait_until(lambda: not a.try_send(b.name, "sink", b"x" * 60_000))
             proxy.cut()
             await telemetry_events.until(
                 "partisan.message.dropped", None, {"reason": "disconnected", "peer": b.name}

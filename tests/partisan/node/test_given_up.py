@@ -18,8 +18,9 @@ from heliograph.partisan import (
 from heliograph.partisan.services import messaging
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import make, until
 from tests.partisan.node.conftest import Run
+from tests.support.cluster import make_node
+from tests.support.waiting import async_wait_until
 
 
 @short_timeout
@@ -28,7 +29,10 @@ def test_a_reply_that_nothing_waits_for_says_so(
     run: Run, manager: type[Manager], telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with make("boss", manager=manager()) as boss, make("ant", manager=manager()) as ant:
+        async with (
+            make_node("boss", manager=manager()) as boss,
+            make_node("ant", manager=manager()) as ant,
+        ):
             wanted = boss.register("jobs")
             await ant.sync_join(boss.name, *boss.listen_addrs)
             with pytest.raises(NoReplyError):
@@ -36,7 +40,7 @@ def test_a_reply_that_nothing_waits_for_says_so(
             with anyio.move_on_after(0.01):
                 await ant.request(boss.name, "jobs", b"cancelled", deadline=100)
             late, cancelled = await wanted.receive(), await wanted.receive()
-            await until(lambda: len(boss._messaging._abandoned_requests) == 2)
+            await async_wait_until(lambda: len(boss._messaging._abandoned_requests) == 2)
 
             async def work() -> None:
                 assert await ant.request(boss.name, "jobs", b"in time", deadline=100) == b"job"
@@ -64,17 +68,17 @@ def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> Non
         assert await ant.request(boss.name, "jobs", b"second", deadline=100) == b"job"
 
     async def main() -> None:
-        async with make("boss") as boss, anyio.create_task_group() as tasks:
+        async with make_node("boss") as boss, anyio.create_task_group() as tasks:
             wanted = boss.register("jobs")
-            async with make("ant") as ant:
+            async with make_node("ant") as ant:
                 await ant.sync_join(boss.name, *boss.listen_addrs)
                 tasks.start_soon(in_vain, ant, boss)
                 first = await wanted.receive()
-            await until(lambda: not boss._driver.is_connected_by(ant.name))
+            await async_wait_until(lambda: not boss._driver.is_connected_by(ant.name))
             if not restarted:
                 assert not first.reply(b"job")
                 return
-            async with make("ant") as ant, anyio.create_task_group() as more:
+            async with make_node("ant") as ant, anyio.create_task_group() as more:
                 await ant.join(boss.name, *boss.listen_addrs)
                 more.start_soon(answered, ant, boss)
                 second = await wanted.receive()
@@ -86,7 +90,7 @@ def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> Non
 @short_timeout
 def test_also_of_a_program_to_itself(run: Run) -> None:
     async def main() -> None:
-        async with make("a") as node:
+        async with make_node("a") as node:
             inbox = node.register("jobs")
             with pytest.raises(NoReplyError):
                 await node.request(node.name, "jobs", b"late", deadline=0.01)
@@ -97,7 +101,11 @@ def test_also_of_a_program_to_itself(run: Run) -> None:
 
 def test_the_first_of_two_replies_counts(run: Run) -> None:
     async def main() -> None:
-        async with make("boss") as boss, make("ant") as ant, anyio.create_task_group() as tasks:
+        async with (
+            make_node("boss") as boss,
+            make_node("ant") as ant,
+            anyio.create_task_group() as tasks,
+        ):
             wanted = boss.register("jobs")
             await ant.sync_join(boss.name, *boss.listen_addrs)
 
@@ -116,7 +124,7 @@ def test_only_the_latest_are_remembered(run: Run, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(messaging, "_MAX_ABANDONED_REQUESTS", 2)
 
     async def main() -> None:
-        async with make("a") as node:
+        async with make_node("a") as node:
             for number in (1, 2, 3):
                 node._messaging.request_abandoned(number)
             assert [*node._messaging._abandoned_requests] == [2, 3]

@@ -15,8 +15,9 @@ from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link
 from heliograph.partisan.wire import Atom, encode
 from heliograph.testing import Captured
-from tests.partisan.node.clusters import SLOW_PINGS, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
+from tests.support.cluster import SLOW_PINGS, cluster, make_node, wait_until_connected
+from tests.support.waiting import async_wait_until
 
 
 async def connect(node: Node) -> SocketStream:
@@ -57,12 +58,12 @@ def test_garbage_ends_the_connection_and_nothing_else(
 ) -> None:
     async def main() -> None:
         limits = Limits(handshake=0.5, closing=1.0)
-        async with make("a", limits=limits, protocol=SLOW_PINGS) as a:
+        async with make_node("a", limits=limits, protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 await stream.send(GARBAGE[garbage])
                 await read_all(stream)
-            await until(lambda: not a.connections())
+            await async_wait_until(lambda: not a.connections())
             await a.send(a.name, "sink", b"alive")
             assert await inbox.receive() == b"alive"
 
@@ -73,7 +74,7 @@ def test_garbage_ends_the_connection_and_nothing_else(
 
 def test_silent_client_is_disconnected(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with make("a", limits=Limits(handshake=0.1)) as a, await connect(a) as stream:
+        async with make_node("a", limits=Limits(handshake=0.1)) as a, await connect(a) as stream:
             await read_all(stream)
 
     run(main)
@@ -84,7 +85,7 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
     run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with make("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
@@ -104,7 +105,7 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
 @pytest.mark.medium
 def test_so_are_thousands_of_them_in_one_read(run_asyncio: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with make("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
@@ -121,7 +122,7 @@ def test_so_are_thousands_of_them_in_one_read(run_asyncio: Run, telemetry_events
 
 def test_unknown_messages_are_ignored(run: Run) -> None:
     async def main() -> None:
-        async with make("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 manager = Atom("partisan_pluggable_peer_service_manager")
@@ -142,7 +143,7 @@ def test_unknown_messages_are_ignored(run: Run) -> None:
 
 def test_frames_may_come_byte_by_byte(run: Run) -> None:
     async def main() -> None:
-        async with make("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 message = a._driver.routes.framing.plain("sink", b"m" * 100)
@@ -161,14 +162,14 @@ def test_frames_may_come_byte_by_byte(run: Run) -> None:
 
 def test_a_frame_that_is_only_announced_takes_no_room(run: Run) -> None:
     async def main() -> None:
-        async with make("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=SLOW_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 body = os.urandom(3_333_333)
                 whole = HELLO + a._driver.routes.framing.plain("sink", body)
                 await stream.send(whole[:1000])
                 (link,) = await links(a)
-                await until(lambda: link._partial_frame)
+                await async_wait_until(lambda: link._partial_frame)
                 assert sum(map(len, link._partial_frame)) < 1000
                 await stream.send(whole[1000:])
                 assert await inbox.receive() == body
@@ -177,13 +178,13 @@ def test_a_frame_that_is_only_announced_takes_no_room(run: Run) -> None:
 
 
 async def links(node: Node) -> list[Link]:
-    await until(lambda: node._driver.links)
+    await async_wait_until(lambda: node._driver.links)
     return [*node._driver.links.values()]
 
 
 def test_frames_may_be_as_large_as_the_limit(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with make("a") as a, make("b", limits=Limits(frame=200_000)) as b:
+        async with make_node("a") as a, make_node("b", limits=Limits(frame=200_000)) as b:
             await b.sync_join(a.name, a.listen_addrs[0])
             inbox = b.register("sink")
             await a.send(b.name, "sink", b"x" * 199_000)
@@ -192,7 +193,7 @@ def test_frames_may_be_as_large_as_the_limit(run: Run, telemetry_events: Capture
             await telemetry_events.until(
                 "partisan.socket.close", None, {"node": b.name, "reason": "protocol_error"}
             )
-            await all_up([a, b])
+            await wait_until_connected([a, b])
 
     run(main)
 
@@ -291,16 +292,16 @@ def test_small_frames_hold_no_run_that_is_larger(run: Run) -> None:
 def test_connections_are_limited(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         limits = Limits(connections=3, handshake=100)
-        async with make("a", limits=limits) as a:
+        async with make_node("a", limits=limits) as a:
             streams = [await connect(a) for _ in range(3)]
-            await until(lambda: len(a.connections()) == 3)
+            await async_wait_until(lambda: len(a.connections()) == 3)
             async with await connect(a) as fourth:
                 assert await read_all(fourth) == b""
-            await until(lambda: len(a.connections()) == 3)
+            await async_wait_until(lambda: len(a.connections()) == 3)
             await streams.pop().aclose()
-            await until(lambda: len(a.connections()) == 2)
+            await async_wait_until(lambda: len(a.connections()) == 2)
             streams.append(await connect(a))
-            await until(lambda: len(a.connections()) == 3)
+            await async_wait_until(lambda: len(a.connections()) == 3)
             for stream in streams:
                 await stream.aclose()
 
@@ -311,7 +312,7 @@ def test_connections_are_limited(run: Run, telemetry_events: Captured) -> None:
 def test_and_so_are_those_from_one_address(run: Run) -> None:
     async def main() -> None:
         async with (
-            make("a", limits=Limits(connections_per_address=1)) as a,
+            make_node("a", limits=Limits(connections_per_address=1)) as a,
             await connect(a),
             await connect(a) as second,
         ):

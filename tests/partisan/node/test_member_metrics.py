@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from heliograph.partisan import FullMesh, HyParView
-from tests.partisan.node.clusters import QUICK, all_up, cluster, make, until
 from tests.partisan.node.telling import polling
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import QUICK, cluster, make_node, wait_until_connected
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 ALERTS = Path(__file__).parents[3] / "examples" / "observability" / "alerts" / "partisan.yaml"
 PEER = """
@@ -89,12 +90,12 @@ def test_member_counts_follow_changes_without_a_poller(run, telemetry_events):
         }
 
     async def main():
-        async with make("a") as a:
-            async with make("b") as b:
+        async with make_node("a") as a:
+            async with make_node("b") as b:
                 await b.join(a.name, *a.listen_addrs)
-                await all_up([a, b])
+                await wait_until_connected([a, b])
                 assert counts() == {"up": 2, "partial": 0, "down": 0}
-            await until(lambda: a.members()[1].state == "down")
+            await async_wait_until(lambda: a.members()[1].state == "down")
             assert counts() == {"up": 1, "partial": 0, "down": 1}
         assert counts() == {"up": 0, "partial": 0, "down": 0}
 
@@ -103,8 +104,8 @@ def test_member_counts_follow_changes_without_a_poller(run, telemetry_events):
 
 def test_flap_count_returns_to_zero(run, telemetry_events):
     async def main():
-        async with make("a", protocol=replace(QUICK, flap_window=50_000_000)) as a:
-            async with make("b") as b:
+        async with make_node("a", protocol=replace(QUICK, flap_window=50_000_000)) as a:
+            async with make_node("b") as b:
                 await b.sync_join(a.name, *a.listen_addrs)
             where = {"node": a.name, "name": b.name}
             await telemetry_events.until("partisan.membership.peer.down", {"downs": 1}, where)
@@ -125,7 +126,7 @@ def test_leave_event_only_names_the_node_that_left(run, telemetry_events, manage
     async def main():
         async with cluster("a", "b", manager=manager()) as (a, b):
             await b.leave()
-            await until(lambda: len(a.members()) == 1)
+            await async_wait_until(lambda: len(a.members()) == 1)
             assert [each for each in leaves() if each[0] == b.name] == [(b.name, b.name)]
             assert {name for _, name in leaves()} == {b.name}
 

@@ -20,8 +20,9 @@ from heliograph.partisan import (
 )
 from heliograph.partisan.local.membership_changes import Change, Watchers
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import SLOW_PINGS, Proxy, all_up, cluster, make, until
 from tests.partisan.node.conftest import Run
+from tests.support.cluster import SLOW_PINGS, Proxy, cluster, make_node, wait_until_connected
+from tests.support.waiting import async_wait_until
 
 PARTIAL: dict[str, Callable[[], Manager]] = {"hyparview": HyParView, "scamp_v2": ScampV2}
 
@@ -30,9 +31,9 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
     async def main() -> None:
         before = time.time() - 1  # the system's clock may be set back a little meanwhile
         async with cluster("a", "b") as (a, b):
-            async with make("c") as c:
+            async with make_node("c") as c:
                 await c.sync_join(a.name, a.listen_addrs[0])
-                await all_up([a, b, c])
+                await wait_until_connected([a, b, c])
                 other = a.monitor_node(c.name)
                 assert not other.ended
             # A failure if something of ours was still under way.
@@ -56,9 +57,9 @@ def test_a_connection_that_breaks_and_one_that_is_silent(run_asyncio: Run) -> No
     async def main(harm: str, reason: str) -> None:
         async with (
             Proxy() as proxy,
-            make("a") as a,
+            make_node("a") as a,
             # It sends no pings: it might be the first to find the connections silent, and end them.
-            make("b", advertise=proxy.address, protocol=SLOW_PINGS) as b,
+            make_node("b", advertise=proxy.address, protocol=SLOW_PINGS) as b,
         ):
             proxy.to(b)
             await a.sync_join(b.name, proxy.address)
@@ -75,7 +76,7 @@ def test_a_connection_that_breaks_and_one_that_is_silent(run_asyncio: Run) -> No
 
 def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     async def main() -> None:
-        async with make("a") as a:
+        async with make_node("a") as a:
             for name in ("nobody@127.0.0.1", "no name"):
                 with a.monitor_node(name) as monitor:
                     assert monitor.ended
@@ -108,10 +109,10 @@ def test_several_may_wait_and_a_wait_may_be_given_up(run: Run) -> None:
 
 def test_whoever_leaves_its_node_waits_no_more(run: Run) -> None:
     async def main() -> None:
-        a = make("a")
+        a = make_node("a")
         with pytest.raises(NodeClosedError):
             a.monitor_node("b@127.0.0.1")
-        async with make("b") as b:
+        async with make_node("b") as b:
             async with a:
                 await a.sync_join(b.name, b.listen_addrs[0])
                 own, other = a.monitor_node(a.name), a.monitor_node(b.name)
@@ -127,11 +128,11 @@ def test_whoever_leaves_its_node_waits_no_more(run: Run) -> None:
 def test_in_a_partial_view_neighbors_are_monitored(run: Run, kind: str) -> None:
     async def main() -> None:
         async with (
-            make("a", manager=PARTIAL[kind]()) as a,
-            make("b", manager=PARTIAL[kind]()) as b,
+            make_node("a", manager=PARTIAL[kind]()) as a,
+            make_node("b", manager=PARTIAL[kind]()) as b,
         ):
             await a.sync_join(b.name, b.listen_addrs[0])
-            await until(lambda: connected(a, b) and connected(b, a))
+            await async_wait_until(lambda: connected(a, b) and connected(b, a))
             with a.monitor_node(b.name) as monitor, b.monitor_node(a.name) as other:
                 await a.leave()
                 # Who leaves hangs up on its neighbors, and its neighbors on it.
@@ -147,13 +148,15 @@ def test_in_a_partial_view_neighbors_are_monitored(run: Run, kind: str) -> None:
 def test_in_a_star_clients_do_not_see_each_other(run: Run) -> None:
     async def main() -> None:
         async with (
-            make("s", manager=ClientServer("server", interval=0.1)) as server,
-            make("c", manager=ClientServer("client", interval=0.1)) as first,
+            make_node("s", manager=ClientServer("server", interval=0.1)) as server,
+            make_node("c", manager=ClientServer("client", interval=0.1)) as first,
         ):
-            async with make("d", manager=ClientServer("client", interval=0.1)) as second:
+            async with make_node("d", manager=ClientServer("client", interval=0.1)) as second:
                 for client in (first, second):
                     await client.sync_join(server.name, server.listen_addrs[0])
-                await until(lambda: connected(server, first) and connected(server, second))
+                await async_wait_until(
+                    lambda: connected(server, first) and connected(server, second)
+                )
                 with first.monitor_node(second.name) as monitor:
                     assert (await monitor.down()).reason == "noconnection"
                 monitor = server.monitor_node(second.name)

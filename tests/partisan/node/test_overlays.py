@@ -56,9 +56,10 @@ from heliograph.partisan.wire.messages import (
 )
 from heliograph.testing import Captured
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import MILLISECOND, SLOW_PINGS, make, until
 from tests.partisan.node.conftest import Run
-from tests.ports import free_port
+from tests.support.cluster import MILLISECOND, SLOW_PINGS, make_node
+from tests.support.ports import free_port
+from tests.support.waiting import async_wait_until
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "cluster"
 SPREADING = replace(
@@ -104,7 +105,7 @@ class Group:
         self.news: dict[str, Inbox] = {}
 
     async def add(self, name: str, **options: Any) -> Node:
-        node = make(name, **{"protocol": SPREADING, "channels": (), **options})
+        node = make_node(name, **{"protocol": SPREADING, "channels": (), **options})
         self.news[node.name] = node.subscribe("news")
         await self.stack.enter_async_context(node)
         self.nodes.append(node)
@@ -161,7 +162,7 @@ class TestBroadcasting:
 
     def test_a_node_may_broadcast_what_it_does_not_subscribe_to(self, run: Run) -> None:
         async def main() -> None:
-            async with make("a") as a, make("b") as b:
+            async with make_node("a") as a, make_node("b") as b:
                 news = b.subscribe("news")
                 b.subscribe("own")
                 await b.broadcast("own", 0)
@@ -194,7 +195,7 @@ class TestHyParView:
                         for name, node in nodes.items()
                     )
 
-                await until(symmetric)
+                await async_wait_until(symmetric)
 
         run(main)
 
@@ -206,7 +207,9 @@ class TestHyParView:
                 await cluster.reaches_all(cluster.nodes[3], b"before")
                 gone = cluster.nodes.pop(0)
                 await gone._driver.stop(0)
-                await until(lambda: all(gone.name not in neighbors(n) for n in cluster.nodes))
+                await async_wait_until(
+                    lambda: all(gone.name not in neighbors(n) for n in cluster.nodes)
+                )
                 for node in cluster.nodes:
                     await cluster.reaches_all(node, node.name.encode())
                 cluster.nothing_is_left()
@@ -224,9 +227,9 @@ class TestHyParView:
                     lambda change: (change.kind, change.node) == ("neighbor_down", gone.name),
                     lambda change: seen.append(change.reason),
                 )
-                await until(lambda: all(map(neighbors, pair.nodes)))
+                await async_wait_until(lambda: all(map(neighbors, pair.nodes)))
                 await gone._driver.stop(0)
-                await until(lambda: seen)
+                await async_wait_until(lambda: seen)
                 assert set(seen) <= {"closed", "failure"}
 
         run(main)
@@ -244,7 +247,7 @@ class TestHyParView:
                     others[:] = [n for n in cluster.nodes if leaver.name in neighbors(n)]
                     return {n.name for n in others} == neighbors(leaver) != set()
 
-                await until(agreed)
+                await async_wait_until(agreed)
                 seen: list[tuple[str, str | None]] = []
                 for node in others:
                     node._watchers.call(
@@ -252,11 +255,11 @@ class TestHyParView:
                         lambda change: seen.append((change.kind, change.reason)),
                     )
                 await leaver.leave()
-                await until(lambda: all(leaver.name not in neighbors(n) for n in others))
-                await until(lambda: seen.count(("leave", None)) == len(others))
+                await async_wait_until(lambda: all(leaver.name not in neighbors(n) for n in others))
+                await async_wait_until(lambda: seen.count(("leave", None)) == len(others))
                 assert ("neighbor_down", "leave") in seen
                 assert neighbors(leaver) == set()
-                await until(lambda: not leaver.connections())
+                await async_wait_until(lambda: not leaver.connections())
                 for node in cluster.nodes:
                     await cluster.reaches_all(node, b"without it")
 
@@ -267,7 +270,7 @@ class TestJoining:
     @short_timeout
     def test_nodes_with_other_managers_are_told_apart(self, run: Run) -> None:
         async def main() -> None:
-            async with make("a", manager=HyParView(SMALL)) as a, make("b") as b:
+            async with make_node("a", manager=HyParView(SMALL)) as a, make_node("b") as b:
                 for one, other in ((a, b), (b, a)):
                     with pytest.raises(JoinError, match="manager") as raised:
                         await one.join(other.name, other.listen_addrs[0])
@@ -284,8 +287,8 @@ class TestJoining:
             options = {"manager": MANAGERS[manager]()}
             wide, narrow = [Channel("data", 3)], [Channel("data"), Channel("bulk")]
             async with (
-                make("a", channels=wide, **options) as a,
-                make("b", channels=narrow, **options) as b,
+                make_node("a", channels=wide, **options) as a,
+                make_node("b", channels=narrow, **options) as b,
             ):
                 inboxes = [node.register("sink") for node in (a, b)]
                 await b.sync_join(a.name, a.listen_addrs[0])
@@ -300,7 +303,7 @@ class TestJoining:
                         "peer_value": "bulk:1, data:1",
                     },
                 )
-                await until(lambda: connected(a) and connected(b))
+                await async_wait_until(lambda: connected(a) and connected(b))
                 for channel in ("data", "bulk"):
                     await a.send(b.name, "sink", b"", channel=channel)
                     await b.send(a.name, "sink", b"", channel=channel, ack=True)
@@ -340,7 +343,7 @@ class TestOtherManagers:
                 ]
                 for each in clients:
                     await each.join(server.name, server.listen_addrs[0])
-                await until(lambda: neighbors(server) == {each.name for each in clients})
+                await async_wait_until(lambda: neighbors(server) == {each.name for each in clients})
                 assert all(neighbors(each) == {server.name} for each in clients)
                 for each in star.nodes:
                     await star.reaches_all(each, each.name.encode())
@@ -369,15 +372,15 @@ class TestOtherManagers:
                 await add(line, last, [middle])
                 async with AsyncExitStack() as line.stack:
                     await add(line, middle, addresses)
-                    await until(lambda: len(neighbors(line.nodes[-1])) == 2)
-                    await until(lambda: all(map(connected, line.nodes)))
+                    await async_wait_until(lambda: len(neighbors(line.nodes[-1])) == 2)
+                    await async_wait_until(lambda: all(map(connected, line.nodes)))
                     await line.reaches_all(line.nodes[0], b"by way of the middle")
                 line.nodes.pop()
-                await until(lambda: not any(map(neighbors, line.nodes)))
+                await async_wait_until(lambda: not any(map(neighbors, line.nodes)))
                 async with AsyncExitStack() as line.stack:
                     await add(line, middle, addresses)
-                    await until(lambda: len(neighbors(line.nodes[-1])) == 2)
-                    await until(lambda: all(map(connected, line.nodes)))
+                    await async_wait_until(lambda: len(neighbors(line.nodes[-1])) == 2)
+                    await async_wait_until(lambda: all(map(connected, line.nodes)))
                     await line.reaches_all(line.nodes[-1], b"again")
 
         run(main)
@@ -402,7 +405,7 @@ class TestOtherManagers:
                 await pair.add("first", manager=Slow([]), listen=address)
                 listed = [("first@127.0.0.1", address)]
                 second = await pair.add("second", manager=Static(listed, interval=0.1))
-                await until(lambda: connected(second))
+                await async_wait_until(lambda: connected(second))
                 await pair.reaches_all(second, b"it is there")
                 for each in dialled:
                     await each.aclose()
@@ -416,8 +419,10 @@ class TestOtherManagers:
 
         async def main() -> None:
             async with group(5, lambda: Own(lambda spec, _: ring(spec))) as made:
-                await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
-                await until(lambda: all(map(connected, made.nodes)))
+                await async_wait_until(
+                    lambda: all(len(neighbors(node)) == 2 for node in made.nodes)
+                )
+                await async_wait_until(lambda: all(map(connected, made.nodes)))
                 for each in made.nodes:
                     await made.reaches_all(each, each.name.encode())
                 made.nothing_is_left()
@@ -432,7 +437,7 @@ class TestOtherManagers:
         with pytest.raises(ValueError, match="name@host"):
             Static([("a", "127.0.0.1:1")])
         with pytest.raises(ValueError, match="full mesh"):
-            make("a", manager=HyParView(), state="file")
+            make_node("a", manager=HyParView(), state="file")
         with pytest.raises(TypeError, match="no overlay"):
             FullMesh().overlay(None)  # type: ignore[arg-type] # it is not looked at
 
@@ -443,15 +448,17 @@ class TestRelaying:
     def test_transitive_messages_go_along_the_tree(self, run: Run) -> None:
         async def main() -> None:
             async with group(4, lambda: HyParView(PAIRS)) as made:
-                await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
-                await until(lambda: all(map(connected, made.nodes)))
+                await async_wait_until(
+                    lambda: all(len(neighbors(node)) == 2 for node in made.nodes)
+                )
+                await async_wait_until(lambda: all(map(connected, made.nodes)))
                 source, *others = made.nodes
 
                 def strangers() -> list[Node]:
                     return [n for n in others if Atom(n.name) not in source._core.peers]
 
                 # Who is no neighbor is still connected for a moment after joining.
-                await until(strangers)
+                await async_wait_until(strangers)
                 far = strangers()[0]
                 inbox = far.register("sink")
                 with pytest.raises((UnknownNodeError, NotConnectedError)):
@@ -469,7 +476,7 @@ class TestRelaying:
     @short_timeout
     def test_transitive_send_without_a_relay_raises(self, run: Run) -> None:
         async def main() -> None:
-            async with make("a", manager=HyParView(SMALL)) as a:
+            async with make_node("a", manager=HyParView(SMALL)) as a:
                 with pytest.raises(NotConnectedError, match="could forward the message"):
                     await a.send("b@127.0.0.1", "sink", b"", transitive=True)
 
@@ -487,7 +494,7 @@ class TestRelaying:
                 for one, other in pairwise(line.nodes):
                     await one.join(other.name, other.listen_addrs[0])
                     await other.join(one.name, one.listen_addrs[0])
-                await until(lambda: all(map(connected, line.nodes)))
+                await async_wait_until(lambda: all(map(connected, line.nodes)))
                 a, _, c, d = line.nodes
                 near, far = c.register("sink"), d.register("sink")
                 await a.send(c.name, "sink", b"by one other", transitive=True)
@@ -507,7 +514,7 @@ class TestEviction:
         async def main() -> None:
             async with group(2, lambda: HyParView(tiny)) as made:
                 a, b = made.nodes
-                await until(lambda: connected(a) and connected(b))
+                await async_wait_until(lambda: connected(a) and connected(b))
                 c = await made.add("c", manager=HyParView(tiny))
                 await c.join(a.name, a.listen_addrs[0])
                 for node, other in ((a, b), (b, a)):
@@ -529,9 +536,9 @@ class TestHostility:
     async def attacked(self) -> AsyncIterator[tuple[Node, Callable[..., None]]]:
         """Give a node, and what sends it messages by a connection of a neighbor."""
         async with group(3, MANAGERS["hyparview"]) as made:
-            await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
             victim, attacker, _ = made.nodes
-            await until(lambda: all(map(connected, made.nodes)))
+            await async_wait_until(lambda: all(map(connected, made.nodes)))
 
             def send(*messages: Message) -> None:
                 frames = b"".join([build_frame(encode(each.term())) for each in messages])
@@ -591,14 +598,14 @@ class TestHostility:
     @pytest.mark.medium
     def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:
-            async with make("a", manager=HyParView(SMALL)) as a:
+            async with make_node("a", manager=HyParView(SMALL)) as a:
                 liar = NodeSpec(Atom("liar@h"), (ListenAddr("127.0.0.1", 9),), ())
                 frames = build_frame(encode(Join(liar, UNDEFINED, 1).term()))
                 host, _, port = a.listen_addrs[0].rpartition(":")
                 async with await anyio.connect_tcp(host, int(port)) as stream:
                     await stream.send(frames * 1_000)
                     await stream.send(build_frame(encode((Atom("ping"), Atom("liar@h"), 1, 1))))
-                    await until(a.connections)
+                    await async_wait_until(a.connections)
                     assert neighbors(a) == set()
 
         run(main)
@@ -606,7 +613,7 @@ class TestHostility:
     def test_unlisted_peer_cannot_change_the_membership(self, run: Run) -> None:
         async def main() -> None:
             let_in = Admission(peers=frozenset({"b@127.0.0.1"}))
-            async with make("a", admission=let_in) as a, make("b") as b:
+            async with make_node("a", admission=let_in) as a, make_node("b") as b:
                 known = a._core.state()
                 intruder = NodeSpec(Atom("x@h"), (ListenAddr("127.0.0.1", 9),), ())
                 added = a._core.members.add(intruder, bytes(20))
@@ -616,9 +623,9 @@ class TestHostility:
                     async with await anyio.connect_tcp(host, int(port)) as stream:
                         for message in (gossip, *last):
                             await stream.send(build_frame(encode(message.term())))
-                        await until(a.connections)
+                        await async_wait_until(a.connections)
                         if last:
-                            await until(lambda: not a.connections())
+                            await async_wait_until(lambda: not a.connections())
                 assert a._core.state() == known
                 await b.sync_join(a.name, a.listen_addrs[0])
 

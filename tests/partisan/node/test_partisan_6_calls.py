@@ -8,7 +8,7 @@ import pytest
 
 from heliograph.erlang.text import parse_term
 from heliograph.partisan import Atom, HyParView, RemoteRef
-from tests.partisan.node.clusters import cluster
+from tests.support.cluster import cluster
 
 BACKEND, MODULE = "partisan_rpc_backend", Atom("m")
 

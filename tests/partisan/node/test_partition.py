@@ -15,7 +15,7 @@ import pytest
 
 from tests.partisan.node.harm import Guard
 from tests.partisan.node.processes import Process, judge, settled
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 NAMES = ["n1@127.0.0.1", "n2@127.0.0.1", "n3@127.0.0.1"]
 NETWORK = "198.18.73"  # of the block for tests of networks

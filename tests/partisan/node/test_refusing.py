@@ -10,10 +10,11 @@ import pytest
 
 from heliograph.partisan import Inbox, InboxClosedError
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import SLOW_PINGS, cluster, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_arriving import take
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import SLOW_PINGS, cluster
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 
 async def send_all(a: Any, to: str, name: str, numbers: range, **options: Any) -> None:
@@ -42,12 +43,12 @@ def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
             jobs, others = b.register("jobs"), b.register("others")
             tasks.start_soon(send_all, a, b.name, "jobs", range(3000))
             tasks.start_soon(send_all, a, b.name, "others", range(3000))
-            await until(lambda: len(jobs) > 500)
+            await async_wait_until(lambda: len(jobs) > 500)
             jobs.close()
             done = numbers_of(await rest_of(jobs))
             # Others get theirs, though jobs wait; and what waits is known.
             assert numbers_of(await take(others, 3000)) == [*range(3000)]
-            await until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
+            await async_wait_until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
             assert await a.flush(timeout=0.01) == 3000 - len(done)
             await send_all(a, b.name, "jobs", range(3000, 3010))
             with pytest.raises(InboxClosedError):
@@ -103,7 +104,7 @@ def test_closing_node_acknowledges_nothing(run: Run) -> None:
                 await b.send(a.name, "nobody", 1, ack=True)
 
                 async def send_late() -> None:
-                    await until(lambda: jobs.closed)
+                    await async_wait_until(lambda: jobs.closed)
                     assert b.running
                     await send_all(a, b.name, "jobs", range(10))
 
@@ -143,7 +144,7 @@ def test_a_full_inbox_holds_up_no_answer(run: Run, *, ack: bool) -> None:
             tasks.start_soon(answer, prices)
             tasks.start_soon(answer, states)
             tasks.start_soon(flood)
-            await until(lambda: len(jobs) >= 5)
+            await async_wait_until(lambda: len(jobs) >= 5)
             for number in range(5):
                 assert await jobs.receive() == b"%06d" % number
                 assert await b.request(a.name, "prices", number, deadline=100) == number

@@ -15,8 +15,9 @@ from heliograph.partisan.discovery import ListSource
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import decode
 from heliograph.partisan.wire.authentication import REJECTED, DialerExchange, Keyring
-from tests.partisan.node.clusters import all_up, cluster, joins_in_vain, make, until
 from tests.partisan.node.test_hostile import HELLO, connect, frame, read_all
+from tests.support.cluster import cluster, joins_in_vain, make_node, wait_until_connected
+from tests.support.waiting import async_wait_until
 
 KEY, OTHER_KEY = "correct-horse-battery", "staging-cluster-key-1"
 VARIABLE = "HELIOGRAPH_CLUSTER_SECRET"
@@ -68,10 +69,10 @@ def test_secret_combines_with_tls_and_discovery(run, tmp_path):
 
     async def main():
         async with (
-            make("a", **options) as a,
-            make("b", discovery=[ListSource(a.listen_addrs)], **options) as b,
+            make_node("a", **options) as a,
+            make_node("b", discovery=[ListSource(a.listen_addrs)], **options) as b,
         ):
-            await all_up([a, b])
+            await wait_until_connected([a, b])
             await assert_delivers(a, b)
 
     run(main)
@@ -83,8 +84,8 @@ def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events
 
     async def main():
         async with (
-            make("a", secret=KEY, limits=PATIENT) as a,
-            make("b", secret=OTHER_KEY, limits=PATIENT) as b,
+            make_node("a", secret=KEY, limits=PATIENT) as a,
+            make_node("b", secret=OTHER_KEY, limits=PATIENT) as b,
         ):
             await joins_in_vain(b, a.name, *a.listen_addrs, "different secret")
             assert len(a.members()) == len(b.members()) == 1
@@ -107,7 +108,7 @@ def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events
 @pytest.mark.medium
 def test_node_without_a_secret_is_told_that_it_needs_one(run, caplog):
     async def main():
-        async with make("a", secret=KEY) as a, make("b") as b:
+        async with make_node("a", secret=KEY) as a, make_node("b") as b:
             await joins_in_vain(b, a.name, *a.listen_addrs, "requires a secret")
 
     run(main)
@@ -118,10 +119,10 @@ def test_node_without_a_secret_is_told_that_it_needs_one(run, caplog):
 def test_hello_of_an_open_node_is_not_decoded(run, caplog, decoded):
     async def main():
         async with (
-            make("a") as a,
-            make("b", secret=KEY, discovery=[ListSource(a.listen_addrs)]) as b,
+            make_node("a") as a,
+            make_node("b", secret=KEY, discovery=[ListSource(a.listen_addrs)]) as b,
         ):
-            await until(lambda: "found by list:" in caplog.text)
+            await async_wait_until(lambda: "found by list:" in caplog.text)
             await joins_in_vain(b, a.name, *a.listen_addrs, "does not authenticate")
 
     run(main)
@@ -141,12 +142,12 @@ UNAUTHENTICATED = {
 @pytest.mark.parametrize("name", UNAUTHENTICATED)
 def test_unauthenticated_data_is_rejected_without_decoding(run_asyncio, decoded, name):
     async def main():
-        async with make("a", secret=KEY, limits=Limits(handshake=600)) as a:
+        async with make_node("a", secret=KEY, limits=Limits(handshake=600)) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 await stream.send(UNAUTHENTICATED[name])
                 assert (await read_all(stream)).endswith(build_frame(REJECTED))
-            await until(lambda: not a.connections())
+            await async_wait_until(lambda: not a.connections())
             assert not len(inbox)
 
     run_asyncio(main)
@@ -156,7 +157,7 @@ def test_unauthenticated_data_is_rejected_without_decoding(run_asyncio, decoded,
 @pytest.mark.parametrize(("name", "admitted"), [("x@127.0.0.1", True), ("y@127.0.0.1", False)])
 def test_hello_must_have_the_authenticated_name(run, name, admitted):
     async def main():
-        async with make("a", secret=KEY, limits=PATIENT) as a, await connect(a) as stream:
+        async with make_node("a", secret=KEY, limits=PATIENT) as a, await connect(a) as stream:
             exchange = DialerExchange(Keyring([KEY.encode()]), name, a.name)
             for byte in build_frame(exchange.receive(await read_frame(stream))):
                 await stream.send(bytes([byte]))
@@ -173,7 +174,7 @@ def test_hello_must_have_the_authenticated_name(run, name, admitted):
 def test_idle_connection_times_out(run, caplog):
     async def main():
         async with (
-            make("a", secret=KEY, limits=Limits(handshake=0.05)) as a,
+            make_node("a", secret=KEY, limits=Limits(handshake=0.05)) as a,
             await connect(a) as stream,
         ):
             assert (await read_all(stream)).endswith(build_frame(REJECTED))
@@ -187,14 +188,16 @@ def test_oldest_pending_connection_is_evicted_at_the_limit(run, monkeypatch):
 
     async def main():
         async with AsyncExitStack() as stack:
-            a = await stack.enter_async_context(make("a", secret=KEY, limits=Limits(handshake=600)))
+            a = await stack.enter_async_context(
+                make_node("a", secret=KEY, limits=Limits(handshake=600))
+            )
             idle = []
             for _ in range(4):
                 idle.append(await stack.enter_async_context(await connect(a)))
                 await read_frame(idle[-1])
             assert await read_all(idle[0]) == build_frame(REJECTED)
-            await until(lambda: len(a.connections()) == 3)
-            async with make("b", secret=KEY) as b:
+            await async_wait_until(lambda: len(a.connections()) == 3)
+            async with make_node("b", secret=KEY) as b:
                 await b.sync_join(a.name, *a.listen_addrs)
                 await assert_delivers(b, a)
 
@@ -205,9 +208,9 @@ def test_nodes_stay_connected_during_a_rotation(run, monkeypatch):
     monkeypatch.setenv(VARIABLE, f"{OTHER_KEY}, {KEY}\n")
 
     async def main():
-        async with make("a") as a:
+        async with make_node("a") as a:
             for name, secret in (("b", [KEY, OTHER_KEY]), ("c", OTHER_KEY.encode())):
-                async with make(name, secret=secret) as other:
+                async with make_node(name, secret=secret) as other:
                     await other.sync_join(a.name, *a.listen_addrs)
                     await assert_delivers(a, other)
                     await other.leave()

@@ -32,21 +32,21 @@ from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured, capture
 from heliograph.testing.strict_checks import RunObserver
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import (
-    MILLISECOND,
-    QUICK,
-    SLOW_PINGS,
-    all_up,
-    cluster,
-    make,
-    until,
-)
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.telling import Carrying, polling
 from tests.partisan.node.test_causal_ordering import IMPATIENT, unfounded
 from tests.partisan.node.test_overlays import PAIRS, SMALL, SPREADING, group, neighbors
 from tests.partisan.node.test_xbot import OPTIMIZING, six
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import (
+    MILLISECOND,
+    QUICK,
+    SLOW_PINGS,
+    cluster,
+    make_node,
+    wait_until_connected,
+)
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 RENAMED = {
     # Nobody executes the names that the original misspells.
@@ -60,11 +60,11 @@ async def full_mesh() -> None:
     async with (
         cluster("a", "b", trace=True) as (a, b),
         # The third does not ping, so that those it has dialled ping it.
-        make("c", protocol=SLOW_PINGS) as c,
+        make_node("c", protocol=SLOW_PINGS) as c,
         polling(a, b, c),
     ):
         await c.sync_join(a.name, a.listen_addrs[0])
-        await all_up([a, b, c])
+        await wait_until_connected([a, b, c])
         inbox = b.register("sink")
         await a.send(b.name, "sink", b"plain")
         await a.send(b.name, "sink", b"acknowledged", ack=True)
@@ -84,7 +84,7 @@ async def full_mesh() -> None:
             with capture(event) as events:
                 await events.until(event)
         await c.leave()
-        await until(lambda: len(a.members()) == 2)
+        await async_wait_until(lambda: len(a.members()) == 2)
 
 
 async def partial_views() -> None:
@@ -96,7 +96,7 @@ async def partial_views() -> None:
             gone = made.nodes.pop()
             await gone._driver.stop(0)
             await events.until("partisan.membership.promotion", None, {"outcome": "requested"})
-        async with make("other") as other:
+        async with make_node("other") as other:
             with suppress(JoinError):
                 await first.join(other.name, other.listen_addrs[0])
         # A shuffle that says it may go less than no hops.
@@ -125,7 +125,7 @@ async def trees() -> None:
     """A first broadcast is a flood, and who comes late misses something."""
     async with anyio.create_task_group(), group(3, lambda: HyParView(SMALL)) as made:
         with capture("partisan.broadcast.prune", "partisan.broadcast.graft") as events:
-            await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
             for node in made.nodes:
                 await made.reaches_all(node, b"first")
             await events.until("partisan.broadcast.prune")
@@ -139,13 +139,13 @@ async def gap() -> None:
     tiny = replace(
         QUICK, broadcast=PlumtreeConfig.in_seconds(memory=1, lazy_tick=0.02, gap_timeout=0)
     )
-    async with make("a", protocol=tiny, trace=True) as a, make("b", protocol=tiny) as b:
+    async with make_node("a", protocol=tiny, trace=True) as a, make_node("b", protocol=tiny) as b:
         news = b.subscribe("news")
         with suppress(EncodeError):
             for message in (1, 2, object()):
                 await a.broadcast("news", message)
         await b.join(a.name, *a.listen_addrs)
-        await until(lambda: news.dropped > 0)
+        await async_wait_until(lambda: news.dropped > 0)
 
 
 class Never(Source):
@@ -160,25 +160,25 @@ class Never(Source):
 
 async def discovery() -> None:
     """A node that is left while it looks for others, and while it asks one for its name."""
-    async with make("found") as found:
+    async with make_node("found") as found:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             addresses = [f"127.0.0.1:{silent.getsockname()[1]}", *found.listen_addrs]
             sources: list[Source] = [Never(), ListSource(addresses)]
             with capture("partisan.discovery.contact.stop") as events:
-                async with make("seeker", discovery=sources):
+                async with make_node("seeker", discovery=sources):
                     await events.until("partisan.discovery.contact.stop")
 
 
 async def calls() -> None:
     """A node calls another's functions, one with what is no term; one is left while it serves."""
-    async with make("caller") as caller, anyio.create_task_group() as tasks:
+    async with make_node("caller") as caller, anyio.create_task_group() as tasks:
 
         async def in_vain(name: str) -> None:
             with suppress(NotConnectedError):
                 await caller.call(name, "orders", "never", deadline=100)
 
         with capture("partisan.rpc.serve.start") as events:
-            async with make("server") as server:
+            async with make_node("server") as server:
                 server.serve("orders", "echo", lambda term: term)
                 server.serve("orders", "never", anyio.sleep_forever)
                 await caller.sync_join(server.name, server.listen_addrs[0])
@@ -208,7 +208,7 @@ async def detection() -> None:
         ),
         "faults": Faults([Fault("partition", begin=1.0, end=60.0, groups=(("a@127.0.0.1",),))]),
     }
-    async with make("a", **options) as a, make("b", **options) as b, polling(a):
+    async with make_node("a", **options) as a, make_node("b", **options) as b, polling(a):
         with capture("partisan.membership.peer.judge", "partisan.detection.health") as events:
             await b.join(a.name, a.listen_addrs[0])
             await events.until("partisan.membership.peer.judge", None, {"outcome": "down"})
@@ -217,8 +217,8 @@ async def detection() -> None:
 
 async def disk(folder: Path) -> None:
     """A membership that cannot be kept."""
-    async with make("keeper", state=folder / "nowhere" / "state") as keeper:
-        await until(lambda: keeper.unsaved is not None)
+    async with make_node("keeper", state=folder / "nowhere" / "state") as keeper:
+        await async_wait_until(lambda: keeper.unsaved is not None)
 
 
 @short_timeout
@@ -262,9 +262,11 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 if name != "a":
                     await node.sync_join("a@127.0.0.1", made.nodes[0].listen_addrs[0])
             a, b, c = made.nodes
-            await until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
             # A node can't prune a neighbor before its own connection to it is open.
-            await until(lambda: all(len(n._core.trees.plumtree.neighbors) == 2 for n in (a, b, c)))
+            await async_wait_until(
+                lambda: all(len(n._core.trees.plumtree.neighbors) == 2 for n in (a, b, c))
+            )
             where = {"node": b.name}
             async with polling(b):
                 await seen("partisan.membership.view", {"count": 2}, {**where, "view": "active"})
@@ -273,7 +275,9 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
             # The flood prunes one link of the triangle. Which one depends on the order of arrival,
             # so continue with a receiver that is at one end of it.
             await made.reaches_all(a, b"flood")
-            await until(lambda: any(each._core.trees.plumtree.lazy(a.name) for each in (b, c)))
+            await async_wait_until(
+                lambda: any(each._core.trees.plumtree.lazy(a.name) for each in (b, c))
+            )
             b = b if b._core.trees.plumtree.lazy(a.name) else c
             where = {"node": b.name}
             async with polling(b):
@@ -282,21 +286,21 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 await seen("partisan.plumtree_broadcast.neweagers", {"count": 1}, of_a)
                 await made.reaches_all(a, b"announced")
                 outstanding = "partisan.plumtree_broadcast.outstanding"
-                await until(
+                await async_wait_until(
                     lambda: any(
                         event.measurements["count"] > 0
                         for event in telemetry_events.named(outstanding)
                     )
                 )
                 b._driver.dispatch(Fired(TimerKey("lazy")))
-                await until(lambda: not b._core.trees.plumtree.outstanding)
+                await async_wait_until(lambda: not b._core.trees.plumtree.outstanding)
                 telemetry_events.clear()
                 await seen(outstanding, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
             # Who has lost a neighbor for want of room knows where to find another.
             node = await made.add("d", manager=HyParView(PAIRS))
             await node.join(a.name, a.listen_addrs[0])
             async with polling(a):
-                await until(
+                await async_wait_until(
                     lambda: any(
                         event.metadata["view"] == "passive" and event.measurements["count"] > 0
                         for event in telemetry_events.named("partisan.membership.view")

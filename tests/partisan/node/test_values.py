@@ -6,7 +6,7 @@ from __future__ import annotations
 import subprocess
 
 from heliograph.partisan.wire import Atom, encode
-from tests.partisan.node.clusters import cluster
+from tests.support.cluster import cluster
 
 ORDER = {
     "id": 17,

@@ -20,9 +20,10 @@ from websockets.exceptions import WebSocketException
 from websockets.sync.client import connect
 
 from heliograph.partisan import FullMesh, ListenError, Node, NodeClosedError
-from tests.partisan.node.clusters import all_up, make, until
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.cluster import make_node, wait_until_connected
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 GUIDE = Path(__file__).parents[3] / "docs" / "clustering" / "quickstart.md"
 
@@ -31,18 +32,20 @@ GUIDE = Path(__file__).parents[3] / "docs" / "clustering" / "quickstart.md"
 @pytest.mark.parametrize("manager", [None, FullMesh()], ids=["default", "mesh"])
 def test_workers_find_each_other_and_reuse_the_name_of_one_that_exited(run, tmp_path, manager):
     def make_worker():
-        return make("web", workers=tmp_path / "shared", manager=manager, secret="sixteen-byte-key")
+        return make_node(
+            "web", workers=tmp_path / "shared", manager=manager, secret="sixteen-byte-key"
+        )
 
     async def main():
         async with AsyncExitStack() as stack:
             first = await stack.enter_async_context(make_worker())
             second, third = make_worker(), await stack.enter_async_context(make_worker())
             async with second:
-                await all_up([first, second, third])
-            await all_up([first, third])
+                await wait_until_connected([first, second, third])
+            await wait_until_connected([first, third])
             async with make_worker() as replacement:
                 inboxes = [each.subscribe("news") for each in (first, third)]
-                await all_up([first, replacement, third])
+                await wait_until_connected([first, replacement, third])
                 await replacement.broadcast("news", "hello")
                 assert [await each.receive() for each in inboxes] == ["hello"] * 2
             return [each.name for each in (first, second, third, replacement)]
@@ -61,9 +64,9 @@ def test_workers_that_start_concurrently_find_each_other(run, tmp_path):
         nodes = []
         async with anyio.create_task_group() as tasks:
             for _ in range(4):
-                tasks.start_soon(serve, make("web", workers=tmp_path), nodes)
-            await until(lambda: len(nodes) == 4)
-            await all_up(nodes)
+                tasks.start_soon(serve, make_node("web", workers=tmp_path), nodes)
+            await async_wait_until(lambda: len(nodes) == 4)
+            await wait_until_connected(nodes)
             tasks.cancel_scope.cancel()
         return {each.name for each in nodes}
 

@@ -16,9 +16,10 @@ from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.wire import NodeSpec
 from heliograph.testing import capture
 from tests.markers import short_timeout
-from tests.partisan.node.clusters import MILLISECOND, until
 from tests.partisan.node.conftest import Run
 from tests.partisan.node.test_overlays import SMALL, SPREADING, Group, neighbors
+from tests.support.cluster import MILLISECOND
+from tests.support.waiting import async_wait_until
 
 OPTIMIZATION = "partisan.membership.optimization"
 NAMES = [f"n{number}@127.0.0.1" for number in range(6)]
@@ -85,11 +86,11 @@ def test_links_follow_what_a_user_says_they_cost(run: Run) -> None:
             return lambda other: 1.0 if sites[-1](mine) == sites[-1](other.name) else 10.0
 
         async with six(OPTIMIZING, distance) as made:
-            await until(lambda: settled(made.nodes, odd_or_even))
+            await async_wait_until(lambda: settled(made.nodes, odd_or_even))
             # Now other links are the cheap ones, and only swaps bring them into full views.
             with capture(OPTIMIZATION) as events:
                 sites.append(high_or_low)
-                await until(lambda: settled(made.nodes, high_or_low))
+                await async_wait_until(lambda: settled(made.nodes, high_or_low))
                 for outcome in ("requested", "accepted"):
                     await events.until(
                         "partisan.membership.optimization", None, {"outcome": outcome}
@@ -114,7 +115,7 @@ def test_links_that_are_measured_to_be_slow_are_swapped_for_quick_ones(run_async
             ]
         )
         async with six(OPTIMIZING, faults=slow) as made:
-            await until(lambda: settled(made.nodes, odd_or_even))
+            await async_wait_until(lambda: settled(made.nodes, odd_or_even))
             for node in made.nodes:
                 await made.reaches_all(node, node.name.encode())
 

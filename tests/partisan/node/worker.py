@@ -18,7 +18,7 @@ from typing import IO, Any
 import uvloop
 
 from heliograph.partisan import Channel, Inbox, Node, UnknownNodeError
-from tests.partisan.node.clusters import QUICK, patient
+from tests.support.cluster import QUICK, patient
 
 KEYS = 4
 

@@ -1,19 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The browser of the demo's tests; and nothing goes on recording after a test."""
+"""Closes the live page's recorders after each test."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 
 import pytest
 
 from heliograph.web.page import live_page as live
-
-if sys.platform != "win32":  # the pipes to the browser need fcntl
-    from tests.apps.demo.conftest import chromium
-
-    __all__ = ["chromium"]
 
 
 @pytest.fixture(autouse=True)

@@ -21,7 +21,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Series, Worker
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import log, span
+from tests.support.history_samples import log, span
 
 MINUTE = 60 * 10**9
 DICE = random.Random(7)

@@ -11,7 +11,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History
 from heliograph.web.panels.calls import describe_call
-from tests.web.page.samples import NOW, span, worker
+from tests.support.history_samples import NOW, span, worker
 from tests.web.page_looks import assert_fits, assert_readable
 
 COLUMNS = ", ".join(f'"book"."column_{number}"' for number in range(200))

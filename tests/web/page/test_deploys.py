@@ -14,7 +14,7 @@ from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Worker
 from heliograph.web.history.database import connected
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import NOW, span
+from tests.support.history_samples import NOW, span
 from tests.web.page_looks import assert_fits, assert_readable
 
 MS = 1_000_000

@@ -12,7 +12,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History, Worker
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import NOW, span, worker
+from tests.support.history_samples import NOW, span, worker
 from tests.web.page_looks import assert_fits, assert_readable
 
 MOST = {"traces": 0, "kept": 0, "logs": 0, "series": 0}

@@ -16,7 +16,7 @@ from heliograph.web.page.live_page import live_page
 from heliograph.web.page.page_routes import page_routes
 from heliograph.web.routes import Response, Routes, WebRequest
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import span, worker
+from tests.support.history_samples import span, worker
 from tests.web.page_looks import assert_fits, in_sight
 
 READING = ("latest", "routes", "changes", "choices", "search", "trace", "metric")

@@ -24,7 +24,7 @@ from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
 from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
-from tests.web.page.samples import NOW, log, span, worker
+from tests.support.history_samples import NOW, log, span, worker
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 100}
 

@@ -12,7 +12,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Series, Worker
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import NOW, log, span
+from tests.support.history_samples import NOW, log, span
 
 LONG = "a.very.long.name.that.no.one.expected." * 5
 PARTS = "header, h1, form, #waterfall, .title, .list, .entry, #minutes"

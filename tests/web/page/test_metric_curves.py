@@ -12,7 +12,7 @@ import pytest
 from heliograph import Telemetry, metrics
 from heliograph.web.history import History, Series
 from heliograph.web.history.metric_sampler import MetricSampler
-from tests.web.page.samples import worker
+from tests.support.history_samples import worker
 
 EVENT = "shop.order"
 

@@ -16,7 +16,7 @@ from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import History
 from heliograph.web.panels.display_data import failed_code
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import NOW, log, span, worker
+from tests.support.history_samples import NOW, log, span, worker
 
 MOST = {"traces": 10, "kept": 0, "logs": 0, "series": 0}
 SECOND = 10**9

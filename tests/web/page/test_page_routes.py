@@ -17,7 +17,7 @@ from heliograph.web.history import History, Series
 from heliograph.web.history.database import connected
 from heliograph.web.page.page_routes import page_routes
 from heliograph.web.routes import Response, Routes, WebRequest, dispatch
-from tests.web.page.samples import log, span, worker
+from tests.support.history_samples import log, span, worker
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Worker
 from tests.apps.demo.browser import Browser, Page
-from tests.web.page.samples import NOW, log
+from tests.support.history_samples import NOW, log
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.demo.browser import Browser, Page
-from tests.web.page.samples import NOW, log, span, worker
+from tests.support.history_samples import NOW, log, span, worker
 from tests.web.page_looks import assert_fits, assert_readable, in_sight
 
 LINE = "price = prices[order.article]"

@@ -22,8 +22,8 @@ from heliograph.web.history.recorder import Recorder
 from heliograph.web.page import live_page as live
 from heliograph.web.page.settings import Page
 from heliograph.web.routes import WebRequest
-from tests.core.test_concurrency import together
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.threads import run_concurrently
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 CATALOG = """
@@ -143,12 +143,14 @@ def test_the_last_batch_is_written_at_the_end(history: History, buy: Callable[[i
     assert not recording._items
 
 
-def test_page_requests_are_not_recorded(recording: Recorder, often: None) -> None:
+def test_page_requests_are_not_recorded(
+    recording: Recorder, frequent_thread_switches: None
+) -> None:
     def ask() -> None:
         for _ in range(2_000):
             recording.ignore(uuid.uuid4().int)
 
-    together(ask, ask, ask, ask)
+    run_concurrently(ask, ask, ask, ask)
     assert len(recording._ignored) == recorder._MAX_IGNORED_TRACES
 
 

@@ -15,7 +15,7 @@ from heliograph.web.history import History
 from heliograph.web.history.database import connected
 from heliograph.web.page.live_page import _recorders, live_page
 from tests.apps.demo.browser import Browser
-from tests.web.page.samples import log, span, worker
+from tests.support.history_samples import log, span, worker
 
 MOST = {"traces": 100, "kept": 100, "logs": 100, "series": 0}
 

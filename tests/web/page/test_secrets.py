@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.catalog import Catalog, load_text
 from heliograph.web.history import History, Secrets, Series, sensitive_attributes
-from tests.web.page.samples import NOW, log, span, worker
+from tests.support.history_samples import NOW, log, span, worker
 
 MOST = {"traces": 10, "kept": 10, "logs": 10, "series": 10}
 CATALOG = """

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.apps.demo.browser import Browser
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.web.page.services import Service
 from tests.web.page_looks import in_sight, wait_across_reload
 

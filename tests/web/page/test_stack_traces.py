@@ -16,7 +16,7 @@ from heliograph.web.panels.stack_traces import (
     sole_group_member,
     without_folded_frames,
 )
-from tests.web.page.samples import NOW, log, span
+from tests.support.history_samples import NOW, log, span
 
 TRACE = """\
 Traceback (most recent call last):

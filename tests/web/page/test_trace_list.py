@@ -10,7 +10,7 @@ import pytest
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
 from tests.apps.demo.browser import Browser, Page
-from tests.web.page.samples import NOW, span, worker
+from tests.support.history_samples import NOW, span, worker
 
 MARKUP = "<img src=x>"
 

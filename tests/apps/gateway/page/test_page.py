@@ -11,9 +11,9 @@ import pytest
 
 from tests.apps.demo.browser import Browser
 from tests.apps.gateway import test_values
-from tests.apps.gateway.inside import running
 from tests.apps.gateway.page.plants import SLOW, fall_silent, fleet, plant, served
 from tests.apps.gateway.test_page import shown
+from tests.support.gateway import run_gateway
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +49,7 @@ def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: 
 
     async def main() -> None:
         with test_values.served(tmp_path, schema, {"serial": "AB12"}) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
                 await asyncio.to_thread(look, run.gateway.page_port)
 
@@ -119,7 +119,7 @@ def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path
     async def main() -> None:
         values = {"grid": 49.97, "faults": {"dry"}}
         with test_values.served(tmp_path, schema, values) as (_, document):
-            async with running(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 await shown(run.gateway, lambda state: len(state["alarms"]) == 2)
                 await asyncio.to_thread(look, run.gateway.page_port)
 

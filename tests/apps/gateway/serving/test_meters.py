@@ -13,9 +13,10 @@ from heliograph.modboss import AsyncDevice, Tcp
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
-from tests.apps.gateway.inside import PATIENCE, running
 from tests.markers import short_timeout
-from tests.ports import free_port
+from tests.support.gateway import run_gateway
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 VALUES = {
     "active_power_l1": 1500,
@@ -51,8 +52,8 @@ def serve(tmp_path, source, values, *kinds, unit=30, **more):
                         for port, kind in zip(ports, kinds, strict=True)
                     ],
                 }
-                async with running(tmp_path, {"devices": {"meter": entry}}) as gateway:
-                    async with asyncio.timeout(PATIENCE):
+                async with run_gateway(tmp_path, {"devices": {"meter": entry}}) as gateway:
+                    async with asyncio.timeout(WAIT_TIMEOUT_S):
                         while gateway.gateway.state()["devices"]["meter"].get("state") != "ok":  # noqa: ASYNC110 - as users see it
                             await asyncio.sleep(0.02)
                     await test(device, *ports)
@@ -119,7 +120,7 @@ def test_an_old_value_is_not_given_out(tmp_path):
         async with AsyncModbusTcpClient("127.0.0.1", port=port) as client:
             assert not (await client.read_input_registers(52, count=2)).isError()
             with device.inject(Silence()):
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(WAIT_TIMEOUT_S):
                     while True:
                         found = await client.read_input_registers(52, count=2)
                         if found.isError():

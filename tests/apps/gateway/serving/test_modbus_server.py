@@ -17,9 +17,9 @@ from pymodbus.simulator import DataType, SimData, SimDevice
 from heliograph.apps.collect import Receiver
 from heliograph.modboss.virtual import Delay, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.inside import running
 from tests.markers import short_timeout
-from tests.ports import free_port
+from tests.support.gateway import run_gateway
+from tests.support.ports import free_port
 
 DEVICE_FILE = """\
 schema: Inverter
@@ -55,7 +55,7 @@ async def serving(folder, plant, *, every=3600, more=None, otlp=None, **serve):
         **(more or {}),
     }
     exported = {"otlp": otlp} if otlp else {}
-    async with running(folder, {"devices": {"inverter": device}, **exported}) as gateway:
+    async with run_gateway(folder, {"devices": {"inverter": device}, **exported}) as gateway:
         await until(lambda: plant.device.requests)
         yield port, gateway
 
@@ -339,7 +339,7 @@ def test_the_devices_of_a_serial_line_share_an_address_by_their_ids(tmp_path):
             "serve": [{"listen": f"127.0.0.1:{port}"}],
         }
         devices = {f"meter-{each.unit}": {**entry, "unit": each.unit} for each in units}
-        async with running(tmp_path, {"devices": devices}), connected(port) as client:
+        async with run_gateway(tmp_path, {"devices": devices}), connected(port) as client:
             for unit in (3, 4):
                 found = await client.read_input_registers(0, count=2, device_id=unit)
                 assert found.registers == [unit, unit]

@@ -12,12 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from heliograph.apps.gateway import Gateway, load
-from tests.timeouts import WAIT_TIMEOUT_S
-
-PATIENCE = WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
-class Running:
+class RunningGateway:
     """What a user sees of a gateway."""
 
     def __init__(self, gateway: Gateway) -> None:
@@ -27,7 +25,7 @@ class Running:
         url = f"http://127.0.0.1:{self.gateway.health_port}{path}"
 
         def get() -> str:
-            with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
+            with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
                 return answer.read().decode()
 
         return await asyncio.to_thread(get)
@@ -49,7 +47,7 @@ class Running:
         """Wait until a metric is as wanted."""
         last: dict[str, float] = {}
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(WAIT_TIMEOUT_S):
                 while not wanted(last := await self.series(name)):  # noqa: ASYNC110 - asked by HTTP
                     await asyncio.sleep(0.05)
         except TimeoutError:
@@ -57,9 +55,9 @@ class Running:
 
 
 @asynccontextmanager
-async def running(
+async def run_gateway(
     folder: Path, document: dict[str, Any], prepare: Callable[[Gateway], object] = bool
-) -> AsyncIterator[Running]:
+) -> AsyncIterator[RunningGateway]:
     """Run a gateway of this file, which stays in the folder; `prepare` gets it before it runs."""
     file = folder / "gateway.yaml"
     given = {"health": "127.0.0.1:0", "prometheus": True, "stop_within": 5, **document}
@@ -68,10 +66,10 @@ async def running(
     prepare(gateway)
     task = asyncio.create_task(gateway.run())
     try:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
             while gateway.health_port is None and not task.done():  # noqa: ASYNC110 - as users see it
                 await asyncio.sleep(0.01)
-        yield Running(gateway)
+        yield RunningGateway(gateway)
     finally:
         gateway.stop()
         await task

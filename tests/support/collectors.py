@@ -14,14 +14,11 @@ from pathlib import Path
 from typing import Self
 
 from heliograph.apps.collect import Address, Batch, Log, Metric, Receiver, Span
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
-
-# Far longer than anything takes; only a failing test waits this long.
-PATIENCE = WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
-class FarSide:
+class FakeCollector:
     """A receiver that keeps what arrives, and lets a test wait for it."""
 
     def __init__(self, port: int = 0) -> None:
@@ -59,25 +56,25 @@ class FarSide:
 
     def span(self, name: str) -> Span:
         """The only span of a name, once it is there."""
-        self.wait(lambda: any(span.name == name for span in self.spans))
+        self.wait_until(lambda: any(span.name == name for span in self.spans))
         (found,) = [span for span in self.spans if span.name == name]
         return found
 
     def metric(self, name: str) -> Metric:
         """The latest of a metric, once it is there."""
-        self.wait(lambda: any(metric.name == name for metric in self.metrics))
+        self.wait_until(lambda: any(metric.name == name for metric in self.metrics))
         return [metric for metric in self.metrics if metric.name == name][-1]
 
     def log(self, name: str) -> Log:
         """The only log event of a name, once it is there."""
-        self.wait(lambda: any(log.event_name == name for log in self.logs))
+        self.wait_until(lambda: any(log.event_name == name for log in self.logs))
         (found,) = [log for log in self.logs if log.event_name == name]
         return found
 
-    def wait(self, until: Callable[[], bool]) -> None:
+    def wait_until(self, until: Callable[[], bool]) -> None:
         """Wait until something holds that arrivals change."""
         with self._changed:
-            assert self._changed.wait_for(until, PATIENCE), "it did not arrive"
+            assert self._changed.wait_for(until, WAIT_TIMEOUT_S), "it did not arrive"
 
     def close(self) -> None:
         self._receiver.close()
@@ -89,7 +86,7 @@ class FarSide:
         self.close()
 
 
-class Agent:
+class RotelProcess:
     """A collector: takes OTLP at two ports, and does with it what variables say."""
 
     if find_spec("rotel"):  # it is not built for Windows, nor for Python without the GIL
@@ -143,7 +140,7 @@ class Agent:
         """End it; it sends on what it has."""
         if self._process is not None:
             self._process.terminate()
-            self._process.wait(PATIENCE)
+            self._process.wait(WAIT_TIMEOUT_S)
             self._process = None
 
     def __enter__(self) -> Self:
@@ -153,7 +150,7 @@ class Agent:
         self.kill()
 
 
-class Rotel(Agent):
+class Rotel(RotelProcess):
     """The collector that sends what it took to the far side."""
 
     def __init__(self, far_side: str, protocol: str, folder: Path) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 from heliograph.modboss import Mapping, ModbossError, Schema
 
 
-def sample(codec: str) -> tuple[Mapping, Any]:
+def codec_sample(codec: str) -> tuple[Mapping, Any]:
     """A mapping that has the codec, and a value that the codec finds in some registers."""
     for count, first in product((1, 2, 3, 4, 6, 8), (0x3031, 2049, 1)):
         with suppress(ModbossError):

@@ -14,10 +14,8 @@ from typing import Any
 from paho.mqtt.client import Client
 from paho.mqtt.enums import CallbackAPIVersion
 
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
-
-PATIENCE = WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 class Broker:
@@ -49,7 +47,7 @@ class Broker:
         self._process.stderr.close()
 
 
-class Listener:
+class Subscriber:
     """A program that hears all messages, and may publish some."""
 
     def __init__(self, broker: Broker, user: str | None = None, password: str = "") -> None:
@@ -86,7 +84,7 @@ class Listener:
 
     def wait(self, wanted: Callable[[], Any]) -> Any:
         """Look with each message whether what was heard is as wanted, and return what was found."""
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + WAIT_TIMEOUT_S
         with self._news:
             while not (found := wanted()):
                 assert self._news.wait(end - time.monotonic()), self.heard

@@ -50,7 +50,7 @@ def group(definition: Group, values: Mapping[str, Any]) -> list[int]:
     return found
 
 
-def block(number: int, length: int | None = None, **values: Any) -> list[int]:
+def model_block(number: int, length: int | None = None, **values: Any) -> list[int]:
     """A model with its number and length; cut or filled up if the length is given."""
     known = model(number)
     body = [] if known is None else group(known.group, values)[2:]
@@ -59,10 +59,10 @@ def block(number: int, length: int | None = None, **values: Any) -> list[int]:
     return [number, len(body), *body]
 
 
-COMMON = {"Mn": "Maker", "Md": "Model", "Vr": "1.0", "SN": "0000"}
+COMMON_MODEL = {"Mn": "Maker", "Md": "Model", "Vr": "1.0", "SN": "0000"}
 
 
-def chain(*blocks: list[int], end: list[int] | None = None) -> list[int]:
+def model_chain(*blocks: list[int], end: list[int] | None = None) -> list[int]:
     """The registers of a device, from the marker to the end."""
     found = [0x5375, 0x6E53]
     for each in blocks:
@@ -70,6 +70,8 @@ def chain(*blocks: list[int], end: list[int] | None = None) -> list[int]:
     return found + ([0xFFFF, 0] if end is None else end)
 
 
-def device(*blocks: list[int], base: int = 40000, end: list[int] | None = None) -> VirtualDevice:
+def sunspec_device(
+    *blocks: list[int], base: int = 40000, end: list[int] | None = None
+) -> VirtualDevice:
     """A virtual device that has nothing else."""
-    return VirtualDevice(raw={"holding_register": {base: chain(*blocks, end=end)}})
+    return VirtualDevice(raw={"holding_register": {base: model_chain(*blocks, end=end)}})

@@ -29,8 +29,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 
-from tests.ports import free_port
-from tests.timeouts import WAIT_TIMEOUT_S
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 REQUESTS: dict[str, Any] = {
     "traces": ExportTraceServiceRequest,
@@ -53,12 +52,10 @@ DECODERS: dict[str, Callable[[bytes], bytes]] = {
     "none": bytes,
 }
 PROTOBUF = "application/x-protobuf"
-# Nothing that goes well takes nearly as long; a test that waits in vain fails, and does not hang.
-PATIENCE = WAIT_TIMEOUT_S
 
 
 @dataclass
-class Reply:
+class Response:
     """What to answer to a request."""
 
     status: int = 200
@@ -71,13 +68,13 @@ class Reply:
 
 
 @dataclass
-class Arrived:
+class ReceivedRequest:
     """One request."""
 
     signal: str
     headers: dict[str, str]
     request: Any
-    reply: Reply
+    response: Response
 
 
 def spans_of(request: Any) -> list[Any]:
@@ -107,56 +104,56 @@ def metrics_of(request: Any) -> list[Any]:
     ]
 
 
-class Receiver:
+class ScriptedCollector:
     """Takes OTLP, and answers as it is told: the replies given to `then`, and after them ok."""
 
     port: int
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._replies: list[Reply] = []
-        self.arrived: list[Arrived] = []
+        self._replies: list[Response] = []
+        self.received: list[ReceivedRequest] = []
 
-    def then(self, *replies: Reply) -> None:
+    def enqueue(self, *replies: Response) -> None:
         """Answer the next requests so."""
         self._replies += replies
 
-    def take(self, signal: str, headers: dict[str, str], body: bytes) -> Reply:
+    def take(self, signal: str, headers: dict[str, str], body: bytes) -> Response:
         request = REQUESTS[signal].FromString(body)
         with self._changed:
-            reply = self._replies.pop(0) if self._replies else Reply()
-            self.arrived.append(Arrived(signal, headers, request, reply))
+            reply = self._replies.pop(0) if self._replies else Response()
+            self.received.append(ReceivedRequest(signal, headers, request, reply))
             self._changed.notify_all()
         if reply.release is not None:
-            reply.release.wait(PATIENCE)
+            reply.release.wait(WAIT_TIMEOUT_S)
         return reply
 
-    def wait_for(self, condition: Callable[[], bool]) -> None:
+    def wait_until(self, condition: Callable[[], bool]) -> None:
         with self._changed:
-            assert self._changed.wait_for(condition, PATIENCE), self.arrived
+            assert self._changed.wait_for(condition, WAIT_TIMEOUT_S), self.received
 
-    def taken(self, signal: str) -> list[Any]:
+    def accepted(self, signal: str) -> list[Any]:
         """The items that were answered with success."""
         items = {"traces": spans_of, "metrics": metrics_of, "logs": records_of}[signal]
         with self._changed:
             return [
                 item
-                for each in self.arrived
-                if each.signal == signal and each.reply.status == 200
+                for each in self.received
+                if each.signal == signal and each.response.status == 200
                 for item in items(each.request)
             ]
 
-    def requests(self, signal: str) -> list[Arrived]:
+    def requests(self, signal: str) -> list[ReceivedRequest]:
         with self._changed:
-            return [each for each in self.arrived if each.signal == signal]
+            return [each for each in self.received if each.signal == signal]
 
 
 @contextmanager
-def http_receiver(
-    port: int = 0, tls: ssl.SSLContext | None = None, receiver: Receiver | None = None
-) -> Iterator[Receiver]:
+def serve_otlp_http(
+    port: int = 0, tls: ssl.SSLContext | None = None, receiver: ScriptedCollector | None = None
+) -> Iterator[ScriptedCollector]:
     """An OTLP/HTTP receiver; over TLS with a context."""
-    taking = receiver or Receiver()
+    taking = receiver or ScriptedCollector()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -219,14 +216,14 @@ def http_receiver(
 
 
 @contextmanager
-def grpc_receiver(
+def serve_otlp_grpc(
     port: int = 0,
     credentials: grpc.ServerCredentials | None = None,
-    receiver: Receiver | None = None,
+    receiver: ScriptedCollector | None = None,
     codes: Sequence[tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]] = (),
-) -> Iterator[Receiver]:
+) -> Iterator[ScriptedCollector]:
     """An OTLP/gRPC receiver; it fails the first calls with the given codes."""
-    receiver = receiver or Receiver()
+    receiver = receiver or ScriptedCollector()
     failures = list(codes)
 
     def export(signal: str) -> Callable[[bytes, Any], bytes]:
@@ -258,11 +255,6 @@ def grpc_receiver(
         server.stop(0).wait()
 
 
-def refusing_port() -> int:
-    """A port on which nobody listens."""
-    return free_port()
-
-
 @contextmanager
 def raw_server(speak: Callable[[socket.socket], None]) -> Iterator[int]:
     """A server that does with each connection whatever `speak` does."""
@@ -292,12 +284,12 @@ def raw_server(speak: Callable[[socket.socket], None]) -> Iterator[int]:
             connection.close()
 
 
-def hanging() -> Any:
+def unresponsive_server() -> Any:
     """Accepts, and never answers."""
     return raw_server(lambda connection: None)
 
 
-def garbage() -> Any:
+def garbage_server() -> Any:
     """Answers in a language of its own."""
 
     def speak(connection: socket.socket) -> None:
@@ -308,6 +300,6 @@ def garbage() -> Any:
     return raw_server(speak)
 
 
-def closing() -> Any:
+def disconnecting_server() -> Any:
     """Closes each connection without a word."""
     return raw_server(lambda connection: connection.close())

@@ -7,15 +7,14 @@ import asyncio
 import re
 import socket
 import struct
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from typing import Any, Literal, Self
 
-import anyio
-
 from heliograph.partisan import Channel, JoinError, Limits, Node, ProtocolConfig
 from heliograph.partisan.protocol import DeliveryConfig
+from tests.support.waiting import async_wait_until
 
 MILLISECOND = 1_000_000
 
@@ -63,7 +62,7 @@ class Patient(Node):
         return await super().call(*to, deadline=deadline, **more)
 
 
-def make(name: str, **options: Any) -> Node:
+def make_node(name: str, **options: Any) -> Node:
     """Make a node with the options of tests."""
     given: dict[str, Any] = {
         "channels": CHANNELS,
@@ -78,15 +77,15 @@ def make(name: str, **options: Any) -> Node:
 async def cluster(*names: str, **options: Any) -> AsyncIterator[list[Node]]:
     """Run nodes that are all connected to each other."""
     async with AsyncExitStack() as stack:
-        nodes = [await stack.enter_async_context(make(name, **options)) for name in names]
+        nodes = [await stack.enter_async_context(make_node(name, **options)) for name in names]
         first = nodes[0]
         for node in nodes[1:]:
             await node.sync_join(first.name, first.listen_addrs[0])
-        await all_up(nodes)
+        await wait_until_connected(nodes)
         yield nodes
 
 
-async def all_up(nodes: Iterable[Node]) -> None:
+async def wait_until_connected(nodes: Iterable[Node]) -> None:
     """Wait until every node sees every other with all its connections."""
     nodes = list(nodes)
     names = sorted(node.name for node in nodes)
@@ -97,7 +96,7 @@ async def all_up(nodes: Iterable[Node]) -> None:
             each.state in {"self", "up"} for each in members
         )
 
-    await until(lambda: all(map(whole, nodes)))
+    await async_wait_until(lambda: all(map(whole, nodes)))
 
 
 async def joins_in_vain(node: Node, name: str, address: str, why: str = "") -> None:
@@ -113,13 +112,6 @@ async def joins_in_vain(node: Node, name: str, address: str, why: str = "") -> N
         if re.search(why, said):
             return
     raise AssertionError(f"the error does not say {why}: {said}")
-
-
-async def until(condition: Callable[[], object], seconds: float = 100.0) -> None:
-    """Wait until a condition holds."""
-    with anyio.fail_after(seconds):
-        while not condition():  # noqa: ASYNC110 - what is true of several nodes has no one event
-            await anyio.sleep(0.002)
 
 
 Harm = Literal["none", "swallow", "cut"]

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs programs and forked children as a user would, without the test run's settings."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.support.timeouts import WAIT_TIMEOUT_S
+
+REPOSITORY = Path(__file__).parents[2]
+"""The root of the checkout."""
+EXAMPLES = REPOSITORY / "examples"
+BIN = Path(sys.executable).parent
+"""The directory of the environment's commands, such as `heliograph` and `gunicorn`."""
+
+_TEST_RUN_VARIABLES = ("COVERAGE", "COV_", "FORCE_COLOR", "HELIOGRAPH", "OTEL_", "PYTEST")
+
+
+def clean_environment(**variables: str) -> dict[str, str]:
+    """Return the environment without the test run's settings, and with warnings as errors."""
+    inherited = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith(_TEST_RUN_VARIABLES)
+    }
+    defaults = {"PYTHONUTF8": "1", "PYTHONDONTWRITEBYTECODE": "1", "PYTHONWARNINGS": "error"}
+    return {**inherited, **defaults, **variables}
+
+
+def run_python(*arguments: str | Path, cwd: Path = EXAMPLES, **variables: str) -> str:
+    """Run Python in a clean environment, assert that it succeeds, and return all of its output."""
+    completed = subprocess.run(
+        [sys.executable, *arguments],
+        cwd=cwd,
+        env=clean_environment(**variables),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        encoding="utf-8",
+        check=False,
+    )
+    assert completed.returncode == 0, completed.stdout
+    return completed.stdout
+
+
+@contextmanager
+def background_process(
+    *command: str | Path, cwd: Path, **variables: str
+) -> Iterator[subprocess.Popen[str]]:
+    """Run a command in a clean environment, and interrupt it with SIGINT after the block."""
+    with subprocess.Popen(
+        command,
+        cwd=cwd,
+        env=clean_environment(PYTHONUNBUFFERED="1", **variables),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        encoding="utf-8",
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.send_signal(signal.SIGINT)
+            try:
+                process.communicate(timeout=WAIT_TIMEOUT_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+def read_line(process: subprocess.Popen[str]) -> str:
+    """Return the next line that `process` prints."""
+    assert process.stdout is not None
+    return process.stdout.readline()
+
+
+def fork_child(task: Callable[[], object]) -> int:
+    """Run `task` in a forked child, and return its process ID. It exits with 1 if `task` raises."""
+    pid = os.fork()
+    if pid == 0:
+        exit_code = 1
+        try:
+            task()
+            exit_code = 0
+        finally:
+            os._exit(exit_code)
+    return pid
