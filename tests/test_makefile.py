@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -49,6 +50,12 @@ def test_steps_continue_after_a_failure_and_the_summary_names_it(project: Path) 
     assert "== 2 of 2: make fine\nrunning\n" in failed.stdout
     assert failed.returncode != 0
     assert failed.stdout.splitlines()[-1].startswith("make try: FAILED: broken. ")
+
+
+def test_summary_shows_the_duration_of_each_step(project: Path) -> None:
+    summary = run(*RUN_STEPS, "fine", "broken", cwd=project).stdout
+
+    assert re.search(r"^Durations: fine \d+ s, broken \d+ s$", summary, re.MULTILINE)
 
 
 def test_summary_lists_the_tests_retried_in_this_run(project: Path) -> None:
