@@ -19,33 +19,33 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.cli import ExitCode
 from heliograph.otel import Bridge, configure
 from heliograph.store import Keep
-from tests.cli.conftest import Call
 from tests.otel.delivery.test_keep import PLANT, SIGNALS, read, taken
+from tests.support.cli import RunCli
 from tests.support.ports import free_port
 from tests.support.scripted_collector import REQUESTS, Response, ScriptedCollector, serve_otlp_http
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
-def begin(folder: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
+def begin(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
     telemetry = Telemetry()
     catalogs = Catalog([load_text(PLANT)])
-    keep = Keep(folder / "kept", journal=folder / "memory", batch=0.05, **settings)
+    keep = Keep(workdir / "kept", journal=workdir / "memory", batch=0.05, **settings)
     url = f"http://localhost:{port}"
     return configure(url, catalogs=catalogs, telemetry=telemetry, keep=keep), telemetry
 
 
 @pytest.fixture
-def left(folder: Path) -> Iterator[None]:
+def left(workdir: Path) -> Iterator[None]:
     """Three readings, three log events and three spans of a process that is no more."""
-    bridge, telemetry = begin(folder, free_port())
+    bridge, telemetry = begin(workdir, free_port())
     read(telemetry, 1, 2, 3)
     bridge.shutdown(5)
     return
 
 
 @pytest.mark.usefixtures("left")
-def test_show_lists_data_of_an_exited_process(call: Call) -> None:
-    result = call("buffer", "kept", "--journal", "memory")
+def test_show_lists_data_of_an_exited_process(run_cli: RunCli) -> None:
+    result = run_cli("buffer", "kept", "--journal", "memory")
 
     rows = [line.split("\t") for line in result.stdout.splitlines()]
     assert sorted(row[1:3] + row[5:] for row in rows) == [
@@ -55,13 +55,13 @@ def test_show_lists_data_of_an_exited_process(call: Call) -> None:
 
 
 @pytest.mark.medium
-def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
+def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) -> None:
     port = free_port()
-    bridge, telemetry = begin(folder, port)
+    bridge, telemetry = begin(workdir, port)
     with bridge:
         read(telemetry, 1)
         bridge.flush(WAIT_TIMEOUT_S)
-        result = call("buffer", "show", "kept", "--journal", "memory", "--json")
+        result = run_cli("buffer", "show", "kept", "--journal", "memory", "--json")
         (store,) = json.loads(result.stdout)["stores"]
         assert store["living"]
         assert store["waiting"]["metrics"]["state"] == "waiting for the collector"
@@ -69,46 +69,48 @@ def test_show_lists_data_of_a_running_process(call: Call, folder: Path) -> None:
 
         with serve_otlp_http(port):
             assert bridge.flush(WAIT_TIMEOUT_S)
-            assert call("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
+            assert (
+                run_cli("buffer", "kept", "--journal", "memory").stderr == "the buffer is empty\n"
+            )
 
 
 @pytest.mark.medium
-def test_send_skips_stores_in_use(call: Call, folder: Path) -> None:
-    bridge, telemetry = begin(folder, free_port())
+def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
+    bridge, telemetry = begin(workdir, free_port())
     with bridge, serve_otlp_http() as receiver:
         read(telemetry, 1)
         bridge.flush(5)
         url = f"http://localhost:{receiver.port}"
-        result = call("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 0 left\n"
     assert "a running process also uses this directory" in result.stderr
-    assert sorted(each.name for each in (folder / "kept").iterdir()) == ["1"]
+    assert sorted(each.name for each in (workdir / "kept").iterdir()) == ["1"]
 
 
 @pytest.mark.medium
 def test_show_estimates_the_drain_time(
-    call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
     port = free_port()
-    bridge, telemetry = begin(folder, port, rate=10)
+    bridge, telemetry = begin(workdir, port, rate=10)
     with bridge:
         for number in range(60):
             read(telemetry, number)
             bridge.flush(WAIT_TIMEOUT_S)
         with serve_otlp_http(port) as receiver:
             receiver.wait_until(lambda: len(taken(receiver, "metrics")) > 1)
-            result = call("buffer", "kept", "--journal", "memory")
+            result = run_cli("buffer", "kept", "--journal", "memory")
 
     (line,) = [each for each in result.stdout.splitlines() if "metrics" in each]
     assert re.search(r"empty in \d+ s, at \d+ items/s$", line)
 
 
 @pytest.mark.usefixtures("left")
-def test_export_writes_csv(call: Call) -> None:
+def test_export_writes_csv(run_cli: RunCli) -> None:
     tables: dict[str, list[dict[str, str]]] = {}
     for signal in SIGNALS:
-        result = call("buffer", "export", "kept", "--journal", "memory", "--signal", signal)
+        result = run_cli("buffer", "export", "kept", "--journal", "memory", "--signal", signal)
         tables[signal] = list(csv.DictReader(io.StringIO(result.stdout)))
 
     assert sorted((each["value"], each["plant.tank"]) for each in tables["metrics"]) == [
@@ -127,8 +129,10 @@ def test_export_writes_csv(call: Call) -> None:
 
 
 @pytest.mark.usefixtures("left")
-def test_export_writes_otlp_json(call: Call) -> None:
-    result = call("buffer", "export", "kept", "--journal", "memory", "--signal", "traces", "--json")
+def test_export_writes_otlp_json(run_cli: RunCli) -> None:
+    result = run_cli(
+        "buffer", "export", "kept", "--journal", "memory", "--signal", "traces", "--json"
+    )
 
     (line,) = result.stdout.splitlines()
     spans = [
@@ -149,8 +153,8 @@ def test_export_writes_otlp_json(call: Call) -> None:
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
-def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
-    refused = call(
+def test_send_delivers_data_of_an_exited_process(run_cli: RunCli) -> None:
+    refused = run_cli(
         "buffer", "send", "kept", f"http://localhost:{free_port()}", "--journal", "memory"
     )
     assert refused.exit_code == ExitCode.UNREACHABLE
@@ -160,7 +164,7 @@ def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     with serve_otlp_http() as receiver:
         url = f"http://localhost:{receiver.port}"
         arguments = ["kept", url, "--journal", "memory", "--header", "x-token=abc", "--json"]
-        result = call("buffer", "send", *arguments)
+        result = run_cli("buffer", "send", *arguments)
 
     assert result.exit_code == 0
     document = json.loads(result.stdout)
@@ -178,12 +182,12 @@ def test_send_delivers_data_of_an_exited_process(call: Call) -> None:
     [[Response(), Response(503), Response(503)], [Response(429, headers={"Retry-After": "3"})] * 3],
     ids=["refuses some", "names a time"],
 )
-def test_a_busy_collector_gets_all_of_it(replies: list[Response], call: Call) -> None:
+def test_a_busy_collector_gets_all_of_it(replies: list[Response], run_cli: RunCli) -> None:
     receiver = ScriptedCollector()
     receiver.enqueue(*replies)
     with serve_otlp_http(receiver=receiver):
         url = f"http://localhost:{receiver.port}"
-        result = call("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.exit_code, result.stdout) == (0, "9 items sent, 0 left\n")
     # On a busy machine, the store has a signal's items in two batches, which are two requests.
     assert [each.response for each in receiver.received[: len(replies)]] == replies
@@ -194,39 +198,41 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Response], call: Call) ->
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_send_does_not_join_the_service_of_its_container(
-    call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "true")
-    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(folder / "workers"))
+    monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))
     telemetry = Telemetry()
     with configure("none", catalogs=Catalog([load_text(PLANT)]), telemetry=telemetry):
         read(telemetry, 1)
     with serve_otlp_http() as receiver:
         url = f"http://localhost:{receiver.port}"
-        result = call("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.stdout, result.stderr) == ("9 items sent, 0 left\n", "")
 
 
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
-def test_a_wrong_token_deletes_nothing(call: Call) -> None:
+def test_a_wrong_token_deletes_nothing(run_cli: RunCli) -> None:
     receiver = ScriptedCollector()
     receiver.enqueue(*[Response(401)] * 9)
     with serve_otlp_http(receiver=receiver):
         url = f"http://localhost:{receiver.port}"
-        result = call("buffer", "send", "kept", url, "--journal", "memory")
+        result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 9 left\n"
     assert "HTTP status 401" in result.stderr
 
 
-def test_errors_are_reported(call: Call, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "does not exist" in call("buffer", "nowhere").stderr
-    (folder / "kept").mkdir()
-    result = call("buffer", "send", "kept", "--header", "abc")
+def test_errors_are_reported(
+    run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert "does not exist" in run_cli("buffer", "nowhere").stderr
+    (workdir / "kept").mkdir()
+    result = run_cli("buffer", "send", "kept", "--header", "abc")
     assert "expected NAME=VALUE, got 'abc'" in result.stderr
-    result = call("buffer", "send", "kept", "localhost:4318")
+    result = run_cli("buffer", "send", "kept", "localhost:4318")
     assert result.exit_code == 2
     assert "use a URL such as http://collector:4318" in result.stderr
     monkeypatch.setenv("OTEL_SDK_DISABLED", "true")
-    result = call("buffer", "send", "kept", "none")
+    result = run_cli("buffer", "send", "kept", "none")
     assert "OTEL_SDK_DISABLED is true, so nothing is sent; unset it" in result.stderr

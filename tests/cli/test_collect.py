@@ -25,7 +25,7 @@ from heliograph.apps.collect import BusyError
 from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
 from heliograph.cli.collect import _enqueuer
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 from tests.support.otlp_samples import TRACE, logs_request, metrics_request, traces_request
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
@@ -131,13 +131,13 @@ def test_received_data_also_appears_on_the_page() -> None:
         assert TRACE[:8] in collector.end()[0]
 
 
-def test_a_page_that_cannot_be_served_is_an_error(call: Call) -> None:
-    wrong = call("collect", "--web", "127.0.0.1:70000", *ANYWHERE)
+def test_a_page_that_cannot_be_served_is_an_error(run_cli: RunCli) -> None:
+    wrong = run_cli("collect", "--web", "127.0.0.1:70000", *ANYWHERE)
     assert wrong.exit_code == ExitCode.USAGE
     assert "Invalid value for --web: invalid address '127.0.0.1:70000'" in " ".join(
         wrong.stderr.split()
     )
-    both = call("collect", "--web", "127.0.0.1:0", "--catalog", "heliograph")
+    both = run_cli("collect", "--web", "127.0.0.1:0", "--catalog", "heliograph")
     assert both.exit_code == ExitCode.USAGE
     assert "--web and --catalog cannot be used together" in both.stderr
 
@@ -244,10 +244,10 @@ def test_collect_exits_when_idle() -> None:
     assert talk.startswith("Received 1 span, ")
 
 
-def test_command_exits_after_its_duration(call: Call) -> None:
+def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
     before = signal.getsignal(signal.SIGTERM)
 
-    result = call("collect", *ANYWHERE, "--duration", "0.01")
+    result = run_cli("collect", *ANYWHERE, "--duration", "0.01")
 
     assert result.exit_code == ExitCode.OK
     assert result.stdout == ""
@@ -263,18 +263,18 @@ def test_a_sender_is_asked_to_try_again_when_too_much_waits_to_be_shown() -> Non
         put(Batch())
 
 
-def test_non_loopback_address_prints_a_warning(call: Call) -> None:
-    result = call("collect", "--http", "0.0.0.0:0", "--grpc", "off", "--duration", "0.01")
+def test_non_loopback_address_prints_a_warning(run_cli: RunCli) -> None:
+    result = run_cli("collect", "--http", "0.0.0.0:0", "--grpc", "off", "--duration", "0.01")
 
     assert "Warning: other machines can reach 0.0.0.0:" in result.stderr
 
 
 def test_without_grpcio_it_listens_for_http_and_says_so(
-    call: Call, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.cli.collect.find_spec", lambda name: None)
 
-    result = call("collect", "--http", "127.0.0.1:0", "--duration", "0.01")
+    result = run_cli("collect", "--http", "127.0.0.1:0", "--duration", "0.01")
 
     assert 'gRPC is off: it needs pip install "heliograph[otel-grpc]"\n' in result.stderr
     assert result.exit_code == ExitCode.OK
@@ -317,19 +317,19 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
         (["--duration", "0"], "0 s is too short; use more than 0 s"),
     ],
 )
-def test_wrong_calls_are_told(call: Call, options: list[str], complaint: str) -> None:
-    result = call("collect", *options)
+def test_wrong_calls_are_told(run_cli: RunCli, options: list[str], complaint: str) -> None:
+    result = run_cli("collect", *options)
 
     assert complaint in result.stderr
     assert result.exit_code == ExitCode.USAGE
 
 
-def test_a_port_in_use_is_told(call: Call) -> None:
+def test_a_port_in_use_is_told(run_cli: RunCli) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         address = f"127.0.0.1:{taken.getsockname()[1]}"
-        result = call("collect", "--http", address, "--grpc", "off")
+        result = run_cli("collect", "--http", address, "--grpc", "off")
 
     assert f"heliograph: can't listen for HTTP at {address}: " in result.stderr
     assert result.exit_code == ExitCode.UNREACHABLE

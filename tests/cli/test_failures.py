@@ -8,7 +8,7 @@ import json
 import pytest
 
 from heliograph.cli import ExitCode
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 from tests.support.ports import free_port
 
 
@@ -37,9 +37,9 @@ from tests.support.ports import free_port
     ],
 )
 def test_with_json_a_failure_is_a_document(
-    call: Call, arguments: list[str], command: str, code: int, error: str
+    run_cli: RunCli, arguments: list[str], command: str, code: int, error: str
 ) -> None:
-    plain, result = call(*arguments), call(*arguments, "--json")
+    plain, result = run_cli(*arguments), run_cli(*arguments, "--json")
 
     document = json.loads(result.stdout)
     assert (result.exit_code, plain.exit_code) == (code, code)
@@ -49,11 +49,11 @@ def test_with_json_a_failure_is_a_document(
     assert error in result.stderr
 
 
-def test_a_device_that_is_away_is_a_document_too(call: Call) -> None:
+def test_a_device_that_is_away_is_a_document_too(run_cli: RunCli) -> None:
     for command in (["read"], ["dump"], ["scan"]):
         url = f"tcp://127.0.0.1:{free_port()}"
         names = [] if command == ["scan"] else ["holding:1"]
-        result = call("modbus", *command, url, *names, "--json")
+        result = run_cli("modbus", *command, url, *names, "--json")
 
         assert result.exit_code == ExitCode.UNREACHABLE
         assert "no connection" in json.loads(result.stdout)["errors"][0]

@@ -14,17 +14,19 @@ from heliograph.cli import ExitCode
 from heliograph.modboss.profiles import identification, named_schema
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
-from tests.cli.conftest import Call, call, folder
+from tests.support.cli import RunCli, run_cli, workdir
 from tests.support.ports import free_port
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
 
 METER = {"frequency": 50.0, "voltage_l1": 230.0}
 THREE = {**METER, "voltage_l2": 231.0, "voltage_l3": 229.0, "power_factor_l1": 1.0}
 
-__all__ = ["call", "folder"]
+__all__ = ["run_cli", "workdir"]
 
 
-def test_the_file_has_what_was_recognised_and_says_what_was_not(call: Call, folder: Path) -> None:
+def test_the_file_has_what_was_recognised_and_says_what_was_not(
+    run_cli: RunCli, workdir: Path
+) -> None:
     silent = f"127.0.0.1:{free_port()}"
     meter = VirtualDevice(named_schema("eastron/sdm630"), METER)
     with (
@@ -33,7 +35,7 @@ def test_the_file_has_what_was_recognised_and_says_what_was_not(call: Call, fold
         VirtualServer(VirtualDevice(Boiler)) as third,
     ):
         urls = [first.url, second.url, third.url]
-        result = call("gateway", "init", *urls, silent, "--timeout", "0.5")
+        result = run_cli("gateway", "init", *urls, silent, "--timeout", "0.5")
 
     assert result.exit_code == ExitCode.FINDINGS, result.stderr
     assert "2 devices at 4 addresses" in result.stderr
@@ -51,11 +53,11 @@ def test_the_file_has_what_was_recognised_and_says_what_was_not(call: Call, fold
 
 
 def test_a_profile_whose_values_do_not_fit_each_other_has_a_comment(
-    call: Call, folder: Path
+    run_cli: RunCli, workdir: Path
 ) -> None:
     values = {**THREE, "current_l1": 1.0, "active_power_l1": 230000.0}
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), values)) as server:
-        assert call("gateway", "init", server.url).exit_code == ExitCode.OK
+        assert run_cli("gateway", "init", server.url).exit_code == ExitCode.OK
 
     assert "    # the profile may be wrong: active_power_l1 is 230000 W: " in Path(
         "gateway.yaml"
@@ -63,11 +65,11 @@ def test_a_profile_whose_values_do_not_fit_each_other_has_a_comment(
 
 
 @pytest.mark.parametrize("arguments", [[], ["--file", "mine.yaml"]])
-def test_a_file_that_is_there_stays(call: Call, folder: Path, arguments: list[str]) -> None:
+def test_a_file_that_is_there_stays(run_cli: RunCli, workdir: Path, arguments: list[str]) -> None:
     Path("gateway.yaml").write_text("devices: {}")
     Path("mine.yaml").write_text("devices: {}")
 
-    result = call("gateway", "init", "127.0.0.1:9", *arguments)
+    result = run_cli("gateway", "init", "127.0.0.1:9", *arguments)
 
     assert result.exit_code == ExitCode.USAGE
     fix = "already exists; use --add to add devices to it, or --file to choose another name"
@@ -76,9 +78,9 @@ def test_a_file_that_is_there_stays(call: Call, folder: Path, arguments: list[st
 
 @pytest.mark.parametrize("broker", ["mqtt://me:secret@127.0.0.1", "127.0.0.1:1883"])
 def test_a_broker_that_the_gateway_would_refuse_is_refused(
-    call: Call, folder: Path, broker: str
+    run_cli: RunCli, workdir: Path, broker: str
 ) -> None:
-    result = call("gateway", "init", "127.0.0.1:9", "--mqtt", broker)
+    result = run_cli("gateway", "init", "127.0.0.1:9", "--mqtt", broker)
 
     assert result.exit_code == ExitCode.USAGE
     assert "expected a URL like mqtt://127.0.0.1:1883" in result.stderr
@@ -96,12 +98,12 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
 def test_every_device_of_a_line_is_found(
-    call: Call, folder: Path, hasty: None, over: Literal["tcp", "rtu+tcp"]
+    run_cli: RunCli, workdir: Path, hasty: None, over: Literal["tcp", "rtu+tcp"]
 ) -> None:
     """Also behind a converter that passes bytes on, though its address does not say so."""
     meters = [VirtualDevice(named_schema("eastron/sdm630"), THREE, unit=n) for n in (1, 17, 247)]
     with VirtualServer(*meters, over=over) as line:
-        result = call("gateway", "init", f"127.0.0.1:{line.port}", "--timeout", "0.3")
+        result = run_cli("gateway", "init", f"127.0.0.1:{line.port}", "--timeout", "0.3")
 
     assert result.exit_code == 0, result.stderr
     assert "3 devices at 1 address" in result.stderr
@@ -115,32 +117,32 @@ def test_every_device_of_a_line_is_found(
 
 
 @pytest.mark.medium
-def test_the_gateway_speaks_to_a_line_as_the_search_did(call: Call, folder: Path) -> None:
+def test_the_gateway_speaks_to_a_line_as_the_search_did(run_cli: RunCli, workdir: Path) -> None:
     meters = VirtualDevice(named_schema("eastron/sdm630"), THREE), VirtualDevice(Boiler, unit=2)
     with VirtualServer(*meters, over="rtu") as line:
         url = f"{line.url}?baudrate=9600&stopbits=2"
-        assert call("gateway", "init", url, "--units", "1,2").exit_code == 0
-        result = call("modbus", "identify", url, "--unit", "1")
+        assert run_cli("gateway", "init", url, "--units", "1,2").exit_code == 0
+        result = run_cli("modbus", "identify", url, "--unit", "1")
     text = Path("gateway.yaml").read_text("utf-8")
     assert [each.address for each in load("gateway.yaml").devices.values()] == [url]
     assert f"device: {{address: {url}, unit: 2" in text
     assert f"heliograph modbus read '{url}' --unit 1" in result.stderr
 
 
-def test_a_device_that_answers_at_id_0_alone_is_found(call: Call, folder: Path) -> None:
+def test_a_device_that_answers_at_id_0_alone_is_found(run_cli: RunCli, workdir: Path) -> None:
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), THREE, unit=0)) as server:
-        assert call("gateway", "init", server.url).exit_code == 0
+        assert run_cli("gateway", "init", server.url).exit_code == 0
     assert [each.unit for each in load("gateway.yaml").devices.values()] == [0]
 
 
 @pytest.mark.medium
-def test_a_device_that_answers_whatever_the_id_is_one(call: Call, folder: Path) -> None:
+def test_a_device_that_answers_whatever_the_id_is_one(run_cli: RunCli, workdir: Path) -> None:
     schema = named_schema("eastron/sdm630")
     with VirtualServer(*(VirtualDevice(schema, METER, unit=n) for n in range(1, 248))) as server:
-        assert call("gateway", "init", server.url).exit_code == 0
+        assert run_cli("gateway", "init", server.url).exit_code == 0
         assert [each.unit for each in load("gateway.yaml").devices.values()] == [1]
         more = ["--units", "3,5-6", "--file", "b.yaml"]
-        assert call("gateway", "init", server.url, *more).exit_code == 0
+        assert run_cli("gateway", "init", server.url, *more).exit_code == 0
     assert [each.unit for each in load("b.yaml").devices.values()] == [3, 5, 6]
 
 
@@ -176,14 +178,14 @@ health: "127.0.0.1:8080"
     ],
 )
 def test_a_device_is_added_and_all_else_stays(
-    call: Call, folder: Path, before: str, wanted: str | None
+    run_cli: RunCli, workdir: Path, before: str, wanted: str | None
 ) -> None:
     path = Path("gateway.yaml")
     path.write_bytes(before.encode())
     names = [*yaml.safe_load(before)["devices"]]
     with VirtualServer(VirtualDevice(named_schema("eastron/sdm630"), THREE, unit=3)) as server:
         for new in (1, 0):  # it is there already the second time
-            result = call("gateway", "init", server.url, "--units", "3", "--add")
+            result = run_cli("gateway", "init", server.url, "--units", "3", "--add")
             assert result.exit_code == 0, result.stderr
             assert f"gateway.yaml: {new} new device" in result.stderr
             after = path.read_bytes().decode()
@@ -198,19 +200,21 @@ def test_a_device_is_added_and_all_else_stays(
         assert after.endswith(last)
 
 
-def test_a_device_that_the_file_describes_is_not_unknown(call: Call, folder: Path) -> None:
+def test_a_device_that_the_file_describes_is_not_unknown(run_cli: RunCli, workdir: Path) -> None:
     with VirtualServer(VirtualDevice(Boiler), VirtualDevice(Boiler, unit=2)) as server:
         there = f"devices:\n  own: {{address: '{server.url}', schema: sunspec}}\n"
         Path("gateway.yaml").write_text(there)
-        result = call("gateway", "init", server.url, "--units", "1", "--add")
+        result = run_cli("gateway", "init", server.url, "--units", "1", "--add")
         assert result.exit_code == 0, result.stderr
-        result = call("gateway", "init", server.url, "--units", "1-2", "--add")
+        result = run_cli("gateway", "init", server.url, "--units", "1-2", "--add")
     assert "unit 2 responds" in result.stderr
     assert "unit 1 responds" not in result.stderr
 
 
-def test_a_silent_address_has_no_device_0_behind_a_converter(call: Call, folder: Path) -> None:
+def test_a_silent_address_has_no_device_0_behind_a_converter(
+    run_cli: RunCli, workdir: Path
+) -> None:
     with VirtualServer(VirtualDevice(Boiler)) as server, server.device.inject(Silence()):
-        result = call("gateway", "init", server.url, "--units", "0", "--timeout", "0.1")
+        result = run_cli("gateway", "init", server.url, "--units", "0", "--timeout", "0.1")
     assert result.exit_code == ExitCode.FINDINGS, result.stderr
     assert "does not respond" in Path("gateway.yaml").read_text()

@@ -18,8 +18,8 @@ from heliograph.cli import ExitCode
 from heliograph.web import Page
 from heliograph.web.history import History
 from heliograph.web.history.database import FILE_NAME
-from tests.cli.conftest import Call
 from tests.support import history_samples as samples
+from tests.support.cli import RunCli
 from tests.support.otlp_samples import span
 
 # A service with a live page, two orders and a failure.
@@ -48,13 +48,13 @@ bridge.shutdown()
 
 
 @pytest.fixture
-def service(folder: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+def service(workdir: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """A service that was started where the command is called, and has ended."""
-    temporary = folder / "tmp"
+    temporary = workdir / "tmp"
     temporary.mkdir()
     monkeypatch.setenv("TMPDIR", str(temporary))
     monkeypatch.setattr(tempfile, "tempdir", None)
-    named = [str(folder / "kept")] if getattr(request, "param", False) else []
+    named = [str(workdir / "kept")] if getattr(request, "param", False) else []
     subprocess.run([sys.executable, "-c", SERVICE, *named], check=True)
 
 
@@ -62,8 +62,8 @@ def service(folder: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.Fixtu
 @pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 @pytest.mark.parametrize("service", [False, True], indirect=True, ids=["own folder", "named"])
-def test_a_failed_request_has_its_stack_trace_and_its_log_lines(call: Call) -> None:
-    found = call("search", "--failed")
+def test_a_failed_request_has_its_stack_trace_and_its_log_lines(run_cli: RunCli) -> None:
+    found = run_cli("search", "--failed")
 
     assert found.exit_code == ExitCode.OK
     first, *rest = found.output.splitlines()
@@ -75,14 +75,14 @@ def test_a_failed_request_has_its_stack_trace_and_its_log_lines(call: Call) -> N
 
 
 @pytest.mark.parametrize("in_span", [False, True])
-def test_a_logged_exception_is_printed_once(call: Call, tmp_path: Path, in_span: bool) -> None:
+def test_a_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_span: bool) -> None:
     told = {"exception.type": "Overdue", "exception.stacktrace": "Traceback\nfees.Overdue: 3 days"}
     events = [(samples.NOW, "exception", {**told, "exception.type": "fees.Overdue"})] * in_span
     spans = [("t", samples.span("GET /fees", status="error", events=events))]
     logs = [samples.log(severity=17, trace_id="t", attributes=told)]
     History(tmp_path / FILE_NAME).write(spans, logs, samples.worker())
 
-    found = call("search", "--failed", "--folder", str(tmp_path))
+    found = run_cli("search", "--failed", "--folder", str(tmp_path))
 
     assert found.output.count("    fees.Overdue: 3 days") == 1
 
@@ -90,83 +90,83 @@ def test_a_logged_exception_is_printed_once(call: Call, tmp_path: Path, in_span:
 @pytest.mark.medium
 @pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
-def test_words_select_and_scripts_get_json(call: Call) -> None:
-    (request,) = json.loads(call("search", "order.id=15", "--json").stdout)["requests"]
+def test_words_select_and_scripts_get_json(run_cli: RunCli) -> None:
+    (request,) = json.loads(run_cli("search", "order.id=15", "--json").stdout)["requests"]
 
     assert (request["name"], request["errors"]) == ("GET /orders/15", 0)
     assert [each["body"] for each in request["logs"]] == ["order 15"]
-    assert call("search", "order.id=16").exit_code == ExitCode.FINDINGS
+    assert run_cli("search", "order.id=16").exit_code == ExitCode.FINDINGS
 
 
 @pytest.mark.medium
 @pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
-def test_log_lines_outside_of_requests_are_found(call: Call) -> None:
-    assert call("search", "closing").output.endswith("  closing\n")
-    found = json.loads(call("search", "closing", "--json").stdout)
+def test_log_lines_outside_of_requests_are_found(run_cli: RunCli) -> None:
+    assert run_cli("search", "closing").output.endswith("  closing\n")
+    found = json.loads(run_cli("search", "closing", "--json").stdout)
     assert (found["requests"], [each["body"] for each in found["logs"]]) == ([], ["closing"])
-    assert call("search", "closing", "--failed").exit_code == ExitCode.FINDINGS
+    assert run_cli("search", "closing", "--failed").exit_code == ExitCode.FINDINGS
 
 
 @pytest.mark.medium
 @pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
-def test_results_beyond_the_limit_are_mentioned(call: Call) -> None:
-    assert "Showing the newest 1." in call("search", "orders", "--limit", "1").stderr
-    assert call("search", "orders", "--limit", "2").stderr == ""
+def test_results_beyond_the_limit_are_mentioned(run_cli: RunCli) -> None:
+    assert "Showing the newest 1." in run_cli("search", "orders", "--limit", "1").stderr
+    assert run_cli("search", "orders", "--limit", "2").stderr == ""
 
 
 @pytest.mark.medium
 @pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_a_service_is_found_by_the_folder_in_which_it_was_started(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, call: Call
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, run_cli: RunCli
 ) -> None:
-    monkeypatch.chdir(folder / "tmp")
+    monkeypatch.chdir(workdir / "tmp")
 
-    assert call("search", "--failed").exit_code == ExitCode.UNREACHABLE
-    assert "GET /orders/14" in call("search", "--failed", "--folder", "..").output
+    assert run_cli("search", "--failed").exit_code == ExitCode.UNREACHABLE
+    assert "GET /orders/14" in run_cli("search", "--failed", "--folder", "..").output
 
 
 def test_collect_page_is_searchable_while_it_runs(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, call: Call
+    workdir: Path, monkeypatch: pytest.MonkeyPatch, run_cli: RunCli
 ) -> None:
-    monkeypatch.setenv("TMPDIR", str(folder))
+    monkeypatch.setenv("TMPDIR", str(workdir))
     monkeypatch.setattr(tempfile, "tempdir", None)
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(Batch(spans=(span("a", name="GET /orders/14"),)))
 
-        assert "GET /orders/14" in call("search", "orders/14").output
+        assert "GET /orders/14" in run_cli("search", "orders/14").output
 
-    assert call("search", "orders/14").exit_code == ExitCode.UNREACHABLE
+    assert run_cli("search", "orders/14").exit_code == ExitCode.UNREACHABLE
 
 
-def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, call: Call) -> None:
-    found = call("search", "x", "--folder", str(tmp_path))
+def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, run_cli: RunCli) -> None:
+    found = run_cli("search", "x", "--folder", str(tmp_path))
 
     assert found.exit_code == ExitCode.UNREACHABLE
     assert "mount a page with heliograph.web.asgi(page=True)" in found.stderr
 
 
-def test_each_result_is_one_line_and_library_frames_are_only_in_json(call, folder):
+def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, workdir):
     stack = '  File "/site-packages/orm/a.py", line 7, in run\n  File "/srv/a.py", line 1, in f\nE'
     events = [(samples.NOW, "exception", {"exception.stacktrace": stack})]
     request = samples.span("a", status="error", attributes={"url.path": "/a\nb"}, events=events)
-    History(folder / FILE_NAME).write([("t", request)], [], samples.worker())
+    History(workdir / FILE_NAME).write([("t", request)], [], samples.worker())
 
-    text = call("search", "--folder", str(folder)).output
+    text = run_cli("search", "--folder", str(workdir)).output
 
     assert "/a␊b" in text
     assert "(1 frame of orm)" in text
     assert "orm/a.py:7" not in text
-    assert "orm/a.py:7" in call("search", "--folder", str(folder), "--json").output
+    assert "orm/a.py:7" in run_cli("search", "--folder", str(workdir), "--json").output
 
 
-def test_requests_of_a_pytest_run_are_not_found_outside_of_it(call, folder, monkeypatch):
-    monkeypatch.setattr(tempfile, "tempdir", str(folder))
+def test_requests_of_a_pytest_run_are_not_found_outside_of_it(run_cli, workdir, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(workdir))
     History(Page().place() / FILE_NAME).write([("t", samples.span("a"))], [], samples.worker())
-    assert call("search").exit_code == ExitCode.OK
+    assert run_cli("search").exit_code == ExitCode.OK
 
     monkeypatch.delenv("PYTEST_VERSION")
 
-    assert call("search").exit_code == ExitCode.UNREACHABLE
+    assert run_cli("search").exit_code == ExitCode.UNREACHABLE

@@ -4,7 +4,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.cli import ExitCode
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 
 OPTIONS = [
     "demo --seconds",
@@ -19,8 +19,8 @@ OPTIONS = [
 
 @pytest.mark.parametrize("value", ["nan", "inf", "-1", "0", "soon"])
 @pytest.mark.parametrize("option", OPTIONS)
-def test_invalid_duration_is_rejected(call: Call, option: str, value: str) -> None:
-    result = call(*option.split(), value)
+def test_invalid_duration_is_rejected(run_cli: RunCli, option: str, value: str) -> None:
+    result = run_cli(*option.split(), value)
 
     assert result.exit_code == ExitCode.USAGE
     assert f"Error: Invalid value for '{option.rsplit(maxsplit=1)[-1]}'" in result.stderr

@@ -14,13 +14,13 @@ from contextlib import contextmanager
 import pytest
 
 from heliograph.apps.collect import Receiver
-from tests.docs.test_pages import NOWHERE, ROOT, Reader
+from tests.docs.page_runner import UNREACHABLE_ENDPOINT, PageRunner
 from tests.otel.process.test_servers import PATIENCE
 from tests.support.ports import free_port, is_listening
-from tests.support.processes import BIN
+from tests.support.processes import BIN, REPOSITORY
 from tests.support.waiting import wait_until
 
-PAGE = (ROOT / "docs/opentelemetry/migration.md").read_text("utf-8")
+PAGE = (REPOSITORY / "docs/opentelemetry/migration.md").read_text("utf-8")
 [BEFORE] = re.findall(r"(?ms)^```python\n(# shop.py\n.*?)^```$", PAGE)
 EDITS = re.findall(r"(?ms)^```diff\n(.*?)^```$", PAGE)
 
@@ -75,7 +75,7 @@ def test_without_a_change_of_the_code(distribution, tmp_path):
 
 @pytest.mark.slow
 def test_in_the_code_with_other_programs_of_the_service(tmp_path):
-    reader = Reader(tmp_path)
+    reader = PageRunner(tmp_path)
     reader.write("shop.py", BEFORE)
     for edit in EDITS:
         reader.edit(edit)
@@ -84,7 +84,7 @@ def test_in_the_code_with_other_programs_of_the_service(tmp_path):
         for _ in range(10):
             ask(f"{url}/order", b"")
         job = "import shop; shop.ORDERS.labels('de').inc(5)"
-        env = {**os.environ, **workers, "OTEL_EXPORTER_OTLP_ENDPOINT": NOWHERE}
+        env = {**os.environ, **workers, "OTEL_EXPORTER_OTLP_ENDPOINT": UNREACHABLE_ENDPOINT}
         subprocess.run([sys.executable, "-c", job], check=True, cwd=tmp_path, env=env)
         found = ask(f"{url}/telemetry/metrics")
         assert re.search(r'(?m)^shop_orders_total\{.*country="de".*\} 15(\.0)?$', found), found

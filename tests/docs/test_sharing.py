@@ -10,17 +10,18 @@ import time
 
 import pytest
 
-from tests.docs.test_pages import BLOCK, FILE_NAME, ROOT, Reader
+from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.ports import free_port
+from tests.support.processes import REPOSITORY
 
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 
 
-class Site(Reader):
+class Site(PageRunner):
     """Has a simulated device and a gateway, each in a terminal of its own."""
 
-    def __init__(self, folder):
-        super().__init__(folder)
+    def __init__(self, directory):
+        super().__init__(directory)
         self.gateway = None
 
     def write(self, name, text):
@@ -35,17 +36,17 @@ class Site(Reader):
         for said, real in self.addresses.items():
             block = block.replace(said, real)
         super().edit(block)
-        path = self.folder / "gateway.yaml"
+        path = self.directory / "gateway.yaml"
         for said in ADDRESS.findall(block):
             if said not in self.addresses.values():
                 real = self.addresses[said] = f"127.0.0.1:{free_port()}"
                 path.write_text(path.read_text().replace(said, real))
 
-    def run(self, block):
+    def run_console_block(self, block):
         command = block.splitlines()[0].removeprefix("$ ")
         if command.startswith("heliograph modbus serve"):
             _, _, port = self.addresses["127.0.0.1:1502"].partition(":")
-            self.other = self.start(f"{command} --port {port}")
+            self.simulator = self.start(f"{command} --port {port}")
         elif command == "heliograph gateway gateway.yaml":
             self.end()
             self.gateway = self.start(command)
@@ -53,7 +54,7 @@ class Site(Reader):
             until = time.monotonic() + 30  # programs start slowly on a busy machine
             while True:
                 try:
-                    return super().run(block)
+                    return super().run_console_block(block)
                 except pytest.fail.Exception:
                     if time.monotonic() > until:
                         raise
@@ -63,7 +64,7 @@ class Site(Reader):
     def start(self, command):
         return subprocess.Popen(
             shlex.split(command),
-            cwd=self.folder,
+            cwd=self.directory,
             env=self.environment,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -81,12 +82,12 @@ class Site(Reader):
 
 @pytest.mark.thorough
 def test_the_page_about_sharing_a_device_does_what_it_says(tmp_path):
-    text = (ROOT / "docs/applications/modbus-proxy.md").read_text(encoding="utf-8")
+    text = (REPOSITORY / "docs/applications/modbus-proxy.md").read_text(encoding="utf-8")
     with Site(tmp_path) as site:
-        for language, block in BLOCK.findall(text):
+        for language, block in CODE_BLOCK.findall(text):
             if language == "console":
-                site.run(block)
+                site.run_console_block(block)
             elif language == "diff":
                 site.edit(block)
             else:
-                site.write(FILE_NAME.fullmatch(block.partition("\n")[0])[1], block)
+                site.write(FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])[1], block)

@@ -31,12 +31,12 @@ from heliograph.partisan import Node
 from heliograph.partisan.addresses import parse_address
 from heliograph.store import Keep, Store
 from tests.apps.gateway.fleet import Fleet
-from tests.cli.conftest import Call, call, call_json, folder
 from tests.markers import short_timeout
+from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
-__all__ = ["call", "call_json", "folder"]
+__all__ = ["run_cli", "run_cli_json", "workdir"]
 
 BOILER = "schema: Boiler\ncoils: {reset: {address: 7, mode: w}, pump: 0}\n"
 
@@ -148,13 +148,13 @@ class TestDevices:
     @pytest.mark.medium
     @pytest.mark.parametrize(("on_refusal", "status"), [("split", "absent"), ("raise", "failed")])
     def test_device_that_rejects_a_later_value_is_not_ok(
-        self, call: Call, tmp_path: Path, on_refusal, status
+        self, run_cli: RunCli, tmp_path: Path, on_refusal, status
     ) -> None:
         (tmp_path / "boiler.yaml").write_text("coils: {pump: 0, fan: 9}")
         with VirtualServer(VirtualDevice(raw={"coil": {0: 1}})) as server:
             entry = {**device(server.url)["boiler"], "on_refusal": on_refusal}
             (tmp_path / "gateway.yaml").write_text(json.dumps({"devices": {"boiler": entry}}))
-            result = call("doctor", str(tmp_path / "gateway.yaml"))
+            result = run_cli("doctor", str(tmp_path / "gateway.yaml"))
 
         (row,) = [each for each in result.stdout.splitlines() if "boiler at" in each]
         assert row.startswith("-" if status == "absent" else "FAILED")
@@ -436,8 +436,8 @@ class TestStore:
 
     @pytest.mark.medium
     def test_a_full_disk(self, look: Look, monkeypatch: pytest.MonkeyPatch) -> None:
-        def full(folder: Path) -> None:
-            raise OSError(errno.ENOSPC, "No space left on device", str(folder))
+        def full(workdir: Path) -> None:
+            raise OSError(errno.ENOSPC, "No space left on device", str(workdir))
 
         monkeypatch.setattr(gateway_checks, "check_free_space", full)
         found = look(otlp=self.OTLP)["store"]
@@ -503,14 +503,14 @@ class TestStore:
 class TestCommand:
     @pytest.mark.medium
     def test_without_a_file_it_looks_at_what_is_installed(
-        self, call: Call, call_json: Callable[..., Any]
+        self, run_cli: RunCli, run_cli_json: Callable[..., Any]
     ) -> None:
-        result = call("doctor")
+        result = run_cli("doctor")
 
         assert result.exit_code == ExitCode.OK
         assert result.stderr == "OK\n"
         assert "ok\textra\tcatalog\tcomplete" in result.stdout.splitlines()
-        document = call_json("doctor")
+        document = run_cli_json("doctor")
         assert document["failed"] == 0
         topics = {each["topic"] for each in document["findings"]}
         assert topics == {"python", "package", "extra", "library"}
@@ -519,22 +519,22 @@ class TestCommand:
 
     @pytest.mark.medium
     def test_failure_is_printed_with_its_fix(
-        self, call: Call, call_json: Callable[..., Any], folder: Path
+        self, run_cli: RunCli, run_cli_json: Callable[..., Any], workdir: Path
     ) -> None:
-        (folder / "gateway.yaml").write_text("devices: {}\nhelth: '127.0.0.1:8080'\n")
+        (workdir / "gateway.yaml").write_text("devices: {}\nhelth: '127.0.0.1:8080'\n")
 
-        result = call("doctor", "gateway.yaml")
+        result = run_cli("doctor", "gateway.yaml")
 
         assert result.exit_code == ExitCode.FINDINGS
         assert result.stderr == "1 error\n"
         [line] = [line for line in result.stdout.splitlines() if line.startswith("FAILED")]
         assert "gateway.yaml:2:1: unknown key 'helth'" in line
         assert line.endswith("; correct the file")
-        assert call_json("doctor", "gateway.yaml", code=1)["failed"] == 1
+        assert run_cli_json("doctor", "gateway.yaml", code=1)["failed"] == 1
 
     @pytest.mark.medium
-    def test_a_file_that_is_not_there(self, call: Call) -> None:
-        result = call("doctor", "nowhere.yaml")
+    def test_a_file_that_is_not_there(self, run_cli: RunCli) -> None:
+        result = run_cli("doctor", "nowhere.yaml")
 
         assert result.exit_code == ExitCode.UNREACHABLE
         assert "no such file" in result.stdout

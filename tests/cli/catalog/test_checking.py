@@ -6,22 +6,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import Result
 
-Call = Callable[..., Result]
+from tests.support.cli import RunCli
+
 CallJson = Callable[..., Any]
 
 
 @pytest.fixture
-def edit(folder: Path) -> Callable[..., Path]:
+def edit(workdir: Path) -> Callable[..., Path]:
     """Writes shop.yaml under another name, with pairs of words replaced."""
 
     def write(name: str, *pairs: tuple[str, str]) -> Path:
-        text = (folder / "shop.yaml").read_text("utf-8")
+        text = (workdir / "shop.yaml").read_text("utf-8")
         for old, new in pairs:
             assert old in text
             text = text.replace(old, new)
-        path = folder / name
+        path = workdir / name
         path.write_text(text, encoding="utf-8")
         return path
 
@@ -32,15 +32,15 @@ Edit = Callable[..., Path]
 
 
 class TestCheck:
-    def test_a_sound_catalog(self, call: Call) -> None:
-        result = call("catalog", "check", "shop.yaml")
+    def test_a_sound_catalog(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "check", "shop.yaml")
 
         assert result.exit_code == 0
         assert result.stdout == ""
         assert result.stderr == "1 catalog: no problems found\n"
 
     def test_five_faults_are_told_at_once_each_with_its_place_and_mend(
-        self, call: Call, edit: Edit
+        self, run_cli: RunCli, edit: Edit
     ) -> None:
         edit(
             "bad.yaml",
@@ -51,7 +51,7 @@ class TestCheck:
             ("renamed_to: shop.order.placed", "renamed_to: shop.order.plaecd"),
         )
 
-        result = call("catalog", "check", "bad.yaml")
+        result = run_cli("catalog", "check", "bad.yaml")
 
         assert result.exit_code == 3
         lines = result.stdout.splitlines()
@@ -60,19 +60,19 @@ class TestCheck:
         assert lines[1].startswith("bad.yaml:6:11: error: unknown type 'strng'")
         assert result.stderr == "1 catalog: 5 errors\n"
 
-    def test_two_versions_side_by_side_are_a_fault(self, call: Call, edit: Edit) -> None:
+    def test_two_versions_side_by_side_are_a_fault(self, run_cli: RunCli, edit: Edit) -> None:
         edit("shop-1.1.yaml", ("version: 1.0.0", "version: 1.1.0"))
 
-        result = call("catalog", "check", "shop.yaml", "shop-1.1.yaml")
+        result = run_cli("catalog", "check", "shop.yaml", "shop-1.1.yaml")
 
         assert result.exit_code == 3
         assert "shop-1.1.yaml: catalog 'shop' is already declared in shop.yaml" in result.stdout
-        assert call("catalog", "check", "shop.yaml", "./shop.yaml").exit_code == 0
+        assert run_cli("catalog", "check", "shop.yaml", "./shop.yaml").exit_code == 0
 
-    def test_findings_name_their_rule(self, call: Call, edit: Edit) -> None:
+    def test_findings_name_their_rule(self, run_cli: RunCli, edit: Edit) -> None:
         edit("odd.yaml", ("shop.order.id", "server.rack"), (", examples: [A1]", ""))
 
-        result = call("catalog", "check", "odd.yaml")
+        result = run_cli("catalog", "check", "odd.yaml")
 
         assert result.exit_code == 0
         warning, info = result.stdout.splitlines()
@@ -96,90 +96,90 @@ class TestCheck:
         ],
     )
     def test_exit_code_reflects_the_findings(
-        self, call: Call, edit: Edit, attribute: str, options: list[str], code: int
+        self, run_cli: RunCli, edit: Edit, attribute: str, options: list[str], code: int
     ) -> None:
         edit("odd.yaml", ("shop.order.id", attribute))
 
-        assert call("catalog", "check", "odd.yaml", *options).exit_code == code
+        assert run_cli("catalog", "check", "odd.yaml", *options).exit_code == code
 
-    def test_an_unknown_rule_is_wrong_usage(self, call: Call) -> None:
-        result = call("catalog", "check", "shop.yaml", "--ignore", "metric-toatl")
+    def test_an_unknown_rule_is_wrong_usage(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "check", "shop.yaml", "--ignore", "metric-toatl")
 
         assert result.exit_code == 2
         assert "did you mean 'metric-total'" in result.stderr
 
     @pytest.mark.thorough
-    def test_several_catalogs(self, call: Call, edit: Edit) -> None:
+    def test_several_catalogs(self, run_cli: RunCli, edit: Edit) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
         edit("odd.yaml", ("shop.order.id", "server.rack"))
 
-        result = call("catalog", "check", "odd.yaml", "bad.yaml", "shop.yaml")
+        result = run_cli("catalog", "check", "odd.yaml", "bad.yaml", "shop.yaml")
 
         assert result.exit_code == 3
         assert result.stderr == "3 catalogs: 1 error, 1 warning\n"
 
-    def test_installed_catalogs_go_by_name(self, call: Call) -> None:
-        assert call("catalog", "check", "heliograph", "partisan", "--strict").exit_code == 0
+    def test_installed_catalogs_go_by_name(self, run_cli: RunCli) -> None:
+        assert run_cli("catalog", "check", "heliograph", "partisan", "--strict").exit_code == 0
 
-    def test_a_missing_file_is_no_fault_of_a_catalog(self, call: Call) -> None:
-        assert call("catalog", "check", "nowhere.yaml").exit_code == 4
+    def test_a_missing_file_is_no_fault_of_a_catalog(self, run_cli: RunCli) -> None:
+        assert run_cli("catalog", "check", "nowhere.yaml").exit_code == 4
 
-    def test_a_folder_is_no_fault_of_a_catalog(self, call: Call, folder: Path) -> None:
-        (folder / "dir.yaml").mkdir()
+    def test_a_folder_is_no_fault_of_a_catalog(self, run_cli: RunCli, workdir: Path) -> None:
+        (workdir / "dir.yaml").mkdir()
 
-        result = call("catalog", "check", "dir.yaml")
+        result = run_cli("catalog", "check", "dir.yaml")
 
         assert result.exit_code == 4
         assert result.stderr == "heliograph: Is a directory: dir.yaml\n"
 
     def test_an_unreadable_file_is_no_fault_of_a_catalog(
-        self, call: Call, monkeypatch: pytest.MonkeyPatch
+        self, run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setattr("os.access", lambda *_: False)
 
-        result = call("catalog", "check", "shop.yaml")
+        result = run_cli("catalog", "check", "shop.yaml")
 
         assert result.exit_code == 4
         assert result.stderr == "heliograph: Permission denied: shop.yaml\n"
 
-    def test_without_a_catalog_there_must_be_a_project(self, call: Call) -> None:
-        result = call("catalog", "check")
+    def test_without_a_catalog_there_must_be_a_project(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "check")
 
         assert result.exit_code == 2
         assert "specify a catalog to check" in result.stderr
 
     @pytest.mark.thorough
     def test_the_projects_catalogs_and_exceptions_are_the_default(
-        self, call: Call, edit: Edit, folder: Path
+        self, run_cli: RunCli, edit: Edit, workdir: Path
     ) -> None:
         edit("odd.yaml", ("shop.order.id", "server.rack"))
-        (folder / "pyproject.toml").write_text(
+        (workdir / "pyproject.toml").write_text(
             '[tool.heliograph]\nignore = ["attribute-namespace:server.rack"]\n'
             '[[tool.heliograph.catalogs]]\ncatalog = "odd.yaml"\n'
         )
 
-        result = call("catalog", "check", "--strict")
+        result = run_cli("catalog", "check", "--strict")
 
         assert result.exit_code == 0
         assert result.stderr == "1 catalog: no problems found\n"
 
     def test_a_projects_catalogs_must_not_contradict_each_other(
-        self, call: Call, edit: Edit, folder: Path
+        self, run_cli: RunCli, edit: Edit, workdir: Path
     ) -> None:
         edit("other.yaml")
-        (folder / "pyproject.toml").write_text(
+        (workdir / "pyproject.toml").write_text(
             '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n'
             '[[tool.heliograph.catalogs]]\ncatalog = "other.yaml"\n'
         )
 
-        assert call("catalog", "check").exit_code == 3
-        assert call("catalog", "check", "shop.yaml", "other.yaml").exit_code == 3
+        assert run_cli("catalog", "check").exit_code == 3
+        assert run_cli("catalog", "check", "shop.yaml", "other.yaml").exit_code == 3
 
-    def test_json(self, call_json: CallJson, edit: Edit) -> None:
+    def test_json(self, run_cli_json: CallJson, edit: Edit) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
         edit("odd.yaml", ("shop.order.id", "Bad.Name"))
 
-        document = call_json("catalog", "check", "bad.yaml", "odd.yaml", code=3)
+        document = run_cli_json("catalog", "check", "bad.yaml", "odd.yaml", code=3)
 
         assert document["command"] == "catalog check"
         assert [each["name"] for each in document["catalogs"]] == ["shop"]
@@ -199,29 +199,29 @@ class TestCheck:
             "column": 3,
         }
 
-    def test_json_of_a_fault_that_lies_in_no_file(self, call_json: CallJson) -> None:
-        [fault] = call_json("catalog", "check", "uninstalled", code=3)["faults"]
+    def test_json_of_a_fault_that_lies_in_no_file(self, run_cli_json: CallJson) -> None:
+        [fault] = run_cli_json("catalog", "check", "uninstalled", code=3)["faults"]
 
         assert (fault["file"], fault["line"], fault["column"]) == (None, None, None)
 
-    def test_a_fault_that_lies_in_no_file(self, call: Call) -> None:
-        result = call("catalog", "check", "uninstalled")
+    def test_a_fault_that_lies_in_no_file(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "check", "uninstalled")
 
         assert result.stdout.startswith("error: no catalog 'uninstalled' is installed; ")
 
     def test_for_people_levels_are_coloured(
-        self, call: Call, edit: Edit, monkeypatch: pytest.MonkeyPatch
+        self, run_cli: RunCli, edit: Edit, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.setenv("FORCE_COLOR", "1")
         monkeypatch.setenv("COLUMNS", "200")
         edit("odd.yaml", ("shop.order.id", "Bad.Name"))
 
-        assert "\x1b[1;31merror: " in call("catalog", "check", "odd.yaml").stdout
+        assert "\x1b[1;31merror: " in run_cli("catalog", "check", "odd.yaml").stdout
 
 
 class TestDiff:
-    def test_identical_catalogs_have_no_changes(self, call: Call) -> None:
-        result = call("catalog", "diff", "shop.yaml", "shop.yaml")
+    def test_identical_catalogs_have_no_changes(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "diff", "shop.yaml", "shop.yaml")
 
         assert (result.exit_code, result.stdout) == (0, "")
         assert result.stderr == "nothing changed\n"
@@ -278,7 +278,7 @@ class TestDiff:
     )
     def test_the_verdict(
         self,
-        call: Call,
+        run_cli: RunCli,
         edit: Edit,
         change: tuple[str, str],
         version: str,
@@ -288,12 +288,12 @@ class TestDiff:
     ) -> None:
         edit("new.yaml", change, ("version: 1.0.0", f"version: {version}"))
 
-        result = call("catalog", "diff", "shop.yaml", "new.yaml", *options)
+        result = run_cli("catalog", "diff", "shop.yaml", "new.yaml", *options)
 
         assert result.exit_code == code
         assert result.stderr == verdict
 
-    def test_every_change_has_its_reason(self, call: Call, edit: Edit) -> None:
+    def test_every_change_has_its_reason(self, run_cli: RunCli, edit: Edit) -> None:
         edit(
             "new.yaml",
             ("metadata: [order]", "metadata: []"),
@@ -301,17 +301,17 @@ class TestDiff:
             ("events:\n", "events:\n  shop.x: {brief: X}\n"),
         )
 
-        result = call("catalog", "diff", "shop.yaml", "new.yaml")
+        result = run_cli("catalog", "diff", "shop.yaml", "new.yaml")
 
         breaking, additive, patch = result.stdout.splitlines()
         assert breaking.startswith("breaking: events.shop.order.placed.metadata.order: removed: ")
         assert additive == "additive: events.shop.x: added"
         assert patch == "patch: brief: reworded"
 
-    def test_json(self, call_json: CallJson, edit: Edit) -> None:
+    def test_json(self, run_cli_json: CallJson, edit: Edit) -> None:
         edit("new.yaml", ("brief: A shop", "brief: Shop"))
 
-        assert call_json("catalog", "diff", "shop.yaml", "new.yaml") == {
+        assert run_cli_json("catalog", "diff", "shop.yaml", "new.yaml") == {
             "version": 1,
             "command": "catalog diff",
             "impact": "patch",
@@ -322,10 +322,10 @@ class TestDiff:
             "changes": [{"impact": "patch", "path": "brief", "reason": "reworded"}],
         }
 
-    def test_a_faulty_catalog_cannot_be_compared(self, call: Call, edit: Edit) -> None:
+    def test_a_faulty_catalog_cannot_be_compared(self, run_cli: RunCli, edit: Edit) -> None:
         edit("bad.yaml", ("type: string", "type: strng"))
 
-        result = call("catalog", "diff", "shop.yaml", "bad.yaml")
+        result = run_cli("catalog", "diff", "shop.yaml", "bad.yaml")
 
         assert result.exit_code == 3
         assert result.stderr.startswith("heliograph: bad.yaml:6:11: unknown type 'strng'")
@@ -339,14 +339,14 @@ heliograph.execute("shop.order.placed", {"items": 1}, {"order": "A1"})
 
 class TestScan:
     @pytest.fixture(autouse=True)
-    def source(self, folder: Path) -> Path:
-        path = folder / "src" / "shop.py"
+    def source(self, workdir: Path) -> Path:
+        path = workdir / "src" / "shop.py"
         path.parent.mkdir()
         path.write_text(SOURCE)
         return path
 
-    def test_unknown_events_fail(self, call: Call) -> None:
-        result = call("catalog", "scan", "src")
+    def test_unknown_events_fail(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "scan", "src")
 
         assert result.exit_code == 1
         assert result.stdout == (
@@ -356,33 +356,35 @@ class TestScan:
         assert result.stderr == "1 file: 1 error\n"
 
     @pytest.mark.medium
-    def test_events_that_nothing_executes_are_warned_of(self, call: Call) -> None:
-        result = call("catalog", "scan", "src", "--catalog", "shop.yaml")
+    def test_events_that_nothing_executes_are_warned_of(self, run_cli: RunCli) -> None:
+        result = run_cli("catalog", "scan", "src", "--catalog", "shop.yaml")
 
         assert result.exit_code == 0
         assert result.stdout == (
             "shop.yaml:13:3: warning: the span 'shop.payment' is never opened [unexecuted-event]\n"
         )
-        assert call("catalog", "scan", "src", "--catalog", "shop.yaml", "--strict").exit_code == 1
+        assert (
+            run_cli("catalog", "scan", "src", "--catalog", "shop.yaml", "--strict").exit_code == 1
+        )
 
-    def test_installed_catalogs_are_known_too(self, call: Call, source: Path) -> None:
+    def test_installed_catalogs_are_known_too(self, run_cli: RunCli, source: Path) -> None:
         source.write_text(SOURCE + 'heliograph.span("modboss.read")\n')
 
-        result = call("catalog", "scan", "src", "--catalog", "shop.yaml")
+        result = run_cli("catalog", "scan", "src", "--catalog", "shop.yaml")
 
         assert "modboss" not in result.stdout
 
     @pytest.mark.thorough
-    def test_the_projects_catalogs_are_at_hand(self, call: Call, folder: Path) -> None:
-        (folder / "pyproject.toml").write_text(
+    def test_the_projects_catalogs_are_at_hand(self, run_cli: RunCli, workdir: Path) -> None:
+        (workdir / "pyproject.toml").write_text(
             '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n'
         )
 
-        assert call("catalog", "scan", "src").exit_code == 0
-        assert call("catalog", "scan", "src", "--catalog", "shop.yaml").exit_code == 0
+        assert run_cli("catalog", "scan", "src").exit_code == 0
+        assert run_cli("catalog", "scan", "src", "--catalog", "shop.yaml").exit_code == 0
 
-    def test_json(self, call_json: CallJson) -> None:
-        document = call_json("catalog", "scan", "src", "--catalog", "shop.yaml")
+    def test_json(self, run_cli_json: CallJson) -> None:
+        document = run_cli_json("catalog", "scan", "src", "--catalog", "shop.yaml")
 
         assert document["files"] == ["src/shop.py"]
         assert document["executions"] == [
@@ -401,30 +403,30 @@ class TestScan:
 
     @pytest.mark.medium
     def test_exceptions_of_the_command_line_and_of_the_project(
-        self, call: Call, folder: Path
+        self, run_cli: RunCli, workdir: Path
     ) -> None:
-        assert call("catalog", "scan", "src", "--ignore", "unknown-event").exit_code == 0
-        assert call("catalog", "scan", "src", "--ignore", "unknown").exit_code == 2
+        assert run_cli("catalog", "scan", "src", "--ignore", "unknown-event").exit_code == 0
+        assert run_cli("catalog", "scan", "src", "--ignore", "unknown").exit_code == 2
 
-        (folder / "pyproject.toml").write_text(
+        (workdir / "pyproject.toml").write_text(
             "[tool.heliograph]\n"
             'ignore = ["unknown-event:shop.order.placed", "metric-total:shop.total"]\n'
         )
-        assert call("catalog", "scan", "src").exit_code == 0
-        assert call("catalog", "check", "shop.yaml").exit_code == 0
+        assert run_cli("catalog", "scan", "src").exit_code == 0
+        assert run_cli("catalog", "check", "shop.yaml").exit_code == 0
 
-    def test_a_missing_folder(self, call: Call) -> None:
-        assert call("catalog", "scan", "nowhere").exit_code == 4
+    def test_a_missing_folder(self, run_cli: RunCli) -> None:
+        assert run_cli("catalog", "scan", "nowhere").exit_code == 4
 
-    def test_a_source_is_needed(self, call: Call) -> None:
-        assert call("catalog", "scan").exit_code == 2
+    def test_a_source_is_needed(self, run_cli: RunCli) -> None:
+        assert run_cli("catalog", "scan").exit_code == 2
 
     @pytest.mark.thorough
     def test_heliograph_emits_only_declared_events(
-        self, call: Call, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+        self, run_cli: RunCli, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.chdir(request.config.rootpath)
 
-        result = call("catalog", "scan", "src")
+        result = run_cli("catalog", "scan", "src")
 
         assert result.exit_code == 0, result.stdout

@@ -158,8 +158,8 @@ def test_a_program_without_events(run, tmp_path):
 
 
 @pytest.mark.parametrize(("program", "words"), [((), "specify a script"), (("first",), "use -m")])
-def test_a_program_that_is_not_there(call, program, words):
-    result = call("catalog", "draft", *program)
+def test_a_program_that_is_not_there(run_cli, program, words):
+    result = run_cli("catalog", "draft", *program)
 
     assert result.exit_code == 2
     assert words in result.stderr

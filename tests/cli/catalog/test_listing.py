@@ -6,15 +6,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import Result
 
 import heliograph.catalog
+from tests.support.cli import RunCli
 
-Call = Callable[..., Result]
 
-
-def test_rows_in_a_pipe(call: Call) -> None:
-    result = call("catalog", "list", "shop.yaml")
+def test_rows_in_a_pipe(run_cli: RunCli) -> None:
+    result = run_cli("catalog", "list", "shop.yaml")
 
     assert result.stdout.splitlines() == [
         "shop.order.placed\tpoint\tAn order came in",
@@ -26,28 +24,28 @@ def test_rows_in_a_pipe(call: Call) -> None:
     assert result.stderr == ""
 
 
-def test_a_table_for_people(call: Call, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_for_people(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("COLUMNS", "120")
 
-    result = call("catalog", "list", "shop.yaml")
+    result = run_cli("catalog", "list", "shop.yaml")
 
     assert "Event" in result.stdout
     assert "shop.order.placed" in result.stdout
     assert result.stderr == "5 events in shop 1.0.0\n"
 
 
-def test_deprecated_events_say_so(call: Call, folder: Path) -> None:
-    (folder / "old.yaml").write_text(
+def test_deprecated_events_say_so(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "old.yaml").write_text(
         "{catalog: old, version: 1.0.0, brief: O,"
         " events: {old.x: {brief: Rare, deprecated: {note: Gone}}}}"
     )
 
-    assert call("catalog", "list", "old.yaml").stdout == "old.x\tpoint\tRare (deprecated)\n"
+    assert run_cli("catalog", "list", "old.yaml").stdout == "old.x\tpoint\tRare (deprecated)\n"
 
 
-def test_every_installed_event_is_listed_by_its_full_name(call_json: Callable[..., Any]) -> None:
-    document = call_json("catalog", "list")
+def test_every_installed_event_is_listed_by_its_full_name(run_cli_json: Callable[..., Any]) -> None:
+    document = run_cli_json("catalog", "list")
 
     names = [event["name"] for event in document["events"]]
     assert names == list(heliograph.catalog.load().events)
@@ -61,8 +59,8 @@ def test_every_installed_event_is_listed_by_its_full_name(call_json: Callable[..
     ]
 
 
-def test_json_of_an_event(call_json: Callable[..., Any]) -> None:
-    document = call_json("catalog", "list", "shop.yaml")
+def test_json_of_an_event(run_cli_json: Callable[..., Any]) -> None:
+    document = run_cli_json("catalog", "list", "shop.yaml")
 
     events = {event["name"]: event for event in document["events"]}
     assert document["command"] == "catalog list"
@@ -132,27 +130,27 @@ def test_json_of_an_event(call_json: Callable[..., Any]) -> None:
 
 
 def test_the_catalogs_of_the_project_are_at_hand(
-    call_json: Callable[..., Any], folder: Path
+    run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:
-    (folder / "pyproject.toml").write_text(
+    (workdir / "pyproject.toml").write_text(
         '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n', encoding="utf-8"
     )
 
-    document = call_json("catalog", "list")
+    document = run_cli_json("catalog", "list")
 
     names = [each["name"] for each in document["catalogs"]]
     assert names == ["shop", "gateway", "heliograph", "hw", "modboss", "partisan"]
 
 
 def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
-    call_json: Callable[..., Any], folder: Path
+    run_cli_json: Callable[..., Any], workdir: Path
 ) -> None:
-    (folder / "modboss.yaml").write_text("{catalog: modboss, version: 9.0.0, brief: Mine}")
-    (folder / "pyproject.toml").write_text(
+    (workdir / "modboss.yaml").write_text("{catalog: modboss, version: 9.0.0, brief: Mine}")
+    (workdir / "pyproject.toml").write_text(
         '[[tool.heliograph.catalogs]]\ncatalog = "modboss.yaml"\n', encoding="utf-8"
     )
 
-    document = call_json("catalog", "list")
+    document = run_cli_json("catalog", "list")
 
     versions = {each["name"]: each["version"] for each in document["catalogs"]}
     assert versions["modboss"] == "9.0.0"
@@ -167,11 +165,11 @@ def test_the_projects_own_file_comes_before_an_installed_catalog_of_that_name(
     ],
 )
 def test_missing_catalog_is_an_error(
-    call: Call, folder: Path, arguments: list[str], code: int, words: str
+    run_cli: RunCli, workdir: Path, arguments: list[str], code: int, words: str
 ) -> None:
-    (folder / "broken.yaml").write_text("[]")
+    (workdir / "broken.yaml").write_text("[]")
 
-    result = call("catalog", "list", *arguments)
+    result = run_cli("catalog", "list", *arguments)
 
     assert result.exit_code == code
     assert words in result.stderr

@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import Result
 
-Call = Callable[..., Result]
+from tests.support.cli import RunCli
 
 COMMON = """
 catalog: common
@@ -44,32 +43,32 @@ SOURCE = 'import heliograph\nheliograph.execute("NAME.sent", {}, {"order": "A-17
 
 
 @pytest.fixture
-def repository(folder: Path) -> Path:
+def repository(workdir: Path) -> Path:
     """Two services that share a catalog of fields, as git has them."""
-    (folder / "shop.yaml").unlink()
-    (folder / "common").mkdir()
-    (folder / "common" / "common.yaml").write_text(COMMON)
+    (workdir / "shop.yaml").unlink()
+    (workdir / "common").mkdir()
+    (workdir / "common" / "common.yaml").write_text(COMMON)
     for name in ("bills", "orders"):
-        (folder / name).mkdir()
+        (workdir / name).mkdir()
         for file, text in (
             (f"{name}.yaml", SERVICE),
             ("pyproject.toml", SETTINGS),
             ("app.py", SOURCE),
         ):
-            (folder / name / file).write_text(text.replace("NAME", name))
-    git(folder, "init", "-q")
-    commit(folder)
-    return folder
+            (workdir / name / file).write_text(text.replace("NAME", name))
+    git(workdir, "init", "-q")
+    commit(workdir)
+    return workdir
 
 
-def git(folder: Path, *arguments: str) -> None:
+def git(workdir: Path, *arguments: str) -> None:
     who = ("-c", "user.name=A", "-c", "user.email=a@example.org", "-c", "commit.gpgsign=false")
-    subprocess.run(["git", "-C", folder, *who, *arguments], check=True)
+    subprocess.run(["git", "-C", workdir, *who, *arguments], check=True)
 
 
-def commit(folder: Path) -> None:
-    git(folder, "add", "-A")
-    git(folder, "commit", "-qm", "x")
+def commit(workdir: Path) -> None:
+    git(workdir, "add", "-A")
+    git(workdir, "commit", "-qm", "x")
 
 
 def edit(file: Path, old: str, new: str) -> None:
@@ -78,22 +77,22 @@ def edit(file: Path, old: str, new: str) -> None:
     file.write_text(text.replace(old, new))
 
 
-def test_every_project_is_generated_checked_and_scanned(call: Call, repository: Path) -> None:
-    written = call("catalog", "generate", "--below", ".")
+def test_every_project_is_generated_checked_and_scanned(run_cli: RunCli, repository: Path) -> None:
+    written = run_cli("catalog", "generate", "--below", ".")
 
     assert written.stdout.splitlines() == [
         *("bills/events.py", "bills/common.json"),
         *("orders/events.py", "orders/common.json"),
     ]
     for command in (("generate", "--check"), ("check", "--strict"), ("scan", "--strict")):
-        result = call("catalog", *command, "--below", ".")
+        result = run_cli("catalog", *command, "--below", ".")
         assert result.exit_code == 0, result.output
     (repository / "orders" / "events.py").unlink()
-    assert call("catalog", "generate", "--check", "--below", ".").exit_code == 1
+    assert run_cli("catalog", "generate", "--check", "--below", ".").exit_code == 1
 
 
-def test_two_dashboards_of_one_catalog_do_not_collide(call: Call, repository: Path) -> None:
-    call("catalog", "generate", "--below", ".")
+def test_two_dashboards_of_one_catalog_do_not_collide(run_cli: RunCli, repository: Path) -> None:
+    run_cli("catalog", "generate", "--below", ".")
 
     found = [
         json.loads((repository / name / "common.json").read_text()) for name in ("bills", "orders")
@@ -105,27 +104,29 @@ def test_two_dashboards_of_one_catalog_do_not_collide(call: Call, repository: Pa
     ]
 
 
-def test_two_projects_cannot_write_one_file(call: Call, repository: Path) -> None:
+def test_two_projects_cannot_write_one_file(run_cli: RunCli, repository: Path) -> None:
     edit(repository / "bills" / "pyproject.toml", '"common.json"', '"../orders/common.json"')
 
-    result = call("catalog", "generate", "--below", ".")
+    result = run_cli("catalog", "generate", "--below", ".")
 
     assert result.exit_code == 2
     assert "which another project also generates; change one of them" in result.stderr
 
 
-def test_catalogs_of_different_projects_are_cross_checked(call: Call, repository: Path) -> None:
+def test_catalogs_of_different_projects_are_cross_checked(
+    run_cli: RunCli, repository: Path
+) -> None:
     own = "fields: {order: {type: int, brief: Order, attribute: common.order, cardinality: high}}"
     edit(repository / "bills" / "bills.yaml", "fields: {from: ../common/common.yaml}", own)
 
-    result = call("catalog", "check", "--below", ".")
+    result = run_cli("catalog", "check", "--below", ".")
 
     assert result.exit_code == 1
     assert "attribute 'common.order' is of type " in result.stdout
 
 
 def test_a_catalog_that_contradicts_what_it_takes_is_an_error(
-    call: Call, repository: Path, caplog: pytest.LogCaptureFixture
+    run_cli: RunCli, repository: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Even if it is the only one that is checked."""
     common = repository / "common" / "common.yaml"
@@ -134,14 +135,14 @@ def test_a_catalog_that_contradicts_what_it_takes_is_an_error(
     edit(repository / "bills" / "bills.yaml", "common.yaml}", f"common.yaml, {field}}}")
     edit(repository / "bills" / "bills.yaml", "[order]", "[buyer]")
 
-    result = call("catalog", "check", "bills/bills.yaml")
+    result = run_cli("catalog", "check", "bills/bills.yaml")
 
     assert result.exit_code == 1
     assert "'common.order' is sensitive in field 'order' of common and public in" in result.stdout
     assert caplog.messages == []
 
 
-def test_an_exception_counts_for_its_own_project(call: Call, repository: Path) -> None:
+def test_an_exception_counts_for_its_own_project(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(
             repository / name / f"{name}.yaml",
@@ -151,16 +152,16 @@ def test_an_exception_counts_for_its_own_project(call: Call, repository: Path) -
     settings = repository / "bills" / "pyproject.toml"
     settings.write_text('[tool.heliograph]\nignore = ["metric-total"]\n' + settings.read_text())
 
-    result = call("catalog", "check", "--below", ".")
+    result = run_cli("catalog", "check", "--below", ".")
 
     assert [line.split(":")[0] for line in result.stdout.splitlines()] == ["orders/orders.yaml"]
 
 
 @pytest.mark.medium
 def test_every_project_is_compared_with_a_branch(
-    call: Call, call_json: Callable[..., Any], repository: Path
+    run_cli: RunCli, run_cli_json: Callable[..., Any], repository: Path
 ) -> None:
-    same = call("catalog", "diff", "--against", "HEAD", "--below", ".")
+    same = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
     assert (same.exit_code, same.stdout) == (0, "")
     assert same.stderr == "3 catalogs compared with HEAD\n"
 
@@ -171,7 +172,7 @@ def test_every_project_is_compared_with_a_branch(
     edit(repository / "common" / "common.yaml", "type: string", "type: int")
     edit(repository / "common" / "common.yaml", "[A-17]", "[17]")
 
-    result = call("catalog", "diff", "--against", "HEAD", "--below", ".")
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
 
     assert result.exit_code == 1
     lines = result.stdout.splitlines()
@@ -179,7 +180,7 @@ def test_every_project_is_compared_with_a_branch(
     assert "common: breaking: fields.order: type string is now int" in lines
     assert "more: additive: events.more.sent: added" in lines
     assert "orders: breaking: events.orders.sent: removed: its handlers are never called" in lines
-    found = call_json("catalog", "diff", "--against", "HEAD", "--below", ".", code=1)
+    found = run_cli_json("catalog", "diff", "--against", "HEAD", "--below", ".", code=1)
     assert {each["catalog"]: each["impact"] for each in found["catalogs"]} == {
         "bills": "breaking",
         "common": "breaking",
@@ -188,7 +189,9 @@ def test_every_project_is_compared_with_a_branch(
     }
 
 
-def test_a_fault_of_an_earlier_commit_stops_no_comparison(call: Call, repository: Path) -> None:
+def test_a_fault_of_an_earlier_commit_stops_no_comparison(
+    run_cli: RunCli, repository: Path
+) -> None:
     """The commit that corrects it has to pass."""
     file = repository / "bills" / "bills.yaml"
     edit(file, "brief: A service", "breif: A service")
@@ -196,56 +199,56 @@ def test_a_fault_of_an_earlier_commit_stops_no_comparison(call: Call, repository
     edit(file, "breif: A service", "brief: A service")
     edit(repository / "orders" / "orders.yaml", "{order}", "{letter}")
 
-    result = call("catalog", "diff", "--against", "HEAD", "--below", ".")
+    result = run_cli("catalog", "diff", "--against", "HEAD", "--below", ".")
 
     assert result.exit_code == 1
     assert "not compared: HEAD:bills/bills.yaml:4:1: unknown key 'breif'" in result.stderr
     assert {line.split(":")[0] for line in result.stdout.splitlines()} == {"orders"}
 
 
-def changes(call: Call, *arguments: str) -> list[str]:
-    result = call("catalog", "diff", "--below", ".", "--against", *arguments)
+def changes(run_cli: RunCli, *arguments: str) -> list[str]:
+    result = run_cli("catalog", "diff", "--below", ".", "--against", *arguments)
     assert result.exit_code == any("breaking" in line for line in result.stdout.splitlines())
     return result.stdout.splitlines()
 
 
-def test_a_project_that_is_gone_is_a_change(call: Call, repository: Path) -> None:
+def test_a_project_that_is_gone_is_a_change(run_cli: RunCli, repository: Path) -> None:
     shutil.rmtree(repository / "orders")
 
     assert "orders: breaking: events.orders.sent: removed: its handlers are never called" in (
-        changes(call, "HEAD")
+        changes(run_cli, "HEAD")
     )
     assert "orders: 2 breaking; the catalog was removed" in (
-        call("catalog", "diff", "--below", ".", "--against", "HEAD").stderr
+        run_cli("catalog", "diff", "--below", ".", "--against", "HEAD").stderr
     )
 
 
-def test_a_project_that_moves_is_compared_with_itself(call: Call, repository: Path) -> None:
+def test_a_project_that_moves_is_compared_with_itself(run_cli: RunCli, repository: Path) -> None:
     (repository / "orders").rename(repository / "sales")
 
-    assert changes(call, "HEAD") == []
+    assert changes(run_cli, "HEAD") == []
 
 
 @pytest.mark.medium
-def test_commits_after_the_merge_base_are_ignored(call: Call, repository: Path) -> None:
+def test_commits_after_the_merge_base_are_ignored(run_cli: RunCli, repository: Path) -> None:
     edit(repository / "bills" / "bills.yaml", "events: {", "events: {bills.paid: {brief: Paid}, ")
     git(repository, "branch", "feature")
     git(repository, "commit", "-qam", "theirs")
     git(repository, "branch", "theirs")
     git(repository, "checkout", "-q", "feature")
 
-    result = call("catalog", "diff", "--below", ".", "--against", "theirs")
+    result = run_cli("catalog", "diff", "--below", ".", "--against", "theirs")
 
     assert (result.exit_code, result.stdout) == (0, "")
     assert "at the merge base" in result.stderr
     # A commit is compared as it is.
-    assert len(changes(call, "theirs~0")) == 1
+    assert len(changes(run_cli, "theirs~0")) == 1
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("shared", ["outside", "linked", "submodule"])
 def test_fields_may_come_from_another_repository(
-    shared: str, call: Call, repository: Path, tmp_path_factory: pytest.TempPathFactory
+    shared: str, run_cli: RunCli, repository: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     other = tmp_path_factory.mktemp("other")
     (repository / "common" / "common.yaml").rename(other / "common.yaml")
@@ -265,19 +268,19 @@ def test_fields_may_come_from_another_repository(
                 edit(repository / name / file, "../common/common.yaml", path)
     commit(repository)
 
-    assert changes(call, "HEAD") == []
+    assert changes(run_cli, "HEAD") == []
     if shared == "submodule":
         edit(repository / "common" / "common.yaml", "type: string", "type: int")
         edit(repository / "common" / "common.yaml", "[A-17]", "[17]")
-        assert "bills: breaking: fields.order: type string is now int" in changes(call, "HEAD")
+        assert "bills: breaking: fields.order: type string is now int" in changes(run_cli, "HEAD")
 
 
 def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
-    call: Call, repository: Path
+    run_cli: RunCli, repository: Path
 ) -> None:
     edit(repository / "common" / "common.yaml", "brief: Order", "brief: Number of the order")
 
-    assert changes(call, "HEAD") == ["common: patch: fields.order: reworded"]
+    assert changes(run_cli, "HEAD") == ["common: patch: fields.order: reworded"]
 
 
 @pytest.mark.parametrize(
@@ -295,39 +298,41 @@ def test_new_words_for_a_shared_field_are_a_change_of_its_own_catalog(
     ],
 )
 def test_wrong_use_has_one_clear_error(
-    arguments: list[str], problem: str, call: Call, repository: Path
+    arguments: list[str], problem: str, run_cli: RunCli, repository: Path
 ) -> None:
-    result = call("catalog", *arguments)
+    result = run_cli("catalog", *arguments)
 
     assert result.exit_code == 2
     assert problem in " ".join(result.stderr.split())
 
 
-def test_a_new_catalog_is_compared_with_nothing(call: Call, folder: Path) -> None:
-    (folder / "empty.yaml").write_text("")
+def test_a_new_catalog_is_compared_with_nothing(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "empty.yaml").write_text("")
 
-    result = call("catalog", "diff", "--strict", "empty.yaml", "shop.yaml")
+    result = run_cli("catalog", "diff", "--strict", "empty.yaml", "shop.yaml")
 
     assert result.exit_code == 0
     assert "additive: events.shop.order.placed: added" in result.stdout
-    both = call("catalog", "diff", "empty.yaml", "empty.yaml")
+    both = run_cli("catalog", "diff", "empty.yaml", "empty.yaml")
     assert "empty.yaml and empty.yaml are both empty" in both.stderr
 
 
-def test_a_version_that_went_down_is_named(call: Call, folder: Path) -> None:
-    (folder / "older.yaml").write_text((folder / "shop.yaml").read_text().replace("1.0.0", "0.9.0"))
+def test_a_version_that_went_down_is_named(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "older.yaml").write_text(
+        (workdir / "shop.yaml").read_text().replace("1.0.0", "0.9.0")
+    )
 
-    result = call("catalog", "diff", "--strict", "shop.yaml", "older.yaml")
+    result = run_cli("catalog", "diff", "--strict", "shop.yaml", "older.yaml")
 
     assert (result.exit_code, result.stdout) == (1, "")
     assert result.stderr == "nothing changed, but 0.9.0 is lower than 1.0.0\n"
 
 
-def test_a_shared_field_is_renamed_in_steps(call: Call, repository: Path) -> None:
+def test_a_shared_field_is_renamed_in_steps(run_cli: RunCli, repository: Path) -> None:
     common = repository / "common" / "common.yaml"
     edit(common, "fields: {", "fields: {number: {type: string, brief: Number, examples: [A-17]}, ")
     edit(common, "brief: Order,", "brief: Order, deprecated: {renamed_to: number},")
-    before = call("catalog", "check", "--below", ".")
+    before = run_cli("catalog", "check", "--below", ".")
     for name in ("bills", "orders"):
         edit(repository / name / f"{name}.yaml", "[order]", "[order, number]")
 
@@ -336,28 +341,30 @@ def test_a_shared_field_is_renamed_in_steps(call: Call, repository: Path) -> Non
         "[field-deprecated]"
         for name in ("bills", "orders")
     ]
-    assert "no problems found" in call("catalog", "check", "--below", ".").stderr
+    assert "no problems found" in run_cli("catalog", "check", "--below", ".").stderr
 
 
-def test_a_finding_about_shared_fields_comes_once(call: Call, repository: Path) -> None:
+def test_a_finding_about_shared_fields_comes_once(run_cli: RunCli, repository: Path) -> None:
     second = "number: {type: int, brief: Number, attribute: common.order}"
     edit(repository / "common" / "common.yaml", "fields: {", f"fields: {{{second}, ")
 
-    result = call("catalog", "check", "--below", ".")
+    result = run_cli("catalog", "check", "--below", ".")
 
     assert result.stdout.count("attribute 'common.order' is of type") == 1
-    twice = call("catalog", "check", "bills/bills.yaml", "./bills/bills.yaml", "common/common.yaml")
+    twice = run_cli(
+        "catalog", "check", "bills/bills.yaml", "./bills/bills.yaml", "common/common.yaml"
+    )
     assert twice.stderr.startswith("2 catalogs: ")
 
 
-def test_stale_files_of_a_removed_project_are_reported(call: Call, repository: Path) -> None:
+def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(repository / name / "pyproject.toml", '"events.py"', f'"../all/{name}.py"')
-    call("catalog", "generate", "--below", ".")
+    run_cli("catalog", "generate", "--below", ".")
     (repository / "all" / "own.py").write_text("")
     shutil.rmtree(repository / "orders")
 
-    result = call("catalog", "generate", "--check", "--below", ".")
+    result = run_cli("catalog", "generate", "--check", "--below", ".")
 
     assert result.exit_code == 0
     assert result.stderr.splitlines()[:-1] == [

@@ -6,16 +6,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import Result
 
 import heliograph
 import heliograph.catalog
+from tests.support.cli import RunCli
 
-Call = Callable[..., Result]
 
-
-def test_everything_about_an_event(call: Call) -> None:
-    result = call("catalog", "show", "shop.order.placed", "shop.yaml")
+def test_everything_about_an_event(run_cli: RunCli) -> None:
+    result = run_cli("catalog", "show", "shop.order.placed", "shop.yaml")
 
     assert (
         result.stdout
@@ -48,8 +46,8 @@ listen
     )
 
 
-def test_everything_about_one_event_of_a_span(call: Call) -> None:
-    lines = call("catalog", "show", "shop.payment.stop", "shop.yaml").stdout.splitlines()
+def test_everything_about_one_event_of_a_span(run_cli: RunCli) -> None:
+    lines = run_cli("catalog", "show", "shop.payment.stop", "shop.yaml").stdout.splitlines()
 
     names = "shop.payment.start, shop.payment.stop, shop.payment.exception"
     assert f"  span       shop.payment, kind internal: {names}" in lines
@@ -58,8 +56,8 @@ def test_everything_about_one_event_of_a_span(call: Call) -> None:
     assert '  heliograph.attach("mine", "shop.payment.stop", handle)' in lines
 
 
-def test_everything_about_a_span(call: Call) -> None:
-    lines = call("catalog", "show", "shop.payment", "shop.yaml").stdout.splitlines()
+def test_everything_about_a_span(run_cli: RunCli) -> None:
+    lines = run_cli("catalog", "show", "shop.payment", "shop.yaml").stdout.splitlines()
 
     assert lines[:2] == ["shop.payment", "  An order is paid"]
     assert {"start: measurements", "stop: measurements", "exception: metadata"} <= {*lines}
@@ -69,14 +67,14 @@ def test_everything_about_a_span(call: Call) -> None:
 
 
 @pytest.mark.medium
-def test_installed_catalogs_are_loaded_by_name(call: Call) -> None:
-    lines = call("catalog", "show", "modboss.read").stdout.splitlines()
+def test_installed_catalogs_are_loaded_by_name(run_cli: RunCli) -> None:
+    lines = run_cli("catalog", "show", "modboss.read").stdout.splitlines()
 
     assert '  heliograph.catalog.load("modboss").attach("mine", "modboss.read.*", handle)' in lines
 
 
-def test_an_old_name_leads_to_the_new_one(call: Call) -> None:
-    lines = call("catalog", "show", "shop.order.made", "shop.yaml").stdout.splitlines()
+def test_an_old_name_leads_to_the_new_one(run_cli: RunCli) -> None:
+    lines = run_cli("catalog", "show", "shop.order.made", "shop.yaml").stdout.splitlines()
 
     assert lines[:3] == [
         "shop.order.made is an old name of shop.order.placed",
@@ -85,15 +83,15 @@ def test_an_old_name_leads_to_the_new_one(call: Call) -> None:
     ]
 
 
-def test_the_old_name_of_a_span_leads_to_the_new_one(call: Call, folder: Path) -> None:
+def test_the_old_name_of_a_span_leads_to_the_new_one(run_cli: RunCli, workdir: Path) -> None:
     text = (
-        (folder / "shop.yaml")
+        (workdir / "shop.yaml")
         .read_text()
         .replace("spans:\n", "spans:\n  shop.paying: {deprecated: {renamed_to: shop.payment}}\n")
     )
-    (folder / "shop.yaml").write_text(text)
+    (workdir / "shop.yaml").write_text(text)
 
-    lines = call("catalog", "show", "shop.paying", "shop.yaml").stdout.splitlines()
+    lines = run_cli("catalog", "show", "shop.paying", "shop.yaml").stdout.splitlines()
 
     assert lines[0] == "shop.paying is an old name of shop.payment"
 
@@ -136,10 +134,10 @@ metrics:
 """
 
 
-def test_field_properties_are_shown(call: Call, folder: Path) -> None:
-    (folder / "all.yaml").write_text(ALL)
+def test_field_properties_are_shown(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "all.yaml").write_text(ALL)
 
-    text = call("catalog", "show", "all.happened", "all.yaml").stdout
+    text = run_cli("catalog", "show", "all.happened", "all.yaml").stdout
 
     for words in (
         "log event   none",
@@ -156,10 +154,10 @@ def test_field_properties_are_shown(call: Call, folder: Path) -> None:
 
 @pytest.mark.parametrize("name", ["all.happened", "all.quiet", "all.work", "all.rest"])
 def test_the_examples_run_and_conform(
-    call_json: Callable[..., Any], folder: Path, capsys: pytest.CaptureFixture[str], name: str
+    run_cli_json: Callable[..., Any], workdir: Path, capsys: pytest.CaptureFixture[str], name: str
 ) -> None:
-    (folder / "all.yaml").write_text(ALL)
-    examples = call_json("catalog", "show", name, "all.yaml")["examples"]
+    (workdir / "all.yaml").write_text(ALL)
+    examples = run_cli_json("catalog", "show", name, "all.yaml")["examples"]
 
     exec(examples["attach"], scope := {"heliograph": heliograph})
     try:
@@ -171,16 +169,16 @@ def test_the_examples_run_and_conform(
     assert capsys.readouterr().out.startswith(name)
 
 
-def test_for_people_headings_stand_out(call: Call, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_for_people_headings_stand_out(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
 
-    result = call("catalog", "show", "shop.order.placed", "shop.yaml")
+    result = run_cli("catalog", "show", "shop.order.placed", "shop.yaml")
 
     assert "\x1b[1mshop.order.placed\x1b[0m" in result.stdout
 
 
-def test_json(call_json: Callable[..., Any]) -> None:
-    document = call_json("catalog", "show", "shop.order.made", "shop.yaml")
+def test_json(run_cli_json: Callable[..., Any]) -> None:
+    document = run_cli_json("catalog", "show", "shop.order.made", "shop.yaml")
 
     assert document["asked"] == "shop.order.made"
     assert document["name"] == "shop.order.placed"
@@ -204,8 +202,8 @@ def test_json(call_json: Callable[..., Any]) -> None:
     ]
 
 
-def test_json_of_a_span(call_json: Callable[..., Any]) -> None:
-    document = call_json("catalog", "show", "shop.payment", "shop.yaml")
+def test_json_of_a_span(run_cli_json: Callable[..., Any]) -> None:
+    document = run_cli_json("catalog", "show", "shop.payment", "shop.yaml")
 
     assert [each["kind"] for each in document["events"]] == ["start", "stop", "exception"]
     assert document["span"] == {
@@ -222,8 +220,8 @@ def test_json_of_a_span(call_json: Callable[..., Any]) -> None:
     }
 
 
-def test_an_unknown_event_is_a_negative_answer_with_suggestions(call: Call) -> None:
-    result = call("catalog", "show", "shop.order.plaecd", "shop.yaml")
+def test_an_unknown_event_is_a_negative_answer_with_suggestions(run_cli: RunCli) -> None:
+    result = run_cli("catalog", "show", "shop.order.plaecd", "shop.yaml")
 
     assert result.exit_code == 1
     assert result.stdout == ""
@@ -233,15 +231,15 @@ def test_an_unknown_event_is_a_negative_answer_with_suggestions(call: Call) -> N
     )
 
 
-def test_a_metric_leads_to_its_event(call: Call) -> None:
-    result = call("catalog", "show", "shop.orders", "shop.yaml")
+def test_a_metric_leads_to_its_event(run_cli: RunCli) -> None:
+    result = run_cli("catalog", "show", "shop.orders", "shop.yaml")
 
     assert result.stderr == (
         "heliograph: no event 'shop.orders' in shop; it is a metric of shop.order.placed\n"
     )
 
 
-def test_an_unknown_event_unlike_any(call: Call) -> None:
-    result = call("catalog", "show", "zzz", "shop.yaml")
+def test_an_unknown_event_unlike_any(run_cli: RunCli) -> None:
+    result = run_cli("catalog", "show", "zzz", "shop.yaml")
 
     assert result.stderr == "heliograph: no event 'zzz' in shop\n"

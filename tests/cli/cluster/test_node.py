@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
@@ -170,8 +170,8 @@ def test_nodes_with_partial_views_broadcast() -> None:
         (["--manager", "boss"], "boss"),
     ],
 )
-def test_a_manager_is_chosen_soundly(call: Call, options: list[str], match: str) -> None:
-    result = call("cluster", "node", "--name", "a@h", *options)
+def test_a_manager_is_chosen_soundly(run_cli: RunCli, options: list[str], match: str) -> None:
+    result = run_cli("cluster", "node", "--name", "a@h", *options)
 
     assert result.exit_code == 2
     assert match in result.stderr
@@ -251,8 +251,10 @@ def test_an_address_in_use_ends_the_command() -> None:
         ([], "--name"),
     ],
 )
-def test_invalid_options_fail_immediately(call: Call, arguments: list[str], match: str) -> None:
-    result = call("cluster", "node", *arguments)
+def test_invalid_options_fail_immediately(
+    run_cli: RunCli, arguments: list[str], match: str
+) -> None:
+    result = run_cli("cluster", "node", *arguments)
 
     assert result.exit_code == 2
     assert match in result.output

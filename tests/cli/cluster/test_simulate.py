@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.cli.cluster import simulate as module
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 
 SCENARIO = """
 kind = "failures"
@@ -19,14 +19,14 @@ broadcasts = 12
 
 
 @pytest.fixture
-def scenario(folder: Path) -> Path:
-    path = folder / "half.toml"
+def scenario(workdir: Path) -> Path:
+    path = workdir / "half.toml"
     path.write_text(SCENARIO, encoding="utf-8")
     return path
 
 
-def test_a_scenario_is_simulated(call: Call, scenario: Path) -> None:
-    result = call("cluster", "simulate", "half.toml")
+def test_a_scenario_is_simulated(run_cli: RunCli, scenario: Path) -> None:
+    result = run_cli("cluster", "simulate", "half.toml")
 
     assert result.exit_code == 0
     (row,) = result.stdout.splitlines()
@@ -35,9 +35,9 @@ def test_a_scenario_is_simulated(call: Call, scenario: Path) -> None:
 
 
 @pytest.mark.medium
-def test_the_report_in_json_is_the_same_byte_for_byte(call: Call, scenario: Path) -> None:
-    one = call("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
-    two = call("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
+def test_the_report_in_json_is_the_same_byte_for_byte(run_cli: RunCli, scenario: Path) -> None:
+    one = run_cli("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
+    two = run_cli("cluster", "simulate", "half.toml", "--json", "--set", "seed=7")
 
     assert one.stdout == two.stdout
     report = json.loads(one.stdout)
@@ -47,18 +47,18 @@ def test_the_report_in_json_is_the_same_byte_for_byte(call: Call, scenario: Path
 
 
 @pytest.mark.medium
-def test_a_plot_is_drawn(call: Call, scenario: Path, folder: Path) -> None:
-    call("cluster", "simulate", "half.toml", "--plot", "half.svg")
+def test_a_plot_is_drawn(run_cli: RunCli, scenario: Path, workdir: Path) -> None:
+    run_cli("cluster", "simulate", "half.toml", "--plot", "half.svg")
 
-    assert (folder / "half.svg").read_text(encoding="utf-8").startswith("<svg ")
+    assert (workdir / "half.svg").read_text(encoding="utf-8").startswith("<svg ")
 
 
 def test_a_table_is_shown_on_a_terminal(
-    call: Call, scenario: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, scenario: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
 
-    result = call("cluster", "simulate", "half.toml")
+    result = run_cli("cluster", "simulate", "half.toml")
 
     assert "failed_percent" in result.stdout
 
@@ -97,9 +97,9 @@ def test_progress_is_shown_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> Non
     ids=["missing", "nodes", "change", "seed", "nothing"],
 )
 def test_errors_are_reported_in_one_line(
-    call: Call, scenario: Path, arguments: tuple[str, ...], code: int, said: str
+    run_cli: RunCli, scenario: Path, arguments: tuple[str, ...], code: int, said: str
 ) -> None:
-    result = call("cluster", "simulate", *arguments)
+    result = run_cli("cluster", "simulate", *arguments)
 
     assert result.exit_code == code
     assert said in result.stderr

@@ -11,9 +11,9 @@ import pytest
 
 from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.cli.conftest import call, call_json, folder
+from tests.support.cli import run_cli, run_cli_json, workdir
 
-__all__ = ["call", "call_json", "folder"]
+__all__ = ["run_cli", "run_cli_json", "workdir"]
 
 BOILER = """
 from heliograph.modboss import Schema, coil, holding_register, input_register
@@ -29,10 +29,10 @@ class Boiler(Schema):
 
 
 @pytest.fixture
-def boiler_py(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    (folder / "boiler.py").write_text(BOILER, encoding="utf-8")
+def boiler_py(workdir: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    (workdir / "boiler.py").write_text(BOILER, encoding="utf-8")
     monkeypatch.setattr(sys, "path", list(sys.path))
-    yield folder / "boiler.py"
+    yield workdir / "boiler.py"
     sys.modules.pop("boiler", None)
 
 

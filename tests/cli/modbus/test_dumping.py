@@ -21,14 +21,14 @@ from heliograph.modboss.virtual import (
     VirtualServer,
     WrongUnit,
 )
-from tests.cli.conftest import Call
-from tests.cli.test_reference import assert_documented
+from tests.cli.cli_reference import assert_documented
+from tests.support.cli import RunCli
 
 
-def test_a_schema_is_dumped_to_a_file(call: Call, url: str, folder: Path) -> None:
-    result = call("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
+def test_a_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) -> None:
+    result = run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
 
-    taken = Snapshot.load(folder / "boiler.json")
+    taken = Snapshot.load(workdir / "boiler.json")
     assert (taken.source, taken.schema, taken.objects["input_register"]) == (
         url,
         "Boiler",
@@ -37,8 +37,8 @@ def test_a_schema_is_dumped_to_a_file(call: Call, url: str, folder: Path) -> Non
     assert (result.stdout, result.stderr) == ("", "8 values saved to boiler.json\n")
 
 
-def test_ranges_are_dumped_to_standard_output(call: Call, url: str) -> None:
-    result = call("modbus", "dump", url, "holding:9-11", "coil:1")
+def test_ranges_are_dumped_to_standard_output(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "dump", url, "holding:9-11", "coil:1")
 
     taken = Snapshot.loads(result.stdout)
     assert taken.objects == {"holding_register": {10: 600}, "coil": {1: 0}}
@@ -46,47 +46,47 @@ def test_ranges_are_dumped_to_standard_output(call: Call, url: str) -> None:
     assert result.stderr == "2 values, 2 addresses refused\n"
 
 
-def test_json_has_the_snapshot_in_it(call_json: Callable[..., Any], url: str) -> None:
-    document = call_json("modbus", "dump", url, "coil:1")
+def test_json_has_the_snapshot_in_it(run_cli_json: Callable[..., Any], url: str) -> None:
+    document = run_cli_json("modbus", "dump", url, "coil:1")
 
     assert document["path"] is None
     assert Snapshot.loads(json.dumps(document["snapshot"])).objects == {"coil": {1: 0}}
 
 
-def test_transient_errors_are_retried(call: Call, url: str, device: VirtualDevice) -> None:
+def test_transient_errors_are_retried(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     device.inject(Refuse(6), times=2)
 
-    assert call("modbus", "dump", url, "coil:1").exit_code == ExitCode.OK
+    assert run_cli("modbus", "dump", url, "coil:1").exit_code == ExitCode.OK
     device.inject(Refuse(4))
-    assert call("modbus", "dump", url, "coil:1").exit_code == ExitCode.FINDINGS
+    assert run_cli("modbus", "dump", url, "coil:1").exit_code == ExitCode.FINDINGS
     assert len(device.requests) == 4, "what is no matter of the moment, not again"
 
 
 @pytest.mark.parametrize("what", [[], ["coil:1", "-s", "boiler:Boiler"]])
-def test_either_ranges_or_a_schema_are_needed(call: Call, url: str, what: list[str]) -> None:
-    result = call("modbus", "dump", url, *what)
+def test_either_ranges_or_a_schema_are_needed(run_cli: RunCli, url: str, what: list[str]) -> None:
+    result = run_cli("modbus", "dump", url, *what)
 
     assert "either ranges or a --schema" in result.stderr
     assert result.exit_code == ExitCode.USAGE
 
 
 @pytest.fixture
-def dumps(call: Call, url: str, device: VirtualDevice) -> None:
+def dumps(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     """before.json and after.json."""
-    call("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "before.json")
+    run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "before.json")
     device["label"] = "Kessel"
     device.remove("input_register", [2])
-    call("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "after.json")
+    run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "after.json")
 
 
 @pytest.mark.usefixtures("dumps")
-def test_dumps_are_compared(call: Call, call_json: Callable[..., Any]) -> None:
-    named = call("modbus", "diff", "before.json", "after.json", "-s", "boiler:Boiler")
-    plain = call("modbus", "diff", "before.json", "after.json")
-    document = call_json(
+def test_dumps_are_compared(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
+    named = run_cli("modbus", "diff", "before.json", "after.json", "-s", "boiler:Boiler")
+    plain = run_cli("modbus", "diff", "before.json", "after.json")
+    document = run_cli_json(
         "modbus", "diff", "before.json", "after.json", "-s", "boiler:Boiler", code=1
     )
-    same = call("modbus", "diff", "before.json", "before.json")
+    same = run_cli("modbus", "diff", "before.json", "before.json")
 
     assert named.stdout == (
         "label\tholding_register:20-23\tKeller\tKessel\npressure\tinput_register:2\t1.53\tmissing\n"
@@ -99,11 +99,11 @@ def test_dumps_are_compared(call: Call, call_json: Callable[..., Any]) -> None:
     assert (same.stdout, same.exit_code) == ("", ExitCode.OK)
 
 
-def test_invalid_dump_is_reported(call: Call, folder: Path) -> None:
-    (folder / "bad.json").write_text("{}")
+def test_invalid_dump_is_reported(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "bad.json").write_text("{}")
 
-    bad = call("modbus", "diff", "bad.json", "bad.json")
-    missing = call("modbus", "diff", "missing.json", "bad.json")
+    bad = run_cli("modbus", "diff", "bad.json", "bad.json")
+    missing = run_cli("modbus", "diff", "missing.json", "bad.json")
 
     assert bad.stderr.startswith("heliograph: bad.json is not a snapshot")
     assert bad.exit_code == ExitCode.INVALID
@@ -112,7 +112,7 @@ def test_invalid_dump_is_reported(call: Call, folder: Path) -> None:
 
 
 @pytest.mark.slow
-def test_units_that_answer_are_found(call: Call, call_json: Callable[..., Any]) -> None:
+def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
     devices = [
         VirtualDevice(raw={"holding_register": {0: number}}, unit=number) for number in range(1, 8)
     ]
@@ -123,9 +123,9 @@ def test_units_that_answer_are_found(call: Call, call_json: Callable[..., Any]) 
         device.inject(fault)
     with VirtualServer(*devices) as server:
         asked = ("modbus", "scan", server.url, "--units", "1-8,10", "--timeout", "0.5")
-        result = call(*asked)
-        document = call_json(*asked)
-        nobody = call("modbus", "scan", server.url, "--units", "0x14-0x15")
+        result = run_cli(*asked)
+        document = run_cli_json(*asked)
+        nobody = run_cli("modbus", "scan", server.url, "--units", "0x14-0x15")
 
     assert result.stdout == "1\tvalue [1]\n2\tillegal_data_address\n7\tvalue [7]\n"
     assert result.stderr == (
@@ -136,18 +136,18 @@ def test_units_that_answer_are_found(call: Call, call_json: Callable[..., Any]) 
     assert (nobody.stdout, nobody.exit_code) == ("", ExitCode.FINDINGS)
 
 
-def test_units_on_a_terminal_are_a_table(call: Call, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_units_on_a_terminal_are_a_table(run_cli: RunCli, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("NO_COLOR", "1")
     with VirtualServer(VirtualDevice(raw={"coil": {3: [1, 0]}})) as server:
-        result = call("modbus", "scan", server.url, "--units", "1", "--probe", "coil:3:2")
+        result = run_cli("modbus", "scan", server.url, "--units", "1", "--probe", "coil:3:2")
 
     assert [line.split() for line in result.stdout.splitlines()][-2] == ["1", "value", "[1,", "0]"]
 
 
 @pytest.mark.parametrize("units", ["x", "1-", "256", "-3", "", "5-3", "0xZ"])
-def test_units_are_numbers(call: Call, units: str) -> None:
-    result = call("modbus", "scan", "tcp://127.0.0.1", f"--units={units}")
+def test_units_are_numbers(run_cli: RunCli, units: str) -> None:
+    result = run_cli("modbus", "scan", "tcp://127.0.0.1", f"--units={units}")
 
     assert "is not a valid unit ID or range" in result.stderr
     assert result.exit_code == ExitCode.USAGE
@@ -160,13 +160,13 @@ def reference(request: pytest.FixtureRequest) -> str:
 
 @pytest.mark.usefixtures("dumps")
 def test_the_reference_has_every_key(
-    reference: str, call_json: Callable[..., Any], url: str
+    reference: str, run_cli_json: Callable[..., Any], url: str
 ) -> None:
-    read = call_json("modbus", "read", url, "coil:1")
-    written = call_json("modbus", "write", url, "coil:1=on")
-    scanned = call_json("modbus", "scan", url, "--units", "1")
-    dumped = call_json("modbus", "dump", url, "coil:1")
-    compared = call_json("modbus", "diff", "before.json", "after.json", code=1)
+    read = run_cli_json("modbus", "read", url, "coil:1")
+    written = run_cli_json("modbus", "write", url, "coil:1=on")
+    scanned = run_cli_json("modbus", "scan", url, "--units", "1")
+    dumped = run_cli_json("modbus", "dump", url, "coil:1")
+    compared = run_cli_json("modbus", "diff", "before.json", "after.json", code=1)
 
     assert_documented(reference, read, "device", "values")
     assert_documented(reference, written, "device", "written")

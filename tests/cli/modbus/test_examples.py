@@ -14,10 +14,10 @@ from heliograph.cli import ExitCode
 from heliograph.cli.modbus import modbus
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.cli.conftest import Call, call, folder
+from tests.support.cli import RunCli, run_cli, workdir
 from tests.support.sunspec import model_block, model_chain
 
-__all__ = ["call", "folder"]
+__all__ = ["run_cli", "workdir"]
 
 HELP = [modbus.epilog or ""]
 HELP += [
@@ -29,22 +29,22 @@ EXAMPLES = re.findall(r"(?m)^  heliograph (modbus .*127\.0\.0\.1:1502.*)$", "\n"
 
 @pytest.mark.slow
 @pytest.mark.parametrize("example", EXAMPLES)
-def test_an_example_works_as_it_stands(example: str, call: Call, folder: Path) -> None:
+def test_an_example_works_as_it_stands(example: str, run_cli: RunCli, workdir: Path) -> None:
     controls = model_block(123, WMaxLimPct=100, WMaxLimPct_SF=0, WMaxLim_Ena=0)
     sunspec = {40000: model_chain(model_block(103, W=1500, W_SF=0), controls)}
     book = Workbook()
     for row in (["Address", "Name", "Type", "Unit"], [0, "Flow temperature", "S16", "0.1°C"]):
         book.active.append(row)  # type: ignore[union-attr]
-    book.save(folder / "registers.xlsx")
+    book.save(workdir / "registers.xlsx")
     device = VirtualDevice(Boiler, {"flow_temp": 55}, raw={"holding_register": sunspec})
     with VirtualServer(device) as server:
         arguments = shlex.split(example.replace("127.0.0.1:1502", server.url.split("/")[-1]))
         if "watch" in arguments and "--updates" not in arguments:
             arguments += ["--updates", "2"]
-        result = call(*arguments)
+        result = run_cli(*arguments)
 
     assert result.exit_code == ExitCode.OK, result.output
-    assert result.stdout or (folder / "boiler.json").exists()
+    assert result.stdout or (workdir / "boiler.json").exists()
 
 
 def test_device_commands_have_examples() -> None:

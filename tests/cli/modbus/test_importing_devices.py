@@ -126,9 +126,9 @@ def test_source_tool_is_detected_from_its_configuration(tmp_path, name, text):
     assert "connection: {unit: 1}" in (plant / "meter.yaml").read_text()
 
 
-def imported(folder, text, name="telegraf.conf"):
-    (folder / name).write_text(text)
-    return main(["modbus", "import", str(folder / name), "-o", str(folder / "plant")])
+def imported(workdir, text, name="telegraf.conf"):
+    (workdir / name).write_text(text)
+    return main(["modbus", "import", str(workdir / name), "-o", str(workdir / "plant")])
 
 
 def test_files_that_call_their_devices_alike_share_a_folder(tmp_path, capsys):

@@ -25,7 +25,7 @@ from heliograph.modboss.virtual import (
     VirtualServer,
     WrongCount,
 )
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 
 ALL = """\
 flow_temp\t55.5\tCel\tinput_register:1
@@ -36,21 +36,21 @@ heating\tfalse\t\tcoil:1
 """
 
 
-def test_read_defaults_to_all_readable_values(call: Call, url: str) -> None:
-    result = call("modbus", "read", url, "--schema", "boiler:Boiler")
+def test_read_defaults_to_all_readable_values(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "read", url, "--schema", "boiler:Boiler")
 
     assert (result.stdout, result.stderr, result.exit_code) == (ALL, "", ExitCode.OK)
 
 
-def test_names_are_read_in_the_order_of_the_request(call: Call, url: str) -> None:
-    result = call("modbus", "read", url, "-s", "boiler:Boiler", "label", "flow_temp")
+def test_names_are_read_in_the_order_of_the_request(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "read", url, "-s", "boiler:Boiler", "label", "flow_temp")
 
     assert result.stdout == (
         "label\tKeller\t\tholding_register:20-23\nflow_temp\t55.5\tCel\tinput_register:1\n"
     )
 
 
-def test_addresses_need_no_schema(call: Call, url: str) -> None:
+def test_addresses_need_no_schema(run_cli: RunCli, url: str) -> None:
     specs = (
         "holding:10",
         "input:1:int16:scale=0.1",
@@ -58,7 +58,7 @@ def test_addresses_need_no_schema(call: Call, url: str) -> None:
         "holding:21:2",
         "coil:1",
     )
-    result = call("modbus", "read", url, *specs[:3], specs[4])
+    result = run_cli("modbus", "read", url, *specs[:3], specs[4])
 
     assert result.stdout == (
         "holding:10\t600\t\tholding_register:10\n"
@@ -66,15 +66,15 @@ def test_addresses_need_no_schema(call: Call, url: str) -> None:
         "holding:20-23:utf8\tKeller\t\tholding_register:20-23\n"
         "coil:1\tfalse\t\tcoil:1\n"
     )
-    assert call("modbus", "read", url, specs[3]).stdout == (
+    assert run_cli("modbus", "read", url, specs[3]).stdout == (
         "holding:21:2\t[27756,25970]\t\tholding_register:21-22\n"
     )
 
 
-def test_addresses_may_be_hexadecimal(call: Call, url: str, device: VirtualDevice) -> None:
-    read = call("modbus", "read", url, "holding:0x0A", "holding:0x14-0x17:utf8", "coil:0X1")
-    missing = call("modbus", "read", url, "holding:0x14:0x2:int32:missing=0x4B656C6C")
-    written = call("modbus", "write", url, "holding:0x0A=0x10", "--unit", "0x01")
+def test_addresses_may_be_hexadecimal(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
+    read = run_cli("modbus", "read", url, "holding:0x0A", "holding:0x14-0x17:utf8", "coil:0X1")
+    missing = run_cli("modbus", "read", url, "holding:0x14:0x2:int32:missing=0x4B656C6C")
+    written = run_cli("modbus", "write", url, "holding:0x0A=0x10", "--unit", "0x01")
 
     assert read.stdout == (
         "holding:0x0A\t600\t\tholding_register:10\n"
@@ -84,34 +84,38 @@ def test_addresses_may_be_hexadecimal(call: Call, url: str, device: VirtualDevic
     assert missing.stdout.split("\t")[1:] == ["null", "", "holding_register:20-21\n"]
     assert (written.exit_code, device["setpoint"]) == (ExitCode.OK, 1.6)
     for wrong in ("holding:0xZZ", "holding:C8h", "holding:0x"):
-        refused = call("modbus", "read", url, wrong)
+        refused = run_cli("modbus", "read", url, wrong)
         assert refused.exit_code == ExitCode.USAGE
         assert f"{wrong!r} is not a valid address" in refused.stderr
 
 
-def test_a_device_file_is_a_schema(call: Call, url: str, folder: Path) -> None:
-    (folder / "boiler.yaml").write_text(
+def test_a_device_file_is_a_schema(run_cli: RunCli, url: str, workdir: Path) -> None:
+    (workdir / "boiler.yaml").write_text(
         "schema: Boiler\ninput_registers:\n  pressure: {address: 2, codec: uint16}\n"
     )
-    result = call("modbus", "read", url, "-s", "boiler.yaml")
+    result = run_cli("modbus", "read", url, "-s", "boiler.yaml")
 
     assert result.stdout == "pressure\t153\t\tinput_register:2\n"
 
 
-def test_on_a_terminal_it_is_a_table(call: Call, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_on_a_terminal_it_is_a_table(
+    run_cli: RunCli, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     monkeypatch.setenv("NO_COLOR", "1")
-    shown = call("modbus", "read", url, "-s", "boiler:Boiler", "pressure").stdout
+    shown = run_cli("modbus", "read", url, "-s", "boiler:Boiler", "pressure").stdout
 
     lines = [line.rstrip() for line in shown.splitlines() if line.strip()]
     assert lines[-1] == " pressure   1.53    bar    input_register:2"
     assert "where" in lines[0]
 
 
-def test_partial_omits_rejected_values(call: Call, call_json: Callable[..., Any], url: str) -> None:
-    whole = call("modbus", "read", url, "holding:10", "input:9")
-    partial = call("modbus", "read", url, "holding:10", "input:9", "--partial")
-    document = call_json("modbus", "read", url, "holding:10", "input:9", "--partial", code=1)
+def test_partial_omits_rejected_values(
+    run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
+) -> None:
+    whole = run_cli("modbus", "read", url, "holding:10", "input:9")
+    partial = run_cli("modbus", "read", url, "holding:10", "input:9", "--partial")
+    document = run_cli_json("modbus", "read", url, "holding:10", "input:9", "--partial", code=1)
 
     assert whole.exit_code == ExitCode.FINDINGS
     assert "exception 2, illegal data address" in whole.stderr
@@ -124,16 +128,16 @@ def test_partial_omits_rejected_values(call: Call, call_json: Callable[..., Any]
 
 
 def test_partially_read_a_value_without_meaning_does_not_hide_the_others(
-    call: Call, call_json: Callable[..., Any], url: str, folder: Path
+    run_cli: RunCli, run_cli_json: Callable[..., Any], url: str, workdir: Path
 ) -> None:
-    (folder / "odd.yaml").write_text(
+    (workdir / "odd.yaml").write_text(
         "input_registers:\n"
         "  state: {address: 1, enum: {0: off, 1: on}}\n"
         "  pressure: {address: 2, codec: uint16, scale: 0.01, unit: bar}\n"
     )
-    whole = call("modbus", "read", url, "-s", "odd.yaml")
-    partial = call("modbus", "read", url, "-s", "odd.yaml", "--partial")
-    document = call_json("modbus", "read", url, "-s", "odd.yaml", "--partial", code=1)
+    whole = run_cli("modbus", "read", url, "-s", "odd.yaml")
+    partial = run_cli("modbus", "read", url, "-s", "odd.yaml", "--partial")
+    document = run_cli_json("modbus", "read", url, "-s", "odd.yaml", "--partial", code=1)
 
     assert (whole.stdout, whole.exit_code) == ("", ExitCode.FINDINGS)
     assert whole.stderr.endswith("which has 0, 1; --partial shows the others\n")
@@ -149,20 +153,20 @@ def test_partially_read_a_value_without_meaning_does_not_hide_the_others(
     assert [each["missing"] for each in document["values"]] == [missing, None]
 
 
-def test_a_register_that_is_no_value_at_all_is_the_devices_fault(call: Call, url: str) -> None:
-    result = call("modbus", "read", url, "holding:10:boolean", "input:1")
+def test_a_register_that_is_no_value_at_all_is_the_devices_fault(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "read", url, "holding:10:boolean", "input:1")
 
     assert result.exit_code == ExitCode.FINDINGS
     assert "a boolean is decoded from 0 or 1, not 600" in result.stderr
 
 
-def test_gaps_are_bridged_on_demand(call: Call, url: str, device: VirtualDevice) -> None:
-    call("modbus", "read", url, "-s", "boiler:Boiler", "setpoint", "label")
+def test_gaps_are_bridged_on_demand(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
+    run_cli("modbus", "read", url, "-s", "boiler:Boiler", "setpoint", "label")
     assert len(device.requests) == 2
 
 
-def test_json_has_values_as_json_has_them(call_json: Callable[..., Any], url: str) -> None:
-    document = call_json("modbus", "read", url, "-s", "boiler:Boiler", "flow_temp", "heating")
+def test_json_has_values_as_json_has_them(run_cli_json: Callable[..., Any], url: str) -> None:
+    document = run_cli_json("modbus", "read", url, "-s", "boiler:Boiler", "flow_temp", "heating")
 
     assert document["device"] == {"url": url, "unit": 1, "schema": "Boiler"}
     assert document["values"][0] == {
@@ -187,15 +191,15 @@ holding_registers:
 """
 
 
-def test_single_bits_are_written_by_name_or_by_address(call: Call, folder: Path) -> None:
-    (folder / "pump.yaml").write_text(PUMP, encoding="utf-8")
+def test_single_bits_are_written_by_name_or_by_address(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file("pump.yaml"), raw={"holding_register": {14: [1, 0xFF00]}})
     with VirtualServer(pump) as server:
         by_name = ("status.running=on", "status.alarm=off", "setup.stage=5", "--verify")
-        named = call("modbus", "write", server.url, "-s", "pump.yaml", *by_name)
-        placed = call("modbus", "write", server.url, "holding:15:bit=4=on", "holding:15:bit=8=0")
-        read = call("modbus", "read", server.url, "-s", "pump.yaml", "setup.fast", "status.bit3")
-        wrong = call("modbus", "write", server.url, "-s", "pump.yaml", "status.runing=on")
+        named = run_cli("modbus", "write", server.url, "-s", "pump.yaml", *by_name)
+        placed = run_cli("modbus", "write", server.url, "holding:15:bit=4=on", "holding:15:bit=8=0")
+        read = run_cli("modbus", "read", server.url, "-s", "pump.yaml", "setup.fast", "status.bit3")
+        wrong = run_cli("modbus", "write", server.url, "-s", "pump.yaml", "status.runing=on")
 
     assert (named.exit_code, placed.exit_code) == (ExitCode.OK, ExitCode.OK), named.stderr
     assert pump.raw("holding_register", 14, 2) == [0x8000, 0xFE15]
@@ -206,15 +210,15 @@ def test_single_bits_are_written_by_name_or_by_address(call: Call, folder: Path)
     assert "status has no part 'runing'; did you mean 'running'?" in wrong.stderr
 
 
-def test_a_clock_is_set(call: Call, folder: Path) -> None:
-    (folder / "pump.yaml").write_text(PUMP, encoding="utf-8")
+def test_a_clock_is_set(run_cli: RunCli, workdir: Path) -> None:
+    (workdir / "pump.yaml").write_text(PUMP, encoding="utf-8")
     pump = VirtualDevice(Schema.from_file("pump.yaml"))
     with VirtualServer(pump) as server:
         options = ("modbus", "write", server.url, "-s", "pump.yaml")
-        assert call(*options, "clock=2026-12-21T14:15:30").exit_code == ExitCode.OK
+        assert run_cli(*options, "clock=2026-12-21T14:15:30").exit_code == ExitCode.OK
         assert pump.raw("holding_register", 62, 3) == [0x1A0C, 0x150E, 0x0F1E]
-        assert call(*options, "clock=now", "stamp=now", "--verify").exit_code == ExitCode.OK
-        refused = call(*options, "stamp=2026-12-21T14:15:30")
+        assert run_cli(*options, "clock=now", "stamp=now", "--verify").exit_code == ExitCode.OK
+        refused = run_cli(*options, "stamp=2026-12-21T14:15:30")
 
     assert abs(pump["stamp"].timestamp() - time.time()) < 60
     assert abs(pump["clock"].timestamp() - time.time()) < 60
@@ -222,13 +226,13 @@ def test_a_clock_is_set(call: Call, folder: Path) -> None:
 
 
 def test_values_are_written_and_verified(
-    call: Call, call_json: Callable[..., Any], url: str, device: VirtualDevice
+    run_cli: RunCli, run_cli_json: Callable[..., Any], url: str, device: VirtualDevice
 ) -> None:
     schema = ("-s", "boiler:Boiler")
-    result = call("modbus", "write", url, *schema, "setpoint=61.5", "heating=on", "label=Öl=1")
-    document = call_json("modbus", "write", url, *schema, "setpoint=-3", "--verify")
-    call("modbus", "write", url, "holding:10:int16:scale=0.1=20.5", "coil:1=off")
-    call("modbus", "write", url, *schema, "command=0x1F")
+    result = run_cli("modbus", "write", url, *schema, "setpoint=61.5", "heating=on", "label=Öl=1")
+    document = run_cli_json("modbus", "write", url, *schema, "setpoint=-3", "--verify")
+    run_cli("modbus", "write", url, "holding:10:int16:scale=0.1=20.5", "coil:1=off")
+    run_cli("modbus", "write", url, *schema, "command=0x1F")
 
     assert result.stdout == (
         "setpoint\t61.5\tCel\tholding_register:10\n"
@@ -241,11 +245,11 @@ def test_values_are_written_and_verified(
     assert device.written[-1][0] == "command"
 
 
-def test_write_shows_the_rounded_value(call: Call, url: str) -> None:
-    result = call("modbus", "write", url, "holding:10:float32=0.1")
+def test_write_shows_the_rounded_value(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "write", url, "holding:10:float32=0.1")
 
     assert result.exit_code == ExitCode.FINDINGS, "there is no register 11"
-    shown = call("modbus", "write", url, "holding:20:float32=0.1").stdout.split("\t")[1]
+    shown = run_cli("modbus", "write", url, "holding:20:float32=0.1").stdout.split("\t")[1]
     assert shown == "0.10000000149011612"
 
 
@@ -277,48 +281,52 @@ def test_write_shows_the_rounded_value(call: Call, url: str) -> None:
     ],
 )
 def test_a_wrong_call_does_nothing(
-    call: Call, url: str, device: VirtualDevice, arguments: list[str], complaint: str
+    run_cli: RunCli, url: str, device: VirtualDevice, arguments: list[str], complaint: str
 ) -> None:
-    result = call("modbus", *[url if each == "URL" else each for each in arguments])
+    result = run_cli("modbus", *[url if each == "URL" else each for each in arguments])
 
     assert complaint in result.stderr.replace("\n", " ")
     assert result.exit_code == ExitCode.USAGE
     assert device.requests == ()
 
 
-def test_a_wrong_schema_is_invalid(call: Call, url: str, folder: Path) -> None:
-    (folder / "wrong.py").write_text(
+def test_a_wrong_schema_is_invalid(run_cli: RunCli, url: str, workdir: Path) -> None:
+    (workdir / "wrong.py").write_text(
         "from heliograph.modboss import *\nclass Wrong(Schema):\n    a = coil(1, 'float33')\n"
     )
-    result = call("modbus", "read", url, "-s", "wrong:Wrong")
-    codec = call("modbus", "read", url, "holding:1:float33")
+    result = run_cli("modbus", "read", url, "-s", "wrong:Wrong")
+    codec = run_cli("modbus", "read", url, "holding:1:float33")
 
     assert "float33" in result.stderr
     assert "float33" in codec.stderr
     assert (result.exit_code, codec.exit_code) == (ExitCode.INVALID, ExitCode.INVALID)
 
 
-def test_a_schema_that_imports_what_is_missing_says_so(call: Call, url: str, folder: Path) -> None:
-    (folder / "needy.py").write_text("import nothing_of_the_kind\n")
+def test_a_schema_that_imports_what_is_missing_says_so(
+    run_cli: RunCli, url: str, workdir: Path
+) -> None:
+    (workdir / "needy.py").write_text("import nothing_of_the_kind\n")
 
     with pytest.raises(ModuleNotFoundError, match="nothing_of_the_kind"):
-        call("modbus", "read", url, "-s", "needy:Needy")
+        run_cli("modbus", "read", url, "-s", "needy:Needy")
 
 
-def test_a_device_that_fails_ends_it_by_how(call: Call, url: str, device: VirtualDevice) -> None:
+def test_a_device_that_fails_ends_it_by_how(
+    run_cli: RunCli, url: str, device: VirtualDevice
+) -> None:
     read = ("modbus", "read", url, "holding:10", "--attempts", "1", "--timeout")
     codes = []
     for fault, patience in ((Refuse(6), "9"), (Silence(), "0.1"), (Cut(), "0.3")):
         with device.inject(fault):
-            code = call(*read, patience).exit_code
+            code = run_cli(*read, patience).exit_code
             while isinstance(fault, Silence) and code == ExitCode.UNREACHABLE:
                 # On a busy machine connecting alone may take longer than that.
-                code = call(*read, patience).exit_code
+                code = run_cli(*read, patience).exit_code
             codes.append(code)
     with device.inject(WrongCount(0)):
-        codes.append(call(*read, "9").exit_code)
+        codes.append(run_cli(*read, "9").exit_code)
     with device.inject(Refuse(6), times=2):
-        codes.append(call("modbus", "read", url, "holding:10", "--attempts", "3").exit_code)
+        codes.append(run_cli("modbus", "read", url, "holding:10", "--attempts", "3").exit_code)
 
     assert codes == [
         ExitCode.FINDINGS,
@@ -329,10 +337,10 @@ def test_a_device_that_fails_ends_it_by_how(call: Call, url: str, device: Virtua
     ]
 
 
-def test_read_fails_if_nothing_is_listening(call: Call) -> None:
+def test_read_fails_if_nothing_is_listening(run_cli: RunCli) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-    result = call("modbus", "read", f"tcp://127.0.0.1:{port}", "holding:1", "--attempts", "1")
+    result = run_cli("modbus", "read", f"tcp://127.0.0.1:{port}", "holding:1", "--attempts", "1")
 
     assert result.stderr.startswith(f"heliograph: tcp://127.0.0.1:{port}: no connection: ")
     assert result.exit_code == ExitCode.UNREACHABLE
@@ -350,9 +358,9 @@ def test_read_fails_if_nothing_is_listening(call: Call) -> None:
     ids=lambda value: value if isinstance(value, str) else value[0],
 )
 def test_a_missing_extra_is_one_clear_line(
-    folder: Path, missing: str, command: list[str], needed: tuple[str, str]
+    workdir: Path, missing: str, command: list[str], needed: tuple[str, str]
 ) -> None:
-    (folder / "boiler.yaml").write_text("schema: Boiler\n")
+    (workdir / "boiler.yaml").write_text("schema: Boiler\n")
     code = (
         f"import sys; sys.modules[{missing!r}] = None; from heliograph.cli import main; "
         f"sys.exit(main(['modbus', *{command!r}]))"
@@ -379,13 +387,15 @@ def test_only_serial_lines_need_pymodbus() -> None:
     assert (done.stdout.split()[:2], done.stderr) == (["holding:0", "7"], "")
 
 
-def test_a_converter_that_passes_bytes_on_is_named(call: Call) -> None:
+def test_a_converter_that_passes_bytes_on_is_named(run_cli: RunCli) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
     with VirtualServer(device, over="rtu+tcp") as server:
         address, quick = f"127.0.0.1:{server.port}", ("--timeout", "0.2", "--attempts", "1")
-        read = call("modbus", "read", address, "holding:0", *quick)
-        scan = call("modbus", "scan", address, "--units", "1", "--timeout", "0.2")
-        identify = call("modbus", "identify", address, "--unit", "1", "--timeout", "0.2", "--json")
+        read = run_cli("modbus", "read", address, "holding:0", *quick)
+        scan = run_cli("modbus", "scan", address, "--units", "1", "--timeout", "0.2")
+        identify = run_cli(
+            "modbus", "identify", address, "--unit", "1", "--timeout", "0.2", "--json"
+        )
 
     assert read.exit_code == ExitCode.TIMEOUT
     assert f"may use rtu+tcp: rtu+tcp://{address}" in read.stderr
@@ -394,18 +404,18 @@ def test_a_converter_that_passes_bytes_on_is_named(call: Call) -> None:
 
 
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
-def test_timeout_suggests_scanning_for_the_unit_id(call: Call, over) -> None:
+def test_timeout_suggests_scanning_for_the_unit_id(run_cli: RunCli, over) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
     with VirtualServer(device, over=over) as server, device.inject(Silence()):
         quick = ("--timeout", "0.2", "--attempts", "1")
-        read = call("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
+        read = run_cli("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
 
     assert read.exit_code == ExitCode.TIMEOUT
     assert f"`heliograph modbus scan {server.url}` finds the unit IDs on a line" in read.stderr
 
 
 def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
-    call: Call, tmp_path: Path
+    run_cli: RunCli, tmp_path: Path
 ) -> None:
     meter = profile("eastron/sdm120")
     file = tmp_path / "meter.yaml"
@@ -413,10 +423,12 @@ def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
     file.write_text(text.replace("missing: .nan\n", "missing: .nan\nword_order: little\n"), "utf-8")
     values = {"active_power": 1200, "voltage": 230, "current": 6, "frequency": 50}
     with VirtualServer(VirtualDevice(meter.schema, values)) as server:
-        right = call("modbus", "read", server.url, "-s", "eastron/sdm120")
-        wrong = call("modbus", "read", server.url, "-s", str(file))
-        document = json.loads(call("modbus", "read", server.url, "-s", str(file), "--json").stdout)
-        plain = json.loads(call("modbus", "read", server.url, "-s", meter.name, "--json").stdout)
+        right = run_cli("modbus", "read", server.url, "-s", "eastron/sdm120")
+        wrong = run_cli("modbus", "read", server.url, "-s", str(file))
+        document = json.loads(
+            run_cli("modbus", "read", server.url, "-s", str(file), "--json").stdout
+        )
+        plain = json.loads(run_cli("modbus", "read", server.url, "-s", meter.name, "--json").stdout)
 
     assert "Perhaps" not in right.stderr
     assert "doubts" not in plain
@@ -426,7 +438,9 @@ def test_a_value_that_cannot_be_right_is_named_with_what_mends_it(
     assert found["frequency"] == ("swapped words", 50.0)
 
 
-def test_import_says_which_values_of_a_table_cannot_be_right(call: Call, tmp_path: Path) -> None:
+def test_import_says_which_values_of_a_table_cannot_be_right(
+    run_cli: RunCli, tmp_path: Path
+) -> None:
     table = tmp_path / "meter.csv"
     rows = ["Address,Name,Type,Scale,Unit", "30001,Voltage,uint16,0.1,V"]
     table.write_text("\n".join([*rows, "30002,Frequency,uint16,0.1,Hz"]), "utf-8")
@@ -435,7 +449,7 @@ def test_import_says_which_values_of_a_table_cannot_be_right(call: Call, tmp_pat
         "Meter", [{"name": "u", "address": 0, **common}, {"name": "f", "address": 1, **common}]
     )
     with VirtualServer(VirtualDevice(meter, {"u": 2300, "f": 5000})) as server:
-        done = call("modbus", "import", str(table), server.url, "--json")
+        done = run_cli("modbus", "import", str(table), server.url, "--json")
 
     [text] = json.loads(done.stdout)["wrong_values"]
     assert text.endswith("with a scale 10 times smaller it would be 50 Hz (`scale: 0.01`)")

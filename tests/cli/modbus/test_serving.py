@@ -20,7 +20,7 @@ from heliograph.cli import ExitCode
 from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.cli.modbus.serving import _is_public
 from heliograph.modboss import Device, DeviceBusyError, Tls, transport_from_url
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("boiler_py")
@@ -81,11 +81,11 @@ def test_a_schema_is_served_with_values_and_faults() -> None:
     assert served.process.returncode == ExitCode.OK
 
 
-def test_a_profile_finds_the_device_that_it_simulates(call: Call) -> None:
+def test_a_profile_finds_the_device_that_it_simulates(run_cli: RunCli) -> None:
     """Its id is 247, and its power is a whole number, which moves all the same."""
     moves = "active_power=ramp(1500.4, 1500.6, 0.1)"
     with serving("--schema", "goodwe/et", "--port", "0", "--set", moves) as served:
-        result = call("modbus", "read", served.url, "--schema", "goodwe/et", "active_power")
+        result = run_cli("modbus", "read", served.url, "--schema", "goodwe/et", "active_power")
 
     assert "as unit 247" in served.said
     assert result.stdout.split()[1] in {"1500", "1501"}, result.stderr
@@ -104,26 +104,26 @@ def test_in_json_each_request_is_a_document() -> None:
     assert (summary["requests"], summary["writes"]) == (1, 1)
 
 
-def test_a_dump_is_served(call: Call, url: str, folder: Path) -> None:
-    call("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
+def test_a_dump_is_served(run_cli: RunCli, url: str, workdir: Path) -> None:
+    run_cli("modbus", "dump", url, "-s", "boiler:Boiler", "-o", "boiler.json")
     with serving("boiler.json", "--over", "rtu+tcp", "--port", "0") as served:
-        result = call("modbus", "read", served.url, "holding:20:4:utf8", "input:1")
+        result = run_cli("modbus", "read", served.url, "holding:20:4:utf8", "input:1")
         served.end()
 
     assert served.said.startswith("Serving a dump as unit 1 at rtu+tcp://127.0.0.1:")
     assert [line.split("\t")[1] for line in result.stdout.splitlines()] == ["Keller", "555"]
 
 
-def test_a_serial_line_without_hardware_is_served(call: Call) -> None:
+def test_a_serial_line_without_hardware_is_served(run_cli: RunCli) -> None:
     with serving("-s", "boiler:Boiler", "--set", "pressure=2.5", "--over", "rtu") as served:
         assert served.url.startswith("rtu:///dev/")
-        result = call("modbus", "read", served.url, "-s", "boiler:Boiler", "pressure")
+        result = run_cli("modbus", "read", served.url, "-s", "boiler:Boiler", "pressure")
         served.end()
 
     assert result.stdout == "pressure\t2.5\tbar\tinput_register:2\n"
 
 
-def test_certificates_are_asked_for_over_tls(folder: Path) -> None:
+def test_certificates_are_asked_for_over_tls(workdir: Path) -> None:
     ca = trustme.CA()
     ca.cert_pem.write_to_path("ca.pem")
     for name, identity in (("server", "127.0.0.1"), ("client", "client@example.org")):
@@ -138,8 +138,8 @@ def test_certificates_are_asked_for_over_tls(folder: Path) -> None:
         served.end()
 
 
-def test_command_exits_after_its_duration(call: Call) -> None:
-    result = call("modbus", "serve", "-s", "boiler:Boiler", "--port", "0", "--duration", "0.01")
+def test_command_exits_after_its_duration(run_cli: RunCli) -> None:
+    result = run_cli("modbus", "serve", "-s", "boiler:Boiler", "--port", "0", "--duration", "0.01")
 
     assert result.stderr.endswith("0 requests, 0 writes among them.\n")
     assert result.exit_code == ExitCode.OK
@@ -161,16 +161,16 @@ def test_command_exits_after_its_duration(call: Call) -> None:
         (["-s", "boiler:Boiler", "--line", "/dev/x"], "a line is for 'rtu' and 'ascii'"),
     ],
 )
-def test_a_wrong_call_serves_nothing(call: Call, arguments: list[str], complaint: str) -> None:
-    result = call("modbus", "serve", *arguments)
+def test_a_wrong_call_serves_nothing(run_cli: RunCli, arguments: list[str], complaint: str) -> None:
+    result = run_cli("modbus", "serve", *arguments)
 
     assert complaint in result.stderr.replace("\n", " ")
     assert result.exit_code == ExitCode.USAGE
 
 
-def test_a_port_that_is_taken_is_said_to_be(call: Call, url: str) -> None:
+def test_a_port_that_is_taken_is_said_to_be(run_cli: RunCli, url: str) -> None:
     port = url.rpartition(":")[2]
-    result = call("modbus", "serve", "-s", "boiler:Boiler", "--port", port)
+    result = run_cli("modbus", "serve", "-s", "boiler:Boiler", "--port", port)
 
     assert "address already in use" in result.stderr.lower()
     assert result.exit_code == ExitCode.UNREACHABLE
@@ -192,12 +192,12 @@ def test_a_public_address_is_warned_of(host: str, public: bool) -> None:
 
 
 def test_the_reference_has_every_key(
-    request: pytest.FixtureRequest, call: Call, call_json: Callable[..., Any], url: str
+    request: pytest.FixtureRequest, run_cli: RunCli, run_cli_json: Callable[..., Any], url: str
 ) -> None:
     reference = (request.config.rootpath / "docs" / "reference" / "cli.md").read_text("utf-8")
-    watched = call("modbus", "watch", url, "coil:1", "--updates", "1", "--json").stdout
+    watched = run_cli("modbus", "watch", url, "coil:1", "--updates", "1", "--json").stdout
     with serving("-s", "boiler:Boiler", "--port", "0", "--json") as served:
-        call("modbus", "read", served.url, "coil:1")
+        run_cli("modbus", "read", served.url, "coil:1")
         printed, _ = served.end()
 
     for document in map(json.loads, (watched + printed).splitlines()):

@@ -3,16 +3,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 import pytest
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.modboss.virtual import Line, Refuse, VirtualDevice
 from heliograph.testing import capture
+from tests.support.cli import RunCli
 
-Call = Callable[..., Any]
 PAUSES = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
 
 
@@ -27,39 +24,41 @@ PAUSES = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
     ],
     ids=lambda arguments: arguments[0],
 )
-def test_commands_accept_delay_options(arguments: list[str], call: Call, url: str) -> None:
+def test_commands_accept_delay_options(arguments: list[str], run_cli: RunCli, url: str) -> None:
     with capture("modboss.link.connected") as events:
-        result = call("modbus", *[url if each == "URL" else each for each in arguments], *PAUSES)
+        result = run_cli("modbus", *[url if each == "URL" else each for each in arguments], *PAUSES)
 
     assert result.exit_code == ExitCode.OK, result.output
     assert len(events) == 2, "each request has a connection of its own"
 
 
-def test_single_value_can_use_write_multiple(call: Call, url: str, device: VirtualDevice) -> None:
-    call("modbus", "write", url, "holding:10=1", "coil:1=on", "--no-single-writes")
-    call("modbus", "write", url, "holding:10=1", "coil:1=on")
+def test_single_value_can_use_write_multiple(
+    run_cli: RunCli, url: str, device: VirtualDevice
+) -> None:
+    run_cli("modbus", "write", url, "holding:10=1", "coil:1=on", "--no-single-writes")
+    run_cli("modbus", "write", url, "holding:10=1", "coil:1=on")
 
     assert sorted(each.function for each in device.requests) == [5, 6, 15, 16]
 
 
 def test_the_rest_is_written_if_the_device_refuses_some(
-    call: Call, url: str, device: VirtualDevice
+    run_cli: RunCli, url: str, device: VirtualDevice
 ) -> None:
     device.inject(Refuse(2), addresses=10)
 
-    result = call("modbus", "write", url, "holding:10=1", "holding:30=7", "--partial")
+    result = run_cli("modbus", "write", url, "holding:10=1", "holding:30=7", "--partial")
 
     assert result.exit_code == ExitCode.FINDINGS
     assert "written before: 'holding:30'; not written: 'holding:10'" in result.stderr
     assert device.raw("holding_register", 30) == [7]
 
 
-def test_broadcast_address_is_write_only(call: Call) -> None:
+def test_broadcast_address_is_write_only(run_cli: RunCli) -> None:
     with Line() as line:
         options = ("--unit", "0", "holding:1=5")
-        written = call("modbus", "write", f"rtu://{line.client}", *options)
-        verified = call("modbus", "write", f"rtu://{line.client}", *options, "--verify")
-        read = call("modbus", "read", f"rtu://{line.client}", "--unit", "0", "holding:1")
+        written = run_cli("modbus", "write", f"rtu://{line.client}", *options)
+        verified = run_cli("modbus", "write", f"rtu://{line.client}", *options, "--verify")
+        read = run_cli("modbus", "read", f"rtu://{line.client}", "--unit", "0", "holding:1")
 
     assert written.exit_code == ExitCode.OK
     assert "no device confirms the write" in written.stderr
@@ -69,8 +68,8 @@ def test_broadcast_address_is_write_only(call: Call) -> None:
 
 @pytest.mark.parametrize("option", ["--spacing", "--connect-delay", "--close-after"])
 @pytest.mark.parametrize("value", ["-1", "3600", "nan", "soon"])
-def test_a_pause_that_is_none_is_refused(option: str, value: str, call: Call) -> None:
-    result = call("modbus", "read", "tcp://127.0.0.1:1", "holding:1", option, value)
+def test_a_pause_that_is_none_is_refused(option: str, value: str, run_cli: RunCli) -> None:
+    result = run_cli("modbus", "read", "tcp://127.0.0.1:1", "holding:1", option, value)
 
     assert result.exit_code == ExitCode.USAGE
     assert option in result.stderr

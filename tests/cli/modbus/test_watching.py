@@ -17,17 +17,17 @@ from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.cli.modbus.watching import _View, sparkline
 from heliograph.modboss import AsyncDevice, Polling, Tcp
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, steps
-from tests.cli.conftest import Call
+from tests.support.cli import RunCli
 from tests.support.ports import free_port
 
 WATCH = ("--every", "0.05", "--timeout", "1")
 
 
-def test_changes_and_failures_are_lines(call: Call, url: str, device: VirtualDevice) -> None:
+def test_changes_and_failures_are_lines(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     device["flow_temp"] = steps(55, 55.5, 55.5, 56, 57, 58)
     device.inject(Refuse(6), calls=4)
     device.inject(Silence(), calls={6, 7})  # one that is lost is asked again
-    result = call(
+    result = run_cli(
         "modbus", "watch", url, "-s", "boiler:Boiler", "flow_temp", *WATCH, "--updates", "7"
     )
 
@@ -49,10 +49,12 @@ def test_changes_and_failures_are_lines(call: Call, url: str, device: VirtualDev
     assert result.exit_code == ExitCode.OK
 
 
-def test_in_json_each_is_a_document(call: Call, url: str, device: VirtualDevice) -> None:
+def test_in_json_each_is_a_document(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
     device["flow_temp"] = steps(55, 56)
     device.inject(Refuse(6), object_type="input_register", calls=2)
-    result = call("modbus", "watch", url, "input:1", "coil:1", *WATCH, "--updates", "2", "--json")
+    result = run_cli(
+        "modbus", "watch", url, "input:1", "coil:1", *WATCH, "--updates", "2", "--json"
+    )
 
     first, *updates, last = [json.loads(line) for line in result.stdout.splitlines()]
     assert (first["kind"], first["names"]) == ("watching", ["input:1", "coil:1"])
@@ -63,9 +65,9 @@ def test_in_json_each_is_a_document(call: Call, url: str, device: VirtualDevice)
 
 
 def test_undecodable_value_is_missing_while_others_update(
-    call: Call, url: str, device: VirtualDevice, folder: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, url: str, device: VirtualDevice, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (folder / "odd.yaml").write_text(
+    (workdir / "odd.yaml").write_text(
         "input_registers:\n"
         "  state: {address: 1, enum: {0: off, 1: on}}\n"
         "  pressure: {address: 2, codec: uint16, scale: 0.01}\n"
@@ -73,7 +75,7 @@ def test_undecodable_value_is_missing_while_others_update(
     device["flow_temp"] = 0.7
     device["pressure"] = steps(1.5, 1.6)
     watch = ("modbus", "watch", url, "-s", "odd.yaml", *WATCH, "--updates", "2")
-    lines = call(*watch).stdout.splitlines()
+    lines = run_cli(*watch).stdout.splitlines()
 
     reason = "state (input_register 1) cannot decode 7: 7 is not a member of enum, which has 0, 1"
     assert [line.partition("\t")[2] for line in lines] == [
@@ -82,23 +84,25 @@ def test_undecodable_value_is_missing_while_others_update(
         "pressure\t1.6",
     ]
     device["pressure"] = 1.7
-    update = json.loads(call(*watch[:-1], "1", "--json").stdout.splitlines()[1])
+    update = json.loads(run_cli(*watch[:-1], "1", "--json").stdout.splitlines()[1])
     assert (update["changed"], update["missing"]) == ({"pressure": 1.7}, {"state": reason})
     monkeypatch.setenv("FORCE_COLOR", "1")
-    assert "missing" in call(*watch[:-1], "1").stdout
+    assert "missing" in run_cli(*watch[:-1], "1").stdout
 
 
-def test_updates_limit_applies_without_changes(call: Call, url: str, device: VirtualDevice) -> None:
-    result = call("modbus", "watch", url, "coil:1", *WATCH, "--updates", "4")
+def test_updates_limit_applies_without_changes(
+    run_cli: RunCli, url: str, device: VirtualDevice
+) -> None:
+    result = run_cli("modbus", "watch", url, "coil:1", *WATCH, "--updates", "4")
 
     assert (result.exit_code, len(device.requests)) == (ExitCode.OK, 4)
     assert result.stderr.endswith("4 readings, 1 change, 0 failures.\n")
 
 
-def test_updates_limit_applies_to_an_unreachable_device(call: Call, url: str) -> None:
+def test_updates_limit_applies_to_an_unreachable_device(run_cli: RunCli, url: str) -> None:
     away = f"tcp://127.0.0.1:{free_port()}"
-    result = call("modbus", "watch", away, "coil:1", *WATCH, "--updates", "3")
-    *_, summary, failure = call(
+    result = run_cli("modbus", "watch", away, "coil:1", *WATCH, "--updates", "3")
+    *_, summary, failure = run_cli(
         "modbus", "watch", away, "coil:1", *WATCH, "--updates", "3", "--json"
     ).stdout.splitlines()
 
@@ -109,19 +113,19 @@ def test_updates_limit_applies_to_an_unreachable_device(call: Call, url: str) ->
     assert (json.loads(failure)["kind"], json.loads(failure)["exit_code"]) == ("error", 4)
 
 
-def test_command_exits_after_its_duration(call: Call, url: str) -> None:
-    result = call("modbus", "watch", url, "coil:1", "--duration", "0.3")
+def test_command_exits_after_its_duration(run_cli: RunCli, url: str) -> None:
+    result = run_cli("modbus", "watch", url, "coil:1", "--duration", "0.3")
 
     assert result.stdout.endswith("\tcoil:1\tfalse\n")
     assert result.exit_code == ExitCode.OK
 
 
 def test_on_a_terminal_it_is_a_table_with_curves(
-    call: Call, url: str, device: VirtualDevice, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, url: str, device: VirtualDevice, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     device["flow_temp"] = steps(55, 56, 57)
-    result = call("modbus", "watch", url, "-s", "boiler:Boiler", *WATCH, "--updates", "3")
+    result = run_cli("modbus", "watch", url, "-s", "boiler:Boiler", *WATCH, "--updates", "3")
 
     assert "last readings" in result.stdout
     assert "flow_temp" in result.stdout
