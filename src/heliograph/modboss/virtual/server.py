@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
 from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Tls, Udp
 from heliograph.modboss.virtual import server_connections
 from heliograph.modboss.virtual.injected_faults import FaultPlan
-from heliograph.modboss.virtual.serial_line import Line
+from heliograph.modboss.virtual.serial_line import NullModem
 
 if TYPE_CHECKING:
     import ssl
@@ -104,7 +104,7 @@ class VirtualServer:
         self._path = line
         self._baudrate = baudrate
         self._events = events
-        self._line: Line | None = None
+        self._line: NullModem | None = None
         self._server: Any = None
         self._served: Any = None
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -153,7 +153,7 @@ class VirtualServer:
         """
         network, framing = _TRANSPORTS[self._over]
         if network == "serial":
-            path = self._path if self._line is None else self._line.client
+            path = self._path if self._line is None else self._line.client_path
             if path is None:
                 raise RuntimeError(f"{self!r} has no line; start it")
             return Serial(path, framing=_serial_framing(framing), baudrate=self._baudrate)
@@ -234,8 +234,9 @@ class VirtualServer:
         served = server_connections.ServerState(units, self.faults, network, framing)
         path = self._path
         if network == "serial" and path is None:
-            self._line = Line()
-            path = self._line.device
+            self._line = NullModem()
+            self._line.forward_on(asyncio.get_running_loop())
+            path = self._line.device_path
         for device in self.devices:
             device.restart()
         try:
