@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
-from time import time
 from typing import TYPE_CHECKING, Any
 
 from heliograph.modboss.engine.attempts import (
@@ -229,7 +229,7 @@ class _ReadState:
                 reply = _validate_response(plan.batches[batch], reply)
             if has_multiple_requests:
                 reply = reply.copy()
-                self._times.append(time())
+                self._times.append(time.time())
             replies.append(reply)
         return replies
 
@@ -245,7 +245,7 @@ class _ReadState:
 
         def take(batch: Batch, reply: Any) -> None:
             replies.append(_validate_response(batch, reply).copy())
-            self._times.append(time())
+            self._times.append(time.time())
 
         calls = self._ensure_calls()
         splitter = Splitter(calls, "read", lambda batch: batch.address_count, take, refusals)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -125,7 +126,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     @property
     def idle(self) -> float:
         """Seconds since the latest request was sent."""
-        return self._loop.time() - self._deadline + self.timeout
+        return time.monotonic() - self._deadline + self.timeout
 
     async def end(self) -> None:
         """Close the connection and wait for it to finish closing. Abort it after one second."""
@@ -195,7 +196,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._unmatched_bytes = b""
         self._response = response = self._loop.create_future()
         # All requests share one timer, which is only rescheduled when it fires before the deadline.
-        self._deadline = deadline = self._loop.time() + self.timeout
+        self._deadline = deadline = time.monotonic() + self.timeout
         if self._timer is None or deadline < self._timer_at:
             self._set_timer(deadline)
         try:
@@ -329,14 +330,17 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self._timer = None
         if self._response.done():
             return
-        if self._loop.time() < self._deadline:
+        if time.monotonic() < self._deadline:
             self._set_timer(self._deadline)
         else:
             self._expire()
 
-    def _set_timer(self, at: float) -> None:
+    def _set_timer(self, deadline: float) -> None:
+        """Schedule `_on_timer` for `deadline`, which is a value of `time.monotonic()`."""
         self._stop_timer()
-        self._timer, self._timer_at = self._loop.call_at(at, self._on_timer), at
+        # The delay is relative because the loop may have another clock: uvloop caches the time.
+        self._timer = self._loop.call_later(deadline - time.monotonic(), self._on_timer)
+        self._timer_at = deadline
 
     def _stop_timer(self) -> None:
         if self._timer is not None:
@@ -423,7 +427,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _record_missed_response(self) -> None:
         """Record that the latest request's response may still arrive, even after reconnecting."""
         device_id, function, address, count = self._last_request
-        self._late.missed(device_id, function, count, self._loop.time(), address)
+        self._late.missed(device_id, function, count, time.monotonic(), address)
 
 
 def describe_request(request: tuple[int, int, int, int]) -> str:

@@ -65,7 +65,7 @@ def response_may_equal_request(function: int, address: int, count: int) -> bool:
 class LateResponses:
     """The outstanding responses of each unit, in request order.
 
-    `since` is the event loop time at which a response was last recorded as missed.
+    `since` is the `time.monotonic()` at which a response was last recorded as missed.
     """
 
     __slots__ = ("_failed_probes", "outstanding", "since")

@@ -92,12 +92,12 @@ class ImpossibleValueFilter:
         schema: str,
         ignore: MappingOf[str, Ignore],
         about: MappingOf[str, Any] = EMPTY,
-        clock: Callable[[], float] = time.monotonic,
+        clock: Callable[[], float] | None = None,
     ) -> None:
         self._schema = schema
         self._ignore_rules = ignore
         self._event_metadata = about
-        self._clock = clock
+        self._clock = time.monotonic if clock is None else clock
         self._levels: dict[str, _Level] = {}
         """The last accepted level of each counter."""
         self._candidate_levels: dict[str, _Level] = {}

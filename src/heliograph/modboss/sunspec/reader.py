@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import math
-from time import time
+import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from heliograph.modboss.errors import (
@@ -81,7 +81,7 @@ class _Registers(dict[int, int]):
     def take(self, first: int, found: Sequence[int]) -> None:
         addresses = range(first, first + len(found))
         self.update(zip(addresses, found, strict=True))
-        self.times.update(dict.fromkeys(addresses, time()))
+        self.times.update(dict.fromkeys(addresses, time.time()))
 
 
 class _LayoutChangedError(Exception):

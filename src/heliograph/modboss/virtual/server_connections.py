@@ -12,6 +12,7 @@ import contextlib
 import logging
 import socket
 import struct
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.modboss.links.frames import frames
@@ -126,7 +127,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Accept the connection, unless the server has stopped in the meantime."""
         self._transport = transport
-        self._connected_at = asyncio.get_running_loop().time()
+        self._connected_at = time.monotonic()
         if self._served.ended:
             self._transport.abort()
 
@@ -214,7 +215,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         if Silence in kinds:
             return
         close, early = kinds.get(Close), kinds.get(Early)
-        connected = asyncio.get_running_loop().time() - self._connected_at
+        connected = time.monotonic() - self._connected_at
         if isinstance(early, Early) and self._served.connected and connected < early.seconds:
             close = kinds[Close] = Close()
         closes_connection = close == Close() or Reset in kinds
