@@ -33,6 +33,21 @@ def clean_environment(**variables: str) -> dict[str, str]:
     return {**inherited, **defaults, **variables}
 
 
+def run_process(
+    *command: str | Path, cwd: Path | None = None, **variables: str
+) -> subprocess.CompletedProcess[str]:
+    """Run a command in a clean environment, and return its exit code, stdout and stderr."""
+    return subprocess.run(
+        command,
+        cwd=cwd,
+        env=clean_environment(**variables),
+        capture_output=True,
+        text=True,
+        encoding="utf-8",
+        check=False,
+    )
+
+
 def run_python(*arguments: str | Path, cwd: Path = EXAMPLES, **variables: str) -> str:
     """Run Python in a clean environment, assert that it succeeds, and return all of its output."""
     completed = subprocess.run(
