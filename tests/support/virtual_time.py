@@ -2,8 +2,8 @@
 """Runs async tests on a clock that jumps to the next timer whenever every task is waiting.
 
 A timeout of a minute then takes no real time, and a busy machine can't make one expire early. The
-clock replaces `time.monotonic`, `time.time`, their `_ns` variants and the clocks of spans, so the
-event loop and the code under test agree. Sockets are in memory; see `memory_network`.
+clock replaces `time.monotonic`, `time.time`, their `_ns` variants, the uptime and the clocks of
+spans, so the event loop and the code under test agree. For sockets, see `memory_network`.
 
 Everything that the test waits for must run on its event loop, or in `asyncio.to_thread`,
 `loop.run_in_executor` or `anyio.to_thread.run_sync`, which stop the clock until they return. Wait
@@ -38,7 +38,9 @@ TEST_TIMEOUT_S = 3600.0
 # Each reading advances the clock, so that durations are positive and timestamps are distinct.
 _READ_STEP_NS = 100
 _THREAD_POLL_INTERVAL_S = 0.001
+_UPTIME_CLOCKS = {getattr(time, name, None) for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC")}
 _real_monotonic = time.monotonic
+_real_clock_gettime = getattr(time, "clock_gettime", None)  # Windows has none
 
 
 class _VirtualClock(FrozenClock):
@@ -114,6 +116,13 @@ _TIME_FUNCTIONS = {
 }
 
 
+def _clock_gettime(clock_id: int) -> float:
+    """Replace `time.clock_gettime`, from which the store and the gateway read the uptime."""
+    if _active_clock is not None and clock_id in _UPTIME_CLOCKS:
+        return _active_clock.monotonic()
+    return _real_clock_gettime(clock_id)
+
+
 @contextmanager
 def _install_clock() -> Iterator[_VirtualClock]:
     clock = _VirtualClock()
@@ -129,7 +138,7 @@ def _install_clock() -> Iterator[_VirtualClock]:
     try:
         with (
             patch(f"{__name__}._active_clock", clock),
-            patch.multiple(time, **_TIME_FUNCTIONS),
+            patch.multiple(time, clock_gettime=_clock_gettime, **_TIME_FUNCTIONS),
             patch("anyio.to_thread.run_sync", run_sync_with_stopped_clock),
         ):
             yield clock
