@@ -105,3 +105,25 @@ def fork_child(task: Callable[[], object]) -> int:
         finally:
             os._exit(exit_code)
     return pid
+
+
+def wait_for_child(pid: int) -> int:
+    """Wait for a forked child, and return its exit code, or the negated signal that killed it."""
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+
+
+def kill_child(pid: int) -> None:
+    """Kill a forked child with SIGKILL, and wait for it."""
+    os.kill(pid, signal.SIGKILL)
+    wait_for_child(pid)
+
+
+def run_in_child(task: Callable[[], object]) -> int:
+    """Run `task` in a forked child, and return its exit code. SIGALRM kills a deadlocked child."""
+
+    def run_with_timeout() -> None:
+        signal.signal(signal.SIGALRM, signal.SIG_DFL)  # pytest-timeout has installed a handler
+        signal.setitimer(signal.ITIMER_REAL, WAIT_TIMEOUT_S)
+        task()
+
+    return wait_for_child(fork_child(run_with_timeout))
