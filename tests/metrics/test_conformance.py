@@ -6,20 +6,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from heliograph import Telemetry
-from heliograph.metrics import Aggregate, Definition
-from heliograph.testing.reporters import Reported, ReporterConformance, reported
-
-
-class AggregateReporter:
-    def __init__(self, definitions: Sequence[Definition], telemetry: Telemetry) -> None:
-        self.aggregate = Aggregate(definitions, telemetry=telemetry)
-        self.aggregate.attach()
-
-    def read(self) -> Reported:
-        return reported(self.aggregate.collect())
-
-    def close(self) -> None:
-        self.aggregate.detach()
+from heliograph.metrics import Definition
+from heliograph.testing.reporters import ReporterConformance
+from tests.metrics.support import AggregateReporter
 
 
 class TestAggregate(ReporterConformance):

@@ -13,7 +13,7 @@ from heliograph.metrics import Aggregate, Definition, DefinitionError, Histogram
 from heliograph.metrics.series.values_without_events import VALUE, scalars
 from heliograph.metrics.shared.slot_files import Slot
 from heliograph.metrics.shared.workers import Workers
-from tests.metrics.shared.service import EVENT, ORDERS, Worker
+from tests.metrics.support import ORDER_COUNTER, ORDER_EVENT, FakeWorker
 
 SPAN = (7, 8)
 
@@ -131,7 +131,7 @@ def test_a_series_that_ended_is_gone_until_the_next_value(workers: Workers | Non
 
 
 def test_one_name_is_one_metric() -> None:
-    aggregate = Aggregate([ORDERS])
+    aggregate = Aggregate([ORDER_COUNTER])
     with pytest.raises(DefinitionError, match="duplicate metric name"):
         aggregate.recorder(defined())
 
@@ -139,20 +139,20 @@ def test_one_name_is_one_metric() -> None:
 def test_a_metric_may_come_after_the_first_event(tmp_path: Path) -> None:
     """Its total goes on where the slot's worker before has left it."""
     for total in (2, 4):
-        worker = Worker(tmp_path)
-        worker.sell(1, country="de")
+        worker = FakeWorker(tmp_path)
+        worker.emit(1, country="de")
         add = worker.aggregate.recorder(defined("shop.pages"))
         assert worker.read().get(("shop.pages", "/")) == (total - 2 or None)
         add(2, {"path": "/"})
         assert worker.read()["shop.pages", "/"] == total
-        worker.end()
+        worker.kill()
 
 
 def test_a_metric_without_room_is_counted_alone_and_tries_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    worker = Worker(tmp_path)
-    worker.sell(1, country="de")
+    worker = FakeWorker(tmp_path)
+    worker.emit(1, country="de")
 
     def full(*_: object) -> int:
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -165,5 +165,5 @@ def test_a_metric_without_room_is_counted_alone_and_tries_again(
     assert "No space left on device" in caplog.text
 
     worker.aggregate.share_again()
-    worker.telemetry.execute(EVENT, {"m": 1}, {"country": "de"})
+    worker.telemetry.execute(ORDER_EVENT, {"m": 1}, {"country": "de"})
     assert worker.read()["shop.pages", "/"] == 2

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""No worker of a test counts on in the next one."""
+"""Isolates the tests of shared metrics from each other."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from heliograph.metrics.aggregate import attached
 
 
 @pytest.fixture(autouse=True)
-def _end_workers() -> Iterator[None]:
+def detach_aggregates() -> Iterator[None]:
+    """Detach the test's aggregates, so that they don't count the events of later tests."""
     yield
     for aggregate in attached():
         aggregate.detach()

@@ -10,18 +10,10 @@ from tempfile import mkdtemp
 import pytest
 
 from heliograph import Telemetry
-from heliograph.metrics import Aggregate, Definition
+from heliograph.metrics import Definition
 from heliograph.metrics.shared.workers import Workers
 from heliograph.testing.reporters import ReporterConformance
-from tests.metrics.test_conformance import AggregateReporter
-
-
-class SharingReporter(AggregateReporter):
-    def __init__(
-        self, definitions: Sequence[Definition], telemetry: Telemetry, folder: Path
-    ) -> None:
-        self.aggregate = Aggregate(definitions, telemetry=telemetry, workers=Workers(folder))
-        self.aggregate.attach()
+from tests.metrics.support import AggregateReporter
 
 
 class TestSharing(ReporterConformance):
@@ -31,6 +23,6 @@ class TestSharing(ReporterConformance):
 
     def make_reporter(
         self, definitions: Sequence[Definition], telemetry: Telemetry
-    ) -> SharingReporter:
+    ) -> AggregateReporter:
         folder = Path(mkdtemp(dir=self.folder))  # else their numbers would add up
-        return SharingReporter(definitions, telemetry, folder)
+        return AggregateReporter(definitions, telemetry, workers=Workers(folder))

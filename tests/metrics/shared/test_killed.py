@@ -3,17 +3,18 @@
 
 from __future__ import annotations
 
+import itertools
 import mmap
-import os
 import random
-import signal
 from pathlib import Path
 
 import pytest
 
 from heliograph.metrics import Definition
 from heliograph.metrics.series.values_without_events import VALUE, scalars
-from tests.metrics.shared.service import Worker
+from tests.metrics.support import FakeWorker
+from tests.support.processes import fork_child, kill_child
+from tests.support.waiting import wait_until
 
 LIVING = 4
 
@@ -22,20 +23,24 @@ LIVING = 4
 @pytest.mark.parametrize("kills", [6, pytest.param(150, marks=pytest.mark.slow)])
 def test_no_confirmed_event_is_missing_and_no_total_goes_back(kills: int, tmp_path: Path) -> None:
     confirmed = memoryview(mmap.mmap(-1, 8 * (kills + LIVING))).cast("q")
-    reader = Worker(tmp_path)
+    reader = FakeWorker(tmp_path)
     # What OpenTelemetry's instruments record is kept in the same way.
     recorded = Definition("shop.pages", "sum", (), VALUE, tagging=scalars)
     add = reader.aggregate.recorder(recorded)
     children: dict[int, int] = {}
 
+    def count_forever(number: int) -> None:  # pragma: no cover - a child reports no coverage
+        for count in itertools.count(1):
+            reader.emit(count % 7, country=str(count % 20))
+            add(1, {"path": str(count % 20)})
+            confirmed[number] = count
+
     def start(number: int) -> None:
-        child = os.fork()
-        if not child:  # pragma: no cover - a child reports no coverage
-            for count in range(1, 1 << 40):
-                reader.sell(count % 7, country=str(count % 20))
-                add(1, {"path": str(count % 20)})
-                confirmed[number] = count
-        children[number] = child
+        children[number] = fork_child(lambda: count_forever(number))
+
+    def wait_for_progress() -> None:
+        target = sum(confirmed) + 50
+        wait_until(lambda: sum(confirmed) >= target, interval=0.001)
 
     def totals() -> tuple[int, int, int]:
         found = reader.read()
@@ -50,22 +55,18 @@ def test_no_confirmed_event_is_missing_and_no_total_goes_back(kills: int, tmp_pa
         for number in range(LIVING):
             start(number)
         for number in range(LIVING, LIVING + kills):
-            known = sum(confirmed)
-            while sum(confirmed) < known + 50:  # all goes on
-                pass
+            wait_for_progress()
             known = sum(confirmed)
             now = totals()
             assert min(now) >= known
             assert all(later >= earlier for later, earlier in zip(now, before, strict=True))
             before = now
             killed = random.choice(list(children))
-            os.kill(children[killed], signal.SIGKILL)
-            os.waitpid(children.pop(killed), 0)
+            kill_child(children.pop(killed))
             start(number)
     finally:
         for child in children.values():
-            os.kill(child, signal.SIGKILL)
-            os.waitpid(child, 0)
+            kill_child(child)
     counted = totals()
 
     # A worker may have counted one event that it had not confirmed.

@@ -13,23 +13,23 @@ from heliograph import metrics
 from heliograph.metrics.definitions import Scope
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint
 from heliograph.metrics.prometheus_text import exposition
-from tests.metrics.shared.service import EVENT, Worker
+from tests.metrics.support import ORDER_EVENT, FakeWorker
 
 
 def histogram(buckets: Any, **options: Any) -> metrics.Definition:
-    return metrics.histogram("t", event=EVENT, measurement="m", buckets=buckets, **options)
+    return metrics.histogram("t", event=ORDER_EVENT, measurement="m", buckets=buckets, **options)
 
 
 def both(tmp_path: Path, old: metrics.Definition, new: metrics.Definition) -> tuple[Any, Any]:
     """The point of the metric while both versions run, and after the old one has ended."""
-    one, two = Worker(tmp_path, old), Worker(tmp_path, new)
-    one.sell(0, 1, 3)
-    two.sell(4, 100)
+    one, two = FakeWorker(tmp_path, old), FakeWorker(tmp_path, new)
+    one.emit(0, 1, 3)
+    two.emit(4, 100)
     [during] = one.aggregate.collect()
     assert during.definition.buckets == new.buckets
-    one.end()
-    one = Worker(tmp_path, new)
-    one.sell(1)
+    one.kill()
+    one = FakeWorker(tmp_path, new)
+    one.emit(1)
     [after] = two.aggregate.collect()
     lines = [line.rpartition(" ")[0] for line in exposition([after]).splitlines()]
     assert len(set(lines)) == len(lines)
@@ -68,28 +68,29 @@ def test_the_series_of_a_total_goes_on_in_the_next_version(tmp_path: Path) -> No
     """A new one would begin at the old total, which an alert would take for growth."""
     lines = []
     for version in ("1", "2"):
-        worker = Worker(
-            tmp_path, metrics.Definition("t", "counter", (EVENT,), scope=Scope("shop", version))
+        worker = FakeWorker(
+            tmp_path,
+            metrics.Definition("t", "counter", (ORDER_EVENT,), scope=Scope("shop", version)),
         )
-        worker.sell(0)
+        worker.emit(0)
         lines += exposition(worker.aggregate.collect(), scopes=True).splitlines()[-1:]
-        worker.end()
+        worker.kill()
 
     assert lines == ['t_total{otel_scope_name="shop"} 1', 't_total{otel_scope_name="shop"} 2']
 
 
 def test_a_counter_becomes_a_sum(tmp_path: Path) -> None:
-    old = metrics.counter("t", event=EVENT, unit="1")
-    during, after = both(tmp_path, old, metrics.sum("t", event=EVENT, measurement="m"))
+    old = metrics.counter("t", event=ORDER_EVENT, unit="1")
+    during, after = both(tmp_path, old, metrics.sum("t", event=ORDER_EVENT, measurement="m"))
 
     assert (during.value, after.value) == (107, 108)
 
 
 def test_a_last_value_is_that_of_the_new_version(tmp_path: Path) -> None:
-    old = metrics.last_value("t", event=EVENT, measurement="m")
-    one, two = Worker(tmp_path, old), Worker(tmp_path, replace(old, workers="max"))
-    two.sell(5)
-    one.sell(7)
+    old = metrics.last_value("t", event=ORDER_EVENT, measurement="m")
+    one, two = FakeWorker(tmp_path, old), FakeWorker(tmp_path, replace(old, workers="max"))
+    two.emit(5)
+    one.emit(7)
 
     assert one.read() == two.read()
 
@@ -98,12 +99,12 @@ def test_a_last_value_is_that_of_the_new_version(tmp_path: Path) -> None:
 def test_a_tag_that_is_gone_splits_nothing_any_more(make: str, tmp_path: Path) -> None:
     """It may be gone because its values are sensitive now."""
     options: Any = {} if make == "counter" else {"measurement": "m"}
-    old = getattr(metrics, make)("t", event=EVENT, tags=["customer", "country"], **options)
-    one = Worker(tmp_path, old)
-    one.sell(1, customer="Ada", country="de")
-    two = Worker(tmp_path, replace(old, tags=old.tags[1:]))
-    two.sell(1, customer="Eve", country="de")
+    old = getattr(metrics, make)("t", event=ORDER_EVENT, tags=["customer", "country"], **options)
+    one = FakeWorker(tmp_path, old)
+    one.emit(1, customer="Ada", country="de")
+    two = FakeWorker(tmp_path, replace(old, tags=old.tags[1:]))
+    two.emit(1, customer="Eve", country="de")
 
     assert two.read() == {("t", "de"): 1}
-    one.end()
+    one.kill()
     assert two.read() == {("t", "de"): 1}

@@ -23,7 +23,7 @@ from heliograph.metrics.points import NumberPoint
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import prometheus_families, prometheus_metrics
 from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
-from tests.metrics.shared.service import ORDERS
+from tests.metrics.support import ORDER_COUNTER
 from tests.support.processes import fork_child
 
 SERVICE = Path(__file__).with_name("prometheus_service.py")
@@ -180,7 +180,7 @@ def exported():
         programs = PrometheusMetrics(temporality)
         begun.append(programs)
         workers = None if folder is None else Workers(folder)
-        programs.begin(Aggregate([ORDERS], workers=workers))
+        programs.begin(Aggregate([ORDER_COUNTER], workers=workers))
         return programs
 
     yield begin

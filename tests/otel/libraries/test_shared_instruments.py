@@ -27,7 +27,7 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import library_points
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
-from tests.metrics.shared.service import ORDERS
+from tests.metrics.support import ORDER_COUNTER
 from tests.support.processes import fork_child
 from tests.support.threads import run_concurrently
 
@@ -41,7 +41,7 @@ class Service:
         self.meters = Meters(NOTHING)
         self.reader = InMemoryMetricReader()
         self.meters.add_own_reader(self.reader)
-        self.aggregate = Aggregate([ORDERS], workers=None if folder is None else Workers(folder))
+        self.aggregate = Aggregate([ORDER_COUNTER], workers=None if folder is None else Workers(folder))
         if folder is not None:
             self.meters.instruments.share(self.aggregate)
 
