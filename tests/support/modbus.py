@@ -22,10 +22,12 @@ import shutil
 import ssl
 import tempfile
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Coroutine, Iterator, Mapping
+from contextlib import AsyncExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias, get_args
+from typing import Any, NamedTuple, TypeAlias, TypeVar, get_args
+from unittest.mock import patch
 
 from heliograph.modboss import Schema, Tls, Transport
 from heliograph.modboss.virtual import Fault, VirtualDevice, VirtualServer
@@ -33,6 +35,9 @@ from heliograph.modboss.virtual.request_log import FUNCTIONS
 from heliograph.modboss.virtual.server import Over
 from heliograph.modboss.virtual.virtual_device import Admission
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import run_in_virtual_time
+
+T = TypeVar("T")
 
 TRANSPORTS: tuple[Over, ...] = get_args(Over)
 """Every value of `over=`, for parametrizing a test."""
@@ -136,6 +141,27 @@ def scripted_server(
     """Create a server for one `ScriptedDevice`. `server.device.requests` records the requests."""
     device = ScriptedDevice(*responses, schema=schema, values=values)
     return FakeModbusServer(device, over=over, timeout=timeout)
+
+
+@contextmanager
+def serve_on_virtual_time(*servers: VirtualServer) -> Iterator[None]:
+    """Run each `asyncio.run` in the block on virtual time, with these servers on its event loop.
+
+    This is for commands that start their own event loop. The network is private, so give each
+    server any fixed `port=`, which makes its `url` available beforehand.
+    """
+
+    def run(main: Coroutine[Any, Any, T]) -> T:
+        async def main_with_servers() -> T:
+            async with AsyncExitStack() as stack:
+                for server in servers:
+                    await stack.enter_async_context(server)
+                return await main
+
+        return run_in_virtual_time(main_with_servers)
+
+    with patch("asyncio.run", run):
+        yield
 
 
 class CertificateFiles(NamedTuple):
