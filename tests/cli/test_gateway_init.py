@@ -11,29 +11,26 @@ import yaml
 
 from heliograph.apps.gateway import load
 from heliograph.cli import ExitCode
-from heliograph.modboss.profiles import identification, named_schema
+from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
-from tests.support.cli import RunCli, run_cli, workdir
-from tests.support.ports import free_port
+from tests.support.cli import RunCli
+from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
 
 METER = {"frequency": 50.0, "voltage_l1": 230.0}
 THREE = {**METER, "voltage_l2": 231.0, "voltage_l3": 229.0, "power_factor_l1": 1.0}
 
-__all__ = ["run_cli", "workdir"]
-
 
 def test_the_file_has_what_was_recognised_and_says_what_was_not(
     run_cli: RunCli, workdir: Path
 ) -> None:
-    silent = f"127.0.0.1:{free_port()}"
+    silent = "127.0.0.1:5020"
     meter = VirtualDevice(named_schema("eastron/sdm630"), METER)
-    with (
-        VirtualServer(meter) as first,
-        VirtualServer(sunspec_device(model_block(1, **COMMON_MODEL))) as second,
-        VirtualServer(VirtualDevice(Boiler)) as third,
-    ):
+    first = VirtualServer(meter, port=5021)
+    second = VirtualServer(sunspec_device(model_block(1, **COMMON_MODEL)), port=5022)
+    third = VirtualServer(VirtualDevice(Boiler), port=5023)
+    with serve_on_virtual_time(first, second, third):
         urls = [first.url, second.url, third.url]
         result = run_cli("gateway", "init", *urls, silent, "--timeout", "0.5")
 
@@ -88,21 +85,15 @@ def test_a_broker_that_the_gateway_would_refuse_is_refused(
     assert not Path("gateway.yaml").exists()
 
 
-@pytest.fixture
-def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Shorten the wait for each of the 244 unit IDs that don't respond."""
-    monkeypatch.setattr(identification, "_MIN_SCAN_TIMEOUT_S", 0.04)
-
-
-@pytest.mark.flaky(reason="a real server must respond within a scan timeout of 40 ms")
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
 def test_every_device_of_a_line_is_found(
-    run_cli: RunCli, workdir: Path, hasty: None, over: Literal["tcp", "rtu+tcp"]
+    run_cli: RunCli, workdir: Path, over: Literal["tcp", "rtu+tcp"]
 ) -> None:
     """Also behind a converter that passes bytes on, though its address does not say so."""
     meters = [VirtualDevice(named_schema("eastron/sdm630"), THREE, unit=n) for n in (1, 17, 247)]
-    with VirtualServer(*meters, over=over) as line:
+    line = VirtualServer(*meters, over=over, port=5020)
+    with serve_on_virtual_time(line):
         result = run_cli("gateway", "init", f"127.0.0.1:{line.port}", "--timeout", "0.3")
 
     assert result.exit_code == 0, result.stderr
@@ -214,7 +205,8 @@ def test_a_device_that_the_file_describes_is_not_unknown(run_cli: RunCli, workdi
 def test_a_silent_address_has_no_device_0_behind_a_converter(
     run_cli: RunCli, workdir: Path
 ) -> None:
-    with VirtualServer(VirtualDevice(Boiler)) as server, server.device.inject(Silence()):
+    server = VirtualServer(VirtualDevice(Boiler), port=5020)
+    with serve_on_virtual_time(server), server.device.inject(Silence()):
         result = run_cli("gateway", "init", server.url, "--units", "0", "--timeout", "0.1")
     assert result.exit_code == ExitCode.FINDINGS, result.stderr
     assert "does not respond" in Path("gateway.yaml").read_text()

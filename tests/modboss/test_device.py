@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime as dt
-import subprocess
-import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
@@ -40,9 +38,10 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.modboss.serving import OwnClient
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.modboss.support import FakeClient
+from tests.support.modbus import FakeModbusServer, scripted_server
+from tests.support.processes import run_python
+from tests.support.threads import run_concurrently
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -70,7 +69,7 @@ def virtual() -> VirtualDevice:
 
 @pytest.fixture
 def server(virtual: VirtualDevice) -> Iterator[VirtualServer]:
-    with VirtualServer(virtual) as serving:
+    with FakeModbusServer(virtual) as serving:
         yield serving
 
 
@@ -198,9 +197,8 @@ def test_a_refusal_tells_its_code_in_the_event_of_the_request(
     assert "exception_code" not in read.metadata
 
 
-@short_timeout
 def test_transient_errors_are_retried_but_rejections_are_not(
-    make: Make, virtual: VirtualDevice, server: VirtualServer
+    make: Make, virtual: VirtualDevice
 ) -> None:
     device = make(retry=NOW)
     virtual.inject(Refuse(6), calls=1)
@@ -217,11 +215,14 @@ def test_transient_errors_are_retried_but_rejections_are_not(
     virtual.inject(Refuse(1), times=1)
     with pytest.raises(IllegalFunctionError):
         device.read("setpoint")
-    asked = len(virtual.requests)
-    virtual.inject(Silence(), times=3)
-    with pytest.raises(ReplyTimeoutError):
-        make(retry=NOW, timeout=0.1).read("setpoint")  # connecting may take its time
-    virtual.wait_for_requests(asked + 3)
+    # This device never responds, so nothing has to succeed within the short timeout.
+    with (
+        scripted_server(*[Silence()] * 3, schema=Thermostat) as silent,
+        capture("modboss.read_callback.stop") as events,
+        pytest.raises(ReplyTimeoutError),
+    ):
+        make(silent.transport, retry=NOW, timeout=0.02).read("setpoint")
+    assert [each.metadata["result"] for each in events] == [Error("timeout")] * 3
     virtual.inject(Refuse(6), times=1)
     with pytest.raises(DeviceBusyError):
         device.read("setpoint", retry=None)
@@ -367,14 +368,7 @@ def test_a_device_does_not_hold_up_a_loop_that_runs(server: VirtualServer) -> No
 def test_several_threads_may_use_a_device(server: VirtualServer) -> None:
     found: list[Any] = []
     with Device(Thermostat, server.transport) as device:
-        threads = [
-            threading.Thread(target=lambda: found.append(device.read(["setpoint", "serial"])))
-            for _ in range(8)
-        ]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        run_concurrently(*[lambda: found.append(device.read(["setpoint", "serial"]))] * 8)
 
     assert found == [{"setpoint": 21, "serial": "A17"}] * 8
 
@@ -446,22 +440,16 @@ device.close()
 
 @pytest.mark.medium
 def test_a_forked_process_has_devices_of_its_own(server: VirtualServer) -> None:
-    done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", FORKING, server.url],
-        check=True,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_TIMEOUT_S,
-    )
+    output = run_python("-c", FORKING, server.url)
 
-    before, complaint, inside, after = done.stdout.splitlines()
+    before, complaint, inside, after = output.splitlines()
     assert (before, inside, after) == ("21", "21", "21")
     assert "create a link for each loop and each process" in complaint
 
 
 @pytest.mark.parametrize(("seconds", "right"), [(0, True), (3, True), (-1, False), (61, False)])
 def test_a_clock_may_have_gone_on_when_it_is_read_back(seconds: int, right: bool) -> None:
-    class Clock(OwnClient):
+    class Clock(FakeClient):
         async def write_registers(self, address: int, values: Any, device_id: int) -> None:
             moment = dt.datetime(*values) + dt.timedelta(seconds=seconds)  # noqa: DTZ001 - its own
             self.registers = [*moment.timetuple()[:6]]

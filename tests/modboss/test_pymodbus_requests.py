@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import subprocess
 import sys
 from collections.abc import Iterator
 from inspect import signature
@@ -28,8 +26,9 @@ from heliograph.modboss.links.pymodbus_client import fault_of
 from heliograph.modboss.pymodbus_requests import PymodbusInstrumentor
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.serving import LONG
 from tests.support.ports import free_port
+from tests.support.processes import BIN, run_python
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -65,7 +64,7 @@ def test_a_request_says_what_that_of_a_device_does(server: VirtualServer) -> Non
         own = {"schema", "names", "telemetry_span_context", "attempt", "max_attempts"}
         return {key: value for key, value in event.metadata.items() if key not in own}
 
-    with ModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG) as client:
+    with ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client:
         with capture(*REQUESTS) as by_address:
             client.read_holding_registers(10, count=1, **UNIT)
             client.write_register(10, 21, **UNIT)
@@ -88,7 +87,7 @@ def test_a_request_says_what_that_of_a_device_does(server: VirtualServer) -> Non
 @real_time
 async def test_a_request_counts_once() -> None:
     async with VirtualServer(VirtualDevice(Boiler, {"setpoint": 20})) as server:
-        client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG)
+        client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
         await client.connect()
         with capture(*REQUESTS) as events:
             reads = [client.read_holding_registers(10, count=1, **UNIT) for _ in range(3)]
@@ -166,13 +165,11 @@ asyncio.run(main(sys.argv[1], int(sys.argv[2])))
 
 @pytest.mark.slow
 def test_a_collector_gets_the_same_of_both_kinds_of_server() -> None:
-    env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
     port, found = str(free_port()), []
     for kind in ("pymodbus", "own"):
         batches: list[Any] = []
         with Receiver(batches.append) as receiver:
-            command = [sys.executable, "-c", SERVERS, kind, port, f"http://{receiver.http}"]
-            subprocess.run(command, env=env, check=True, timeout=300)
+            run_python("-c", SERVERS, kind, port, f"http://{receiver.http}")
         spans = [
             (each.kind, each.status, each.attributes)
             for batch in batches
@@ -202,7 +199,7 @@ def test_a_simulator_reports_requests_only_if_it_is_asked_to(over: Any) -> None:
         with (
             capture("modboss.serve.stop") as seen,
             VirtualServer(VirtualDevice(Boiler), over=over, events=events) as server,
-            Device(Boiler, server.transport, timeout=LONG) as device,
+            Device(Boiler, server.transport, timeout=WAIT_TIMEOUT_S) as device,
         ):
             device.read("setpoint")
         assert [each.metadata["result"] for each in seen] == [Ok(None)] * events
@@ -257,22 +254,17 @@ from heliograph import otel
 otel.configure(everything=True)
 """
     (tmp_path / "plant.py").write_text(PROGRAM.format(setup="" if launcher else setup), "utf-8")
-    command = [sys.executable, "plant.py", str(server.port)]
-    if launcher:
-        command.insert(0, str(Path(sys.executable).with_name("opentelemetry-instrument")))
+    launch = [BIN / "opentelemetry-instrument", sys.executable] if launcher else []
     batches: list[Any] = []
     with Receiver(batches.append) as receiver:
-        env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
-        env |= {
+        variables = {
             "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{receiver.http}",
             "OTEL_EXPORTER_OTLP_PROTOCOL": "http/protobuf",
             "OTEL_SERVICE_NAME": "plant",
             "OTEL_PYTHON_DISTRO": "heliograph",
         }
-        done = subprocess.run(
-            command, cwd=tmp_path, env=env, check=True, timeout=300, capture_output=True, text=True
-        )
-    assert "not instrumented" not in done.stderr
+        output = run_python(*launch, "plant.py", str(server.port), cwd=tmp_path, **variables)
+    assert "not instrumented" not in output
     [span] = [span for batch in batches for span in batch.spans]
     assert span.attributes["modbus.function.name"] == "read_holding_registers"
     metrics = {metric.name for batch in batches for metric in batch.metrics}

@@ -3,10 +3,9 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
+
+from tests.support.processes import run_python
 
 SCHEMA = """\
 from heliograph.modboss import Device, DeviceError, Schema, holding_register
@@ -89,6 +88,5 @@ def test_plugin_defers_importing_pymodbus_and_servers() -> None:
         "print([each for each in sys.modules if each.startswith(('pymodbus', 'serial')) "
         "or each == 'heliograph.modboss.virtual'])"
     )
-    done = subprocess.run([sys.executable, "-c", probe], capture_output=True, text=True, check=True)
 
-    assert done.stdout == "[]\n"
+    assert run_python("-c", probe) == "[]\n"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the tests of `heliograph modbus` share: a schema in the working directory, and a device."""
+"""Fixtures for the tests of `heliograph modbus`: a schema file and a device."""
 
 from __future__ import annotations
 
@@ -11,11 +11,9 @@ import pytest
 
 from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.support.cli import run_cli, run_cli_json, workdir
+from tests.support.modbus import serve_on_virtual_time
 
-__all__ = ["run_cli", "run_cli_json", "workdir"]
-
-BOILER = """
+BOILER_SOURCE = """
 from heliograph.modboss import Schema, coil, holding_register, input_register
 
 class Boiler(Schema):
@@ -30,7 +28,8 @@ class Boiler(Schema):
 
 @pytest.fixture
 def boiler_py(workdir: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
-    (workdir / "boiler.py").write_text(BOILER, encoding="utf-8")
+    """The file that defines the schema `boiler:Boiler`."""
+    (workdir / "boiler.py").write_text(BOILER_SOURCE, encoding="utf-8")
     monkeypatch.setattr(sys, "path", list(sys.path))
     yield workdir / "boiler.py"
     sys.modules.pop("boiler", None)
@@ -38,11 +37,21 @@ def boiler_py(workdir: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 @pytest.fixture
 def device(boiler_py: Path) -> VirtualDevice:
+    """A virtual boiler."""
     values = {"flow_temp": 55.5, "pressure": 1.53, "setpoint": 60, "label": "Keller"}
     return VirtualDevice(load_schema("boiler:Boiler"), values)
 
 
 @pytest.fixture
 def url(device: VirtualDevice) -> Iterator[str]:
+    """The URL of `device`, which a thread serves on a real socket."""
     with VirtualServer(device) as server:
+        yield server.url
+
+
+@pytest.fixture
+def virtual_url(device: VirtualDevice) -> Iterator[str]:
+    """Like `url`, but the commands run on virtual time."""
+    server = VirtualServer(device, port=5020)
+    with serve_on_virtual_time(server):
         yield server.url

@@ -13,10 +13,8 @@ from heliograph.cli import ExitCode
 from heliograph.modboss.profiles import profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
+from tests.support.cli import RunCli
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
-
-__all__ = ["run_cli", "run_cli_json", "workdir"]
 
 DATA = Path(__file__).parents[2] / "data" / "devices"
 
@@ -178,8 +176,8 @@ def test_a_sunspec_device_is_found_at_the_unit_of_its_maker(run_cli: RunCli) -> 
     other = VirtualDevice(raw={"holding_register": {0: [0, 0]}}, unit=1)
     with VirtualServer(virtual, other) as server:
         found = run_cli("modbus", "read", server.url, "-s", "sunspec", "active_power")
-        told = run_cli("modbus", "read", server.url, "-s", "sunspec", "--unit", "1")
+        unrecognized = run_cli("modbus", "read", server.url, "-s", "sunspec", "--unit", "1")
 
     assert "active_power\t5\tW" in found.stdout
     assert "at unit 126" in found.stderr
-    assert "no SunSpec marker" in told.stderr
+    assert "no SunSpec marker" in unrecognized.stderr

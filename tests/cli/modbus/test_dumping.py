@@ -23,6 +23,7 @@ from heliograph.modboss.virtual import (
 )
 from tests.cli.cli_reference import assert_documented
 from tests.support.cli import RunCli
+from tests.support.modbus import serve_on_virtual_time
 
 
 def test_a_schema_is_dumped_to_a_file(run_cli: RunCli, url: str, workdir: Path) -> None:
@@ -111,7 +112,6 @@ def test_invalid_dump_is_reported(run_cli: RunCli, workdir: Path) -> None:
     assert missing.exit_code == ExitCode.UNREACHABLE
 
 
-@pytest.mark.slow
 def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[..., Any]) -> None:
     devices = [
         VirtualDevice(raw={"holding_register": {0: number}}, unit=number) for number in range(1, 8)
@@ -121,7 +121,8 @@ def test_units_that_answer_are_found(run_cli: RunCli, run_cli_json: Callable[...
         devices[2:], (Silence(), Close(), WrongUnit(), Garbage()), strict=False
     ):
         device.inject(fault)
-    with VirtualServer(*devices) as server:
+    server = VirtualServer(*devices, port=5020)
+    with serve_on_virtual_time(server):
         asked = ("modbus", "scan", server.url, "--units", "1-8,10", "--timeout", "0.5")
         result = run_cli(*asked)
         document = run_cli_json(*asked)

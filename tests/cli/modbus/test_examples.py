@@ -14,10 +14,8 @@ from heliograph.cli import ExitCode
 from heliograph.cli.modbus import modbus
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.support.cli import RunCli, run_cli, workdir
+from tests.support.cli import RunCli
 from tests.support.sunspec import model_block, model_chain
-
-__all__ = ["run_cli", "workdir"]
 
 HELP = [modbus.epilog or ""]
 HELP += [

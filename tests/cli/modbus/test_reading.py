@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 import sys
 import time
@@ -26,6 +25,9 @@ from heliograph.modboss.virtual import (
     WrongCount,
 )
 from tests.support.cli import RunCli
+from tests.support.modbus import serve_on_virtual_time
+from tests.support.ports import free_port
+from tests.support.processes import run_python
 
 ALL = """\
 flow_temp\t55.5\tCel\tinput_register:1
@@ -312,21 +314,17 @@ def test_a_schema_that_imports_what_is_missing_says_so(
 
 
 def test_a_device_that_fails_ends_it_by_how(
-    run_cli: RunCli, url: str, device: VirtualDevice
+    run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
-    read = ("modbus", "read", url, "holding:10", "--attempts", "1", "--timeout")
+    read = ("modbus", "read", virtual_url, "holding:10", "--attempts", "1")
     codes = []
-    for fault, patience in ((Refuse(6), "9"), (Silence(), "0.1"), (Cut(), "0.3")):
+    for fault in (Refuse(6), Silence(), Cut(), WrongCount(0)):
         with device.inject(fault):
-            code = run_cli(*read, patience).exit_code
-            while isinstance(fault, Silence) and code == ExitCode.UNREACHABLE:
-                # On a busy machine connecting alone may take longer than that.
-                code = run_cli(*read, patience).exit_code
-            codes.append(code)
-    with device.inject(WrongCount(0)):
-        codes.append(run_cli(*read, "9").exit_code)
+            codes.append(run_cli(*read).exit_code)
     with device.inject(Refuse(6), times=2):
-        codes.append(run_cli("modbus", "read", url, "holding:10", "--attempts", "3").exit_code)
+        codes.append(
+            run_cli("modbus", "read", virtual_url, "holding:10", "--attempts", "3").exit_code
+        )
 
     assert codes == [
         ExitCode.FINDINGS,
@@ -338,8 +336,7 @@ def test_a_device_that_fails_ends_it_by_how(
 
 
 def test_read_fails_if_nothing_is_listening(run_cli: RunCli) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        port = taken.getsockname()[1]
+    port = free_port()
     result = run_cli("modbus", "read", f"tcp://127.0.0.1:{port}", "holding:1", "--attempts", "1")
 
     assert result.stderr.startswith(f"heliograph: tcp://127.0.0.1:{port}: no connection: ")
@@ -381,15 +378,14 @@ def test_only_serial_lines_need_pymodbus() -> None:
             "import sys; sys.modules['pymodbus'] = None; from heliograph.cli import main; "
             f"sys.exit(main(['modbus', 'read', {server.url!r}, 'holding:0']))"
         )
-        done = subprocess.run(
-            [sys.executable, "-c", code], capture_output=True, text=True, check=False
-        )
-    assert (done.stdout.split()[:2], done.stderr) == (["holding:0", "7"], "")
+        output = run_python("-c", code)
+    assert [line.split()[:2] for line in output.splitlines()] == [["holding:0", "7"]]
 
 
 def test_a_converter_that_passes_bytes_on_is_named(run_cli: RunCli) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
-    with VirtualServer(device, over="rtu+tcp") as server:
+    server = VirtualServer(device, over="rtu+tcp", port=5020)
+    with serve_on_virtual_time(server):
         address, quick = f"127.0.0.1:{server.port}", ("--timeout", "0.2", "--attempts", "1")
         read = run_cli("modbus", "read", address, "holding:0", *quick)
         scan = run_cli("modbus", "scan", address, "--units", "1", "--timeout", "0.2")
@@ -406,7 +402,8 @@ def test_a_converter_that_passes_bytes_on_is_named(run_cli: RunCli) -> None:
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp"])
 def test_timeout_suggests_scanning_for_the_unit_id(run_cli: RunCli, over) -> None:
     device = VirtualDevice(raw={"holding_register": {0: 7}})
-    with VirtualServer(device, over=over) as server, device.inject(Silence()):
+    server = VirtualServer(device, over=over, port=5020)
+    with serve_on_virtual_time(server), device.inject(Silence()):
         quick = ("--timeout", "0.2", "--attempts", "1")
         read = run_cli("modbus", "read", server.url, "--unit", "1", "holding:0", *quick)
 

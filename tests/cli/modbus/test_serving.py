@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.cli.modbus.serving import _is_public
 from heliograph.modboss import Device, DeviceBusyError, Tls, transport_from_url
 from tests.support.cli import RunCli
+from tests.support.processes import clean_environment
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.usefixtures("boiler_py")
@@ -46,7 +46,7 @@ class Served:
 def serving(*arguments: str) -> Iterator[Served]:
     with subprocess.Popen(
         [sys.executable, "-m", "heliograph", "modbus", "serve", *arguments],
-        env={**os.environ, "FORCE_COLOR": "", "PYTHONUTF8": "1"},
+        env=clean_environment(),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,

@@ -24,9 +24,13 @@ PAUSES = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
     ],
     ids=lambda arguments: arguments[0],
 )
-def test_commands_accept_delay_options(arguments: list[str], run_cli: RunCli, url: str) -> None:
+def test_commands_accept_delay_options(
+    arguments: list[str], run_cli: RunCli, virtual_url: str
+) -> None:
     with capture("modboss.link.connected") as events:
-        result = run_cli("modbus", *[url if each == "URL" else each for each in arguments], *PAUSES)
+        result = run_cli(
+            "modbus", *[virtual_url if each == "URL" else each for each in arguments], *PAUSES
+        )
 
     assert result.exit_code == ExitCode.OK, result.output
     assert len(events) == 2, "each request has a connection of its own"

@@ -23,12 +23,14 @@ from tests.support.ports import free_port
 WATCH = ("--every", "0.05", "--timeout", "1")
 
 
-def test_changes_and_failures_are_lines(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
+def test_changes_and_failures_are_lines(
+    run_cli: RunCli, virtual_url: str, device: VirtualDevice
+) -> None:
     device["flow_temp"] = steps(55, 55.5, 55.5, 56, 57, 58)
     device.inject(Refuse(6), calls=4)
     device.inject(Silence(), calls={6, 7})  # one that is lost is asked again
     result = run_cli(
-        "modbus", "watch", url, "-s", "boiler:Boiler", "flow_temp", *WATCH, "--updates", "7"
+        "modbus", "watch", virtual_url, "-s", "boiler:Boiler", "flow_temp", *WATCH, "--updates", "7"
     )
 
     lines = [re.sub(r"^\d\d:\d\d:\d\d\.\d{3}\t", "", line) for line in result.stdout.splitlines()]
@@ -43,17 +45,19 @@ def test_changes_and_failures_are_lines(run_cli: RunCli, url: str, device: Virtu
         "flow_temp\t58.0 Cel",
     ]
     assert result.stderr == (
-        f"Watching 1 value of unit 1 at {url} every 0.05 s; press Ctrl-C to stop.\n"
+        f"Watching 1 value of unit 1 at {virtual_url} every 0.05 s; press Ctrl-C to stop.\n"
         "7 readings, 4 changes, 2 failures.\n"
     )
     assert result.exit_code == ExitCode.OK
 
 
-def test_in_json_each_is_a_document(run_cli: RunCli, url: str, device: VirtualDevice) -> None:
+def test_in_json_each_is_a_document(
+    run_cli: RunCli, virtual_url: str, device: VirtualDevice
+) -> None:
     device["flow_temp"] = steps(55, 56)
     device.inject(Refuse(6), object_type="input_register", calls=2)
     result = run_cli(
-        "modbus", "watch", url, "input:1", "coil:1", *WATCH, "--updates", "2", "--json"
+        "modbus", "watch", virtual_url, "input:1", "coil:1", *WATCH, "--updates", "2", "--json"
     )
 
     first, *updates, last = [json.loads(line) for line in result.stdout.splitlines()]
@@ -65,7 +69,11 @@ def test_in_json_each_is_a_document(run_cli: RunCli, url: str, device: VirtualDe
 
 
 def test_undecodable_value_is_missing_while_others_update(
-    run_cli: RunCli, url: str, device: VirtualDevice, workdir: Path, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli,
+    virtual_url: str,
+    device: VirtualDevice,
+    workdir: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     (workdir / "odd.yaml").write_text(
         "input_registers:\n"
@@ -74,7 +82,7 @@ def test_undecodable_value_is_missing_while_others_update(
     )
     device["flow_temp"] = 0.7
     device["pressure"] = steps(1.5, 1.6)
-    watch = ("modbus", "watch", url, "-s", "odd.yaml", *WATCH, "--updates", "2")
+    watch = ("modbus", "watch", virtual_url, "-s", "odd.yaml", *WATCH, "--updates", "2")
     lines = run_cli(*watch).stdout.splitlines()
 
     reason = "state (input_register 1) cannot decode 7: 7 is not a member of enum, which has 0, 1"
@@ -91,19 +99,21 @@ def test_undecodable_value_is_missing_while_others_update(
 
 
 def test_updates_limit_applies_without_changes(
-    run_cli: RunCli, url: str, device: VirtualDevice
+    run_cli: RunCli, virtual_url: str, device: VirtualDevice
 ) -> None:
-    result = run_cli("modbus", "watch", url, "coil:1", *WATCH, "--updates", "4")
+    result = run_cli("modbus", "watch", virtual_url, "coil:1", *WATCH, "--updates", "4")
 
     assert (result.exit_code, len(device.requests)) == (ExitCode.OK, 4)
     assert result.stderr.endswith("4 readings, 1 change, 0 failures.\n")
 
 
-def test_updates_limit_applies_to_an_unreachable_device(run_cli: RunCli, url: str) -> None:
+def test_updates_limit_applies_to_an_unreachable_device(
+    run_cli: RunCli,
+) -> None:
     away = f"tcp://127.0.0.1:{free_port()}"
-    result = run_cli("modbus", "watch", away, "coil:1", *WATCH, "--updates", "3")
+    result = run_cli("modbus", "watch", away, "coil:1", "--every", "0.05", "--updates", "3")
     *_, summary, failure = run_cli(
-        "modbus", "watch", away, "coil:1", *WATCH, "--updates", "3", "--json"
+        "modbus", "watch", away, "coil:1", "--every", "0.05", "--updates", "3", "--json"
     ).stdout.splitlines()
 
     assert result.exit_code == ExitCode.UNREACHABLE
@@ -113,19 +123,21 @@ def test_updates_limit_applies_to_an_unreachable_device(run_cli: RunCli, url: st
     assert (json.loads(failure)["kind"], json.loads(failure)["exit_code"]) == ("error", 4)
 
 
-def test_command_exits_after_its_duration(run_cli: RunCli, url: str) -> None:
-    result = run_cli("modbus", "watch", url, "coil:1", "--duration", "0.3")
+def test_command_exits_after_its_duration(run_cli: RunCli, virtual_url: str) -> None:
+    result = run_cli("modbus", "watch", virtual_url, "coil:1", "--duration", "0.3")
 
     assert result.stdout.endswith("\tcoil:1\tfalse\n")
     assert result.exit_code == ExitCode.OK
 
 
 def test_on_a_terminal_it_is_a_table_with_curves(
-    run_cli: RunCli, url: str, device: VirtualDevice, monkeypatch: pytest.MonkeyPatch
+    run_cli: RunCli, virtual_url: str, device: VirtualDevice, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     device["flow_temp"] = steps(55, 56, 57)
-    result = run_cli("modbus", "watch", url, "-s", "boiler:Boiler", *WATCH, "--updates", "3")
+    result = run_cli(
+        "modbus", "watch", virtual_url, "-s", "boiler:Boiler", *WATCH, "--updates", "3"
+    )
 
     assert "last readings" in result.stdout
     assert "flow_temp" in result.stdout

@@ -19,7 +19,6 @@ from heliograph.modboss import (
     Polling,
     Refusals,
     Schema,
-    Tcp,
     read,
 )
 from heliograph.modboss.virtual import (
@@ -32,8 +31,7 @@ from heliograph.modboss.virtual import (
     VirtualServer,
 )
 from heliograph.testing import capture
-from tests.modboss.serving import LONG
-from tests.support.virtual_time import real_time
+from tests.support.virtual_time import virtual_time
 
 COUNT = 40
 
@@ -276,7 +274,6 @@ def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> No
     assert not memory
 
 
-@pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [
@@ -286,25 +283,24 @@ def test_silent_registers_may_be_remembered_for_longer_than_refused_ones() -> No
         (Reset(), "it closes the connection"),
     ],
 )
-@real_time
+@virtual_time
 async def test_polling_goes_on_without_a_silent_range_and_names_it_once(
-    monkeypatch: pytest.MonkeyPatch, fault: Fault, reason: str
+    fault: Fault, reason: str
 ) -> None:
-    # The pauses for devices that are slow after connecting would only make this slow.
-    monkeypatch.setattr("heliograph.modboss.links.connection_quirks.CONNECT_DELAYS_S", (0.0,))
     small = schema(6)
     virtual = VirtualDevice(small, {f"n{at}": at for at in range(6)})
     virtual.inject(fault, addresses=[3])
-    async with VirtualServer(virtual) as server:
-        where = Tcp("127.0.0.1", server.port, timeout=LONG)
-        async with AsyncDevice(small, where, on_refusal="split") as device:
-            polling = Polling(rest=0)
-            group = polling.add(device, every=0.05)
-            with capture("modboss.poll.**") as events:
-                async with polling:
-                    await events.until("modboss.poll.value_missing", timeout=30)
-                    count = len(events.named("modboss.poll.cycle"))
-                    await events.until("modboss.poll.cycle", count=count + 10, timeout=30)
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(small, server.transport, on_refusal="split") as device,
+    ):
+        polling = Polling(rest=0)
+        group = polling.add(device, every=1)
+        with capture("modboss.poll.**") as events:
+            async with polling:
+                await events.until("modboss.poll.value_missing", timeout=300)
+                count = len(events.named("modboss.poll.cycle"))
+                await events.until("modboss.poll.cycle", count=count + 10, timeout=300)
 
     assert group.values == {f"n{at}": at for at in range(6) if at != 3}
     [missing] = events.named("modboss.poll.value_missing")

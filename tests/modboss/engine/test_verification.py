@@ -25,8 +25,8 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.engine.verification import read_back_matches
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
-from tests.modboss.serving import SHORT, listening
-from tests.support.virtual_time import real_time
+from tests.modboss.support import stream_server
+from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -46,10 +46,11 @@ class Motor(Schema):
 @asynccontextmanager
 async def motor() -> AsyncIterator[tuple[VirtualDevice, AsyncDevice[Motor]]]:
     virtual = VirtualDevice(Motor, {"speed": 0, "ramp": 0, "far": 0, "pump": False})
-    async with VirtualServer(virtual) as server:
-        transport = Tcp("127.0.0.1", server.port, SHORT)
-        async with AsyncDevice(Motor, transport, retry=EAGER) as device:
-            yield virtual, device
+    async with (
+        VirtualServer(virtual) as server,
+        AsyncDevice(Motor, server.transport, retry=EAGER) as device,
+    ):
+        yield virtual, device
 
 
 def writes(virtual: VirtualDevice) -> list[int]:
@@ -68,7 +69,7 @@ def writes(virtual: VirtualDevice) -> list[int]:
     ids=repr,
 )
 @pytest.mark.parametrize("name", ["steps", "horn"])
-@real_time
+@virtual_time
 async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
     name: str, fault: Any, error: type[DeviceError]
 ) -> None:
@@ -86,7 +87,7 @@ async def test_a_write_that_may_have_been_carried_out_is_not_sent_again(
 
 @pytest.mark.parametrize("fault", [Silence(), Reset()], ids=repr)
 @pytest.mark.parametrize(("name", "value"), [("speed", 70), ("pump", True)])
-@real_time
+@virtual_time
 async def test_write_with_lost_response_is_read_back(name: str, value: Any, fault: Any) -> None:
     async with motor() as (virtual, device):
         virtual.inject(fault, only="write")
@@ -97,7 +98,7 @@ async def test_write_with_lost_response_is_read_back(name: str, value: Any, faul
         assert virtual[name] == value
 
 
-@real_time
+@virtual_time
 async def test_a_read_back_that_fails_is_repeated() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Silence(), only="write")
@@ -109,7 +110,7 @@ async def test_a_read_back_that_fails_is_repeated() -> None:
         assert virtual["speed"] == 70
 
 
-@real_time
+@virtual_time
 async def test_a_write_that_was_lost_is_told_and_not_sent_again() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Silence(deaf=True), only="write")
@@ -121,7 +122,7 @@ async def test_a_write_that_was_lost_is_told_and_not_sent_again() -> None:
     assert "read back as [0] where [70] was written: 'speed'" in str(raised.value)
 
 
-@real_time
+@virtual_time
 async def test_a_busy_device_is_asked_again() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Refuse(6), times=2)
@@ -131,7 +132,7 @@ async def test_a_busy_device_is_asked_again() -> None:
         assert writes(virtual) == [6, 6, 6]
 
 
-@real_time
+@virtual_time
 async def test_multi_request_write_reports_outcome_per_part() -> None:
     async with motor() as (virtual, device):
         virtual.inject(Refuse(5), addresses=10)
@@ -147,7 +148,7 @@ async def test_multi_request_write_reports_outcome_per_part() -> None:
 
 
 @pytest.mark.parametrize("function", [22, 6])
-@real_time
+@virtual_time
 async def test_changed_bits_are_read_back_too(function: int) -> None:
     async with motor() as (virtual, device):
         if function == 6:
@@ -160,14 +161,14 @@ async def test_changed_bits_are_read_back_too(function: int) -> None:
         assert virtual["speed"] & 0b0101 == 0b0101
 
 
-@real_time
+@virtual_time
 async def test_a_device_that_limits_a_value_is_quoted() -> None:
     async def serve(reader: Any, writer: Any) -> None:
         while request := await reader.read(260):
             writer.write(request[:-2] + b"\x00\x3c")
 
     async with (
-        listening(serve) as port,
+        stream_server(serve) as port,
         AsyncDevice(Motor, Tcp("127.0.0.1", port), retry=EAGER) as device,
     ):
         with pytest.raises(OtherValueError, match="device confirmed 60") as it:
@@ -176,7 +177,7 @@ async def test_a_device_that_limits_a_value_is_quoted() -> None:
 
 
 @pytest.mark.parametrize(("kind", "most"), [("holding_register", 123), ("coil", 1968)])
-@real_time
+@virtual_time
 async def test_more_than_a_write_takes_is_refused(kind: Any, most: int) -> None:
     device = VirtualDevice(raw={kind: dict.fromkeys(range(most + 1), 0)})
     async with VirtualServer(device) as server, AsyncDevice(Motor, server.transport) as motor:

@@ -21,7 +21,7 @@ from heliograph.modboss.importing.proposed_device_file import propose
 from heliograph.modboss.importing.sheets import TableError, read_sheets
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.importing.tables import TABLES, workbook
-from tests.modboss.schemas.test_files import write
+from tests.modboss.support import write_file
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -185,7 +185,7 @@ def test_assumptions_and_skipped_rows_are_reported(
     assert (said["schema"], said["mappings"]) == ("hybrid", 5)
     assert said["doubts"] == {"first_address": [0, 1]}
     assert said["left_out"] == ["Sheet1, row 8: 'Reserved' is reserved"]
-    assert Schema.from_file(write(tmp_path, "x.yaml", said["file"])).schema_name == "hybrid"
+    assert Schema.from_file(write_file(tmp_path, "x.yaml", said["file"])).schema_name == "hybrid"
 
 
 def test_a_device_that_tells_nothing_leaves_the_doubt(
@@ -208,7 +208,7 @@ def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
         "Address,Name,Type,Unit\n0,Voltage,U16,V\n0,Current,U16,A\n70000,Power,U16,W\n9,Mode,U8,\n"
     )
 
-    proposal = propose(write(tmp_path, "x.csv", text))
+    proposal = propose(write_file(tmp_path, "x.csv", text))
 
     assert [each["name"] for each in proposal.mappings] == ["voltage", "mode"]
     assert proposal.left_out == [
@@ -230,7 +230,7 @@ def test_rows_that_contradict_each_other_are_left_out(tmp_path: Path) -> None:
 def test_a_file_without_a_table_is_refused(
     name: str, content: Any, text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    path = tmp_path / name if content is None else write(tmp_path, name, content)
+    path = tmp_path / name if content is None else write_file(tmp_path, name, content)
 
     assert main(["modbus", "import", str(path)]) != 0
     assert text in " ".join(capsys.readouterr().err.split())
@@ -344,7 +344,7 @@ def test_a_number_of_the_makers_own_data_type_is_no_function_code(tmp_path: Path
 def test_table_details_are_preserved(
     table: str, held: list[int], value: object, tmp_path: Path
 ) -> None:
-    proposal = propose(write(tmp_path, "device.txt", table))
+    proposal = propose(write_file(tmp_path, "device.txt", table))
 
     open_ones = {"first_address": 0, "word_order": "big"}
     answers = {option: open_ones[option] for option in proposal.open_options}
@@ -358,7 +358,7 @@ def test_a_scale_may_stand_in_a_register_of_its_own(tmp_path: Path) -> None:
         "Address,Name,Type,Unit\n7,AC_Volt_AB,U16,V\n8,AC_Volt_BC,U16,V\n9,AC_Volt_SF,S16,\n"
         "10,Current,U16,A\n"
     )
-    proposal = propose(write(tmp_path, "inverter.csv", table))
+    proposal = propose(write_file(tmp_path, "inverter.csv", table))
 
     assert [each.get("scale_factor") for each in proposal.mappings] == [
         *["ac_volt_sf"] * 2, None, None
@@ -373,7 +373,7 @@ def test_unrecognized_content_is_reported(
         "Address,Name,Type,Unit,Offset,Colour\n7,Flow,U16,0.1V,see below,red\n8,Level,odd,V,,blue\n"
         "9,Heat,U16,V,,red\n"
     )
-    status = main(["modbus", "import", str(write(tmp_path, "tank.csv", table))])
+    status = main(["modbus", "import", str(write_file(tmp_path, "tank.csv", table))])
 
     captured = capsys.readouterr()
     assert status == 0
@@ -402,7 +402,7 @@ def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path)
     cells = "".join(f'"{each}";' if ";" in each else f"{each};" for each in row.split(";", 5))
     table = f"Address;Name;Type;Unit;Length;Remarks\n{cells}\n20;Level;U16;V;1;\n"
 
-    proposal = propose(write(tmp_path, "pump.csv", table))
+    proposal = propose(write_file(tmp_path, "pump.csv", table))
 
     assert proposal.review_notes == {"pump": doubt}
     assert not proposal.mappings[0].keys() & {"unit", "scale", "flags", "enum"}
@@ -411,7 +411,7 @@ def test_a_cell_that_has_no_place_is_named(row: str, doubt: str, tmp_path: Path)
 def test_the_parts_of_a_request_are_no_registers(tmp_path: Path) -> None:
     table = "Field;Addr;Command;Length;CRC\nvalue;0x01;0x03;2;0x1234\n\nAddress;Name\n1;Level\n"
 
-    proposal = propose(write(tmp_path, "tank.csv", table))
+    proposal = propose(write_file(tmp_path, "tank.csv", table))
 
     assert [(each["name"], each["address"]) for each in proposal.mappings] == [("level", 1)]
 
@@ -432,7 +432,7 @@ All holding registers:
 |------|----------------|
 | 0x11 | Pump |
 """
-    proposal = propose(write(tmp_path, "tank.md", table))
+    proposal = propose(write_file(tmp_path, "tank.md", table))
 
     assert [(each["name"], each["type"]) for each in proposal.mappings] == [
         ("level", "holding_register")
@@ -444,7 +444,7 @@ def test_functions_tell_what_is_written(tmp_path: Path) -> None:
         "Address;Name;Type;Read function;Write function\n"
         "1;Level;U16;3;\n2;Restart;U16;;16\n3;Limit;U16;3;6\n"
     )
-    proposal = propose(write(tmp_path, "tank.csv", table))
+    proposal = propose(write_file(tmp_path, "tank.csv", table))
 
     assert [each.get("mode") for each in proposal.mappings] == [None, "w", "rw"]
 
@@ -452,7 +452,9 @@ def test_functions_tell_what_is_written(tmp_path: Path) -> None:
 def test_relays_can_be_written(tmp_path: Path) -> None:
     """Their functions may stand in one cell."""
     table = "Function code,Address,Name,Access\n01/05/15,0,Relay 1,RW\n02,0,Input 1,R\n"
-    schema = Schema.from_mappings("board", propose(write(tmp_path, "board.csv", table)).mappings)
+    schema = Schema.from_mappings(
+        "board", propose(write_file(tmp_path, "board.csv", table)).mappings
+    )
     assert [(each.object_type, each.mode) for each in schema.mappings.values()] == [
         ("coil", "rw"),
         ("discrete_input", "r"),
@@ -462,7 +464,7 @@ def test_relays_can_be_written(tmp_path: Path) -> None:
 def test_names_are_words_and_units_may_stand_with_them(tmp_path: Path) -> None:
     table = "Address;Parameter;Type;Description\n1;21 01;U16;Outlet (°C)\n2;21 02;U16;Inlet (°C)\n"
 
-    proposal = propose(write(tmp_path, "boiler.csv", table))
+    proposal = propose(write_file(tmp_path, "boiler.csv", table))
 
     assert [(each["name"], each["unit"]) for each in proposal.mappings] == [
         ("outlet", "Cel"),
@@ -485,7 +487,7 @@ def test_of_two_sheets_the_one_with_types_counts(tmp_path: Path) -> None:
 def test_rows_of_a_table_whose_addresses_are_missing_are_named(tmp_path: Path) -> None:
     table = "Address,Name,Type\n7,Flow,U16\n\nAddress,Name,Type\n,Level,U16\n,Mode,U16\n"
 
-    proposal = propose(write(tmp_path, "tank.csv", table))
+    proposal = propose(write_file(tmp_path, "tank.csv", table))
 
     assert [each["name"] for each in proposal.mappings] == ["flow"]
     assert proposal.left_out == [
@@ -507,7 +509,7 @@ def test_a_second_name_may_say_the_scale_of_a_float(tmp_path: Path) -> None:
 def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> None:
     table = "Address,Name,Type,Count,Notes\n7,Cells,U16,3,0xFFFF = invalid\n"
 
-    (mapping,) = propose(write(tmp_path, "cells.csv", table)).mappings
+    (mapping,) = propose(write_file(tmp_path, "cells.csv", table)).mappings
 
     assert (mapping["codec"], mapping["count"], mapping["missing"]) == ("uint16[]", 3, 0xFFFF)
 

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.modboss.importing.proposed_device_file import propose
 from heliograph.modboss.importing.sheets import TableError
-from tests.modboss.schemas.test_files import write
+from tests.modboss.support import write_file
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def proposed(folder: Path, text: str) -> Proposal:
-    return propose(write(folder, "meter.txt", text))
+    return propose(write_file(folder, "meter.txt", text))
 
 
 def test_headings_may_take_several_lines(tmp_path: Path) -> None:

@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Link, LinkError, ReplyTimeoutError, RtuOverTcp, Tcp, Unit
-from tests.markers import short_timeout
-from tests.modboss.links.slow import Slow, slow
-from tests.modboss.links.test_modbus_client import answering, rtu
-from tests.modboss.serving import LONG, SHORT, listening
-from tests.support.virtual_time import real_time
+from tests.modboss.links.support import FakeBusDevice, raw_server, rtu_frame
+from tests.modboss.support import stream_server
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
+
+RESPONSE_TIMEOUT_S = 0.4
 
 LINES = ("rtu", "ascii", "rtu+tcp", "ascii+tcp", "rtu+udp")
 WRITES: dict[int, Callable[[Unit], Awaitable[None]]] = {
@@ -29,39 +30,36 @@ WRITES: dict[int, Callable[[Unit], Awaitable[None]]] = {
 KNOWN = (1, 3, *WRITES)
 
 
-@short_timeout
-@pytest.mark.medium
-@pytest.mark.parametrize("way", LINES)
+@pytest.mark.parametrize("route", LINES)
 @pytest.mark.parametrize("function", WRITES)
-@real_time
-async def test_a_write_to_a_device_that_is_off_fails(way: str, function: int) -> None:
-    device = Slow(way, knows=(), mute=True, echoes=True)
-    async with slow(device, way, {}) as transport, Link(transport) as link:
+@virtual_time
+async def test_a_write_to_a_device_that_is_off_fails(route: str, function: int) -> None:
+    device = FakeBusDevice(route, functions=(), ignores_unsupported=True, echoes=True)
+    async with device.serve() as transport, Link(transport) as link:
         for _ in range(2):
             with pytest.raises(ReplyTimeoutError):
                 await WRITES[function](link.unit(2, timeout=0.05))
 
 
-@pytest.mark.parametrize("way", LINES)
+@pytest.mark.parametrize("route", LINES)
 @pytest.mark.parametrize("echoes", [True, False])
 @real_time
 async def test_writes_and_reads_succeed_whether_the_line_echoes_or_not(
-    way: str, echoes: bool
+    route: str, echoes: bool
 ) -> None:
-    device = Slow(way, knows=KNOWN, echoes=echoes)
-    async with slow(device, way, {}) as transport, Link(transport) as link:
+    device = FakeBusDevice(route, functions=KNOWN, echoes=echoes)
+    async with device.serve() as transport, Link(transport) as link:
         unit = link.unit(2)
         for write in WRITES.values():
             await write(unit)
         # In ASCII, the first address of these requests has the octet that says the answer's size.
         assert await unit.read("holding_register", 0x0201, 1) == [0x0201]
         assert await unit.read("holding_register", 0x0405, 2) == [0x0405, 0x0406]
-    functions = [pdu[0] for _, pdu in device.asked]
+    functions = [request.function for request in device.requests]
     assert functions == [1, 5, 6, 15, 16, 22, 3, 3], "one read shows whether the line echoes"
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_an_echo_that_comes_late_is_still_one() -> None:
     sent: list[bytes] = []
 
@@ -69,45 +67,48 @@ async def test_an_echo_that_comes_late_is_still_one() -> None:
         sent.append(request)
         return [] if len(sent) == 1 else sent  # all at once, as after a gap in the network
 
-    async with answering(hold) as port, Link(RtuOverTcp("127.0.0.1", port, SHORT)) as link:
+    async with (
+        raw_server(hold) as port,
+        Link(RtuOverTcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
+    ):
         for _ in range(2):
             with pytest.raises(ReplyTimeoutError):
                 await link.unit().write("holding_register", 1, 60)
     assert [request[1] for request in sent] == [3, 6]
 
 
-@short_timeout
 @pytest.mark.parametrize(
     "damaged", [lambda r: [b"\x00", r], lambda r: [r[:-1] + b"\xff"]], ids=["more", "other"]
 )
-@real_time
+@virtual_time
 async def test_a_damaged_echo_does_not_make_a_write_succeed(damaged: Any) -> None:
     async with (
-        answering(damaged, lambda r: [b"\x00" + r]) as port,
-        Link(RtuOverTcp("127.0.0.1", port, SHORT)) as link,
+        raw_server(damaged, lambda r: [b"\x00" + r]) as port,
+        Link(RtuOverTcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
     ):
         for _ in range(3):
             with pytest.raises(LinkError):
                 await link.unit().write("holding_register", 1, 60)
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_another_adapter_behind_a_new_connection_may_echo() -> None:
-    confirming = Slow("rtu+tcp")
+    confirming = FakeBusDevice("rtu+tcp")
     async with (
-        slow(confirming, "rtu+tcp", {}, patience=SHORT) as transport,
+        confirming.serve(RESPONSE_TIMEOUT_S) as transport,
         Link(transport) as link,
     ):
         await link.unit().write("holding_register", 1, 60)
         await link.disconnect()
-        confirming.echoes, confirming.knows, confirming.mute = True, (), True
+        confirming.echoes = True
+        confirming.functions = ()
+        confirming.ignores_unsupported = True
 
         with pytest.raises(ReplyTimeoutError):
             await link.unit().write("holding_register", 1, 60)
 
 
-@real_time
+@virtual_time
 async def test_a_server_that_closes_after_each_answer_takes_the_first_write() -> None:
     written: list[bytes] = []
 
@@ -115,31 +116,39 @@ async def test_a_server_that_closes_after_each_answer_takes_the_first_write() ->
         request = await reader.readexactly(8)
         if request[1] == 6:
             written.append(request)
-        writer.write(request if request[1] == 6 else rtu(b"\x83\x02"))
+        writer.write(request if request[1] == 6 else rtu_frame(b"\x83\x02"))
 
-    async with listening(serve) as port, Link(RtuOverTcp("127.0.0.1", port, LONG)) as link:
+    async with (
+        stream_server(serve) as port,
+        Link(RtuOverTcp("127.0.0.1", port, WAIT_TIMEOUT_S)) as link,
+    ):
         await link.unit().write("holding_register", 1, 60)
     assert len(written) == 1
 
 
 @pytest.mark.parametrize("echoes", [True, False])
-@real_time
+@virtual_time
 async def test_coils_that_look_like_their_request_are_read(echoes: bool) -> None:
     """The answer of 24 coils has the size where the request has the first octet of 0x03..."""
 
     def answer(request: bytes) -> list[bytes]:
-        coils = request if request[5] == 24 else rtu(b"\x01\x01\x00")
+        coils = request if request[5] == 24 else rtu_frame(b"\x01\x01\x00")
         return [request, coils] if echoes else [coils]
 
-    async with answering(answer) as port, Link(RtuOverTcp("127.0.0.1", port, LONG)) as link:
+    async with (
+        raw_server(answer) as port,
+        Link(RtuOverTcp("127.0.0.1", port, WAIT_TIMEOUT_S)) as link,
+    ):
         coils = await link.unit().read("coil", 0x0305, 24)
     assert [at for at, coil in enumerate(coils) if coil] == [0, 2, 19, 20]
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_a_serial_server_reached_as_a_device_is_named() -> None:
-    async with answering(lambda r: [r]) as port, Link(Tcp("127.0.0.1", port, SHORT)) as link:
+    async with (
+        raw_server(lambda r: [r]) as port,
+        Link(Tcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
+    ):
         with pytest.raises(ReplyTimeoutError, match=r"use rtu\+tcp:// instead of tcp://"):
             await link.unit().read("holding_register", 1, 1)
         with pytest.raises(ReplyTimeoutError):

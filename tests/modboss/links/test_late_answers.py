@@ -5,10 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -24,14 +21,14 @@ from heliograph.modboss import (
     holding_register,
 )
 from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
-from tests.markers import short_timeout
-from tests.modboss.links.slow import LOST, WAYS, Slow, slow
-from tests.modboss.serving import listening
-from tests.support.virtual_time import real_time
+from tests.modboss.links.support import DROP, ROUTES, FakeBusDevice
+from tests.modboss.support import stream_server
+from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-PATIENCE = 0.15
+# Shorter than the 0.2 s for which a link waits for a late response on a serial line.
+RESPONSE_TIMEOUT_S = 0.15
 
 
 class Line(Schema):
@@ -44,95 +41,77 @@ class Line(Schema):
 RIGHT = {"speed": 1, "temperature": 9, "pressure": 20, "level": 30}
 
 
-async def right(read: Callable[[], Awaitable[Any]], wanted: Any) -> None:
-    """Read until it succeeds, which must give what is right."""
-    for _ in range(60):
-        with suppress(DeviceError):
-            assert await read() == wanted
-            return
-    raise AssertionError("nothing answers any more")
-
-
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("late", [1.3, 2.6], ids=["soon", "after the next time-out"])
-@real_time
-async def test_values_are_correct_after_late_response(
-    way: str, late: float, certificates: dict[str, Path]
-) -> None:
-    device = Slow(way, late * PATIENCE)
+@pytest.mark.parametrize("route", ROUTES)
+@pytest.mark.parametrize(
+    "late", [1.3, 2.6], ids=["before the next timeout", "after the next timeout"]
+)
+@virtual_time
+async def test_values_are_correct_after_late_response(route: str, late: float) -> None:
+    device = FakeBusDevice(route, late * RESPONSE_TIMEOUT_S)
     async with (
-        slow(device, way, certificates) as transport,
-        AsyncDevice(Line, transport, retry=None, timeout=PATIENCE) as line,
+        device.serve() as transport,
+        AsyncDevice(Line, transport, retry=None, timeout=RESPONSE_TIMEOUT_S) as line,
     ):
         with pytest.raises(ReplyTimeoutError, match="function 3 at address 1"):
             await line.read("speed")
+        if late > 2 and device.framing == "mbap":
+            # Only with serial framing does the link wait for a late response before it sends.
+            with pytest.raises(ReplyTimeoutError):
+                await line.read("speed")
         for name, value in RIGHT.items():
-            await right(lambda name=name: line.read(name), value)
-        await right(line.read, RIGHT)
+            assert await line.read(name) == value
+        assert await line.read() == RIGHT
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("way", WAYS)
-@pytest.mark.parametrize("mute", [False, True], ids=["refuses", "ignores"])
-@real_time
-async def test_no_value_is_ever_another_ones(
-    way: str, mute: bool, certificates: dict[str, Path]
-) -> None:
+@pytest.mark.parametrize("route", ROUTES)
+@pytest.mark.parametrize("ignores", [False, True], ids=["refuses", "ignores"])
+@virtual_time
+async def test_no_value_is_ever_another_ones(route: str, ignores: bool) -> None:
     chance = random.Random(7)
-    delays = [chance.choice([0, 0, 1.3, 2.2]) * PATIENCE for _ in range(12)]
-    device = Slow(way, *delays, knows=(3,), mute=mute)
-    async with slow(device, way, certificates) as transport, Link(transport) as link:
-        unit = link.unit(timeout=PATIENCE)
+    delays = [chance.choice([0, 0, 1.3, 2.2]) * RESPONSE_TIMEOUT_S for _ in range(12)]
+    device = FakeBusDevice(route, *delays, functions=(3,), ignores_unsupported=ignores)
+    async with device.serve() as transport, Link(transport) as link:
+        unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
         for _ in range(16):
             address, count = chance.randrange(50), chance.choice([1, 1, 2])
             with suppress(DeviceError):
                 found = await unit.read("holding_register", address, count)
                 assert found == list(range(address, address + count))
-        await right(lambda: unit.read("holding_register", 7, 1), [7])
+        assert await unit.read("holding_register", 7, 1) == [7]
 
 
-@short_timeout
-@pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
-@real_time
-async def test_a_new_connection_does_not_make_a_late_answer_right(
-    way: str, certificates: dict[str, Path]
-) -> None:
-    device = Slow(way, 1.5 * PATIENCE)
-    async with slow(device, way, certificates) as transport, Link(transport) as link:
-        unit = link.unit(timeout=PATIENCE)
+@pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, latest ID"])
+@virtual_time
+async def test_a_new_connection_does_not_make_a_late_answer_right(route: str) -> None:
+    device = FakeBusDevice(route, 1.5 * RESPONSE_TIMEOUT_S)
+    async with device.serve() as transport, Link(transport) as link:
+        unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
         with pytest.raises(ReplyTimeoutError):
             await unit.read("holding_register", 1, 1)
         await link.disconnect()
 
-        await right(lambda: unit.read("holding_register", 9, 1), [9])
+        assert await unit.read("holding_register", 9, 1) == [9]
 
 
-@short_timeout
-@pytest.mark.parametrize("way", ["rtu", "ascii", "rtu+tcp"])
-@real_time
-async def test_the_next_program_on_the_line_gets_no_late_answer(
-    way: str, certificates: dict[str, Path]
-) -> None:
-    device = Slow(way, 1.5 * PATIENCE)
-    async with slow(device, way, certificates) as transport:
+@pytest.mark.parametrize("route", ["rtu", "ascii", "rtu+tcp"])
+@virtual_time
+async def test_the_next_program_on_the_line_gets_no_late_answer(route: str) -> None:
+    device = FakeBusDevice(route, 1.5 * RESPONSE_TIMEOUT_S)
+    async with device.serve() as transport:
         async with Link(transport) as link:
             with pytest.raises(ReplyTimeoutError):
-                await link.unit(timeout=PATIENCE).read("holding_register", 1, 1)
+                await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 1, 1)
         async with Link(transport) as link:
-            await right(lambda: link.unit(timeout=PATIENCE).read("holding_register", 9, 1), [9])
+            assert await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 9, 1) == [9]
 
 
-@short_timeout
-@pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, number 0"])
-@real_time
-async def test_polling_goes_on_with_right_values(way: str, certificates: dict[str, Path]) -> None:
-    device = Slow(way, 0, 0, 1.3 * PATIENCE, 0, 0, 0, 2.5 * PATIENCE)
+@pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, ID 0"])
+@virtual_time
+async def test_polling_goes_on_with_right_values(route: str) -> None:
+    device = FakeBusDevice(route, 0, 0, 1.3 * RESPONSE_TIMEOUT_S, 0, 0, 0, 2.5 * RESPONSE_TIMEOUT_S)
     async with (
-        slow(device, way, certificates) as transport,
-        AsyncDevice(Line, transport, timeout=PATIENCE) as line,
+        device.serve() as transport,
+        AsyncDevice(Line, transport, timeout=RESPONSE_TIMEOUT_S) as line,
     ):
         polling = Polling(rest=0)
         groups = [polling.add(line, name, every=0.02) for name in RIGHT]
@@ -143,69 +122,56 @@ async def test_polling_goes_on_with_right_values(way: str, certificates: dict[st
                     break
 
 
-@short_timeout
-@pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp, latest number"])
-@real_time
-async def test_other_units_of_a_line_need_no_check(way: str, certificates: dict[str, Path]) -> None:
-    device = Slow(way, 1.3 * PATIENCE)
-    async with slow(device, way, certificates) as transport, Link(transport) as link:
+@pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp, latest ID"])
+@virtual_time
+async def test_other_units_of_a_line_need_no_check(route: str) -> None:
+    device = FakeBusDevice(route, 1.3 * RESPONSE_TIMEOUT_S)
+    async with device.serve() as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
-            await link.unit(5, timeout=PATIENCE).read("holding_register", 1, 1)
+            await link.unit(5, timeout=RESPONSE_TIMEOUT_S).read("holding_register", 1, 1)
 
         # With all the time it needs: if its own answer came late, it would be checked, too.
-        await right(lambda: link.unit(6).read("holding_register", 9, 1), [9])
-    assert {pdu[0] for unit, pdu in device.asked if unit == 6} == {3}
+        assert await link.unit(6).read("holding_register", 9, 1) == [9]
+    assert [request.function for request in device.requests if request.unit == 6] == [3]
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("way", WAYS)
-@real_time
-async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(
-    way: str, certificates: dict[str, Path]
-) -> None:
-    device = Slow(way, 1.3 * PATIENCE)
-    async with slow(device, way, certificates) as transport, Link(transport) as link:
-        unit = link.unit(timeout=PATIENCE)
+@pytest.mark.parametrize("route", ROUTES)
+@virtual_time
+async def test_a_late_confirmation_is_not_taken_for_that_of_the_next_write(route: str) -> None:
+    device = FakeBusDevice(route, 1.3 * RESPONSE_TIMEOUT_S)
+    async with device.serve() as transport, Link(transport) as link:
+        unit = link.unit(timeout=RESPONSE_TIMEOUT_S)
         with pytest.raises(ReplyTimeoutError):
             await unit.write("holding_register", 1, 100)
-        for _ in range(60):
-            with suppress(DeviceError):
-                await unit.write("holding_register", 1, 200)
-                break
+        await unit.write("holding_register", 1, 200)
 
-        await right(lambda: unit.read("holding_register", 1, 1), [200])
+        assert await unit.read("holding_register", 1, 1) == [200]
 
 
-@short_timeout
-@pytest.mark.parametrize("way", ["rtu", "rtu+tcp", "tcp"])
-@real_time
-async def test_a_lost_answer_costs_no_request_but_the_next_one(
-    way: str, certificates: dict[str, Path]
-) -> None:
-    device = Slow(way, LOST)
-    async with slow(device, way, certificates) as transport, Link(transport) as link:
+@pytest.mark.parametrize("route", ["rtu", "rtu+tcp", "tcp"])
+@virtual_time
+async def test_a_lost_answer_costs_no_request_but_the_next_one(route: str) -> None:
+    device = FakeBusDevice(route, DROP)
+    async with device.serve() as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
-            await link.unit(timeout=PATIENCE).read("holding_register", 7, 1)
+            await link.unit(timeout=RESPONSE_TIMEOUT_S).read("holding_register", 7, 1)
 
         assert await link.unit().read("holding_register", 7, 1) == [7]
         await link.unit().write("holding_register", 7, 8)
-    assert [pdu[0] for _, pdu in device.asked] == [3, 3, 6]
+    assert [request.function for request in device.requests] == [3, 3, 6]
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_a_board_that_knows_only_coils_is_written_after_a_lost_answer() -> None:
-    device = Slow("rtu", LOST, knows=(1, 5), mute=True)
-    async with slow(device, "rtu", {}, patience=PATIENCE) as transport, Link(transport) as link:
+    device = FakeBusDevice("rtu", DROP, functions=(1, 5), ignores_unsupported=True)
+    async with device.serve(RESPONSE_TIMEOUT_S) as transport, Link(transport) as link:
         with pytest.raises(ReplyTimeoutError):
             await link.unit().write("coil", 1, 1)
 
-        await right(lambda: link.unit().write("coil", 1, 1), None)
+        await link.unit().write("coil", 1, 1)
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_connection() -> (
     None
 ):
@@ -222,7 +188,10 @@ async def test_a_gateways_late_confirmation_does_not_confirm_a_write_over_a_new_
             if request[7] <= 4:
                 writer.write(request[:4] + bytes([0, 3, 1, request[7] | 0x80, 2]))
 
-    async with listening(serve) as port, Link(Tcp("127.0.0.1", port, PATIENCE)) as link:
+    async with (
+        stream_server(serve) as port,
+        Link(Tcp("127.0.0.1", port, RESPONSE_TIMEOUT_S)) as link,
+    ):
         with pytest.raises(LinkLostError):
             await link.unit().write("holding_register", 1, [1, 2])
         with pytest.raises(ReplyTimeoutError):

@@ -4,8 +4,7 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
-from typing import get_args
+import time
 
 import pytest
 import uvloop
@@ -32,21 +31,21 @@ from heliograph.modboss.virtual import (
 )
 from heliograph.modboss.virtual.server import Over
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.modboss.serving import SHORT, make, served, soon
-from tests.support.virtual_time import real_time
+from tests.support.modbus import TRANSPORTS, FakeModbusServer, ScriptedDevice, scripted_server
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-OVER: tuple[Over, ...] = get_args(Over)
+RESPONSE_TIMEOUT_S = 0.4
+
 STREAMS: tuple[Over, ...] = ("tcp", "tls", "rtu+tcp", "ascii+tcp")
 NUMBERED: tuple[Over, ...] = ("tcp", "tls", "udp")
 
 
-@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("over", TRANSPORTS)
 @real_time
-async def test_link_reads_all_object_types(over: Over, certificates: dict[str, Path]) -> None:
-    async with served(over, certificates) as (_, transport), Link(transport) as link:
+async def test_link_reads_all_object_types(over: Over) -> None:
+    async with FakeModbusServer(over=over) as server, Link(server.transport) as link:
         unit = link.unit()
 
         assert await unit.read("holding_register", 10, 3) == [10, 11, 12]
@@ -56,10 +55,10 @@ async def test_link_reads_all_object_types(over: Over, certificates: dict[str, P
         assert await unit.read("discrete_input", 3, 3) == [1, 0, 1]
 
 
-@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("over", TRANSPORTS)
 @real_time
-async def test_registers_and_coils_are_written(over: Over, certificates: dict[str, Path]) -> None:
-    async with served(over, certificates) as (_, transport), Link(transport) as link:
+async def test_registers_and_coils_are_written(over: Over) -> None:
+    async with FakeModbusServer(over=over) as server, Link(server.transport) as link:
         unit = link.unit()
         await unit.write("holding_register", 5, 500)
         await unit.write("holding_register", 6, [600, 700])
@@ -71,11 +70,11 @@ async def test_registers_and_coils_are_written(over: Over, certificates: dict[st
         assert await unit.read("coil", 0, 10) == [1, 0, 1, 1, 1, 1, 1, 1, 1, 1]
 
 
-@pytest.mark.parametrize("over", OVER)
-@real_time
-async def test_units_share_a_link(over: Over, certificates: dict[str, Path]) -> None:
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_units_share_a_link(over: Over) -> None:
     devices = [VirtualDevice(raw={"holding_register": {0: n}}, unit=n) for n in (1, 7, 200)]
-    async with served(over, certificates, *devices) as (_, transport), Link(transport) as link:
+    async with FakeModbusServer(*devices, over=over) as server, Link(server.transport) as link:
         highest = 247 if over in {"rtu", "ascii"} else 255
         units = [link.unit(n) for n in (1, 7, 200) if n <= highest]
 
@@ -84,38 +83,34 @@ async def test_units_share_a_link(over: Over, certificates: dict[str, Path]) -> 
     assert found == [[1], [7], [200]] * 5
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("over", OVER)
-@real_time
-async def test_silence_is_a_timeout_and_the_next_request_succeeds(
-    over: Over, certificates: dict[str, Path]
-) -> None:
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_silence_is_a_timeout_and_the_next_request_succeeds(over: Over) -> None:
     async with (
-        served(over, certificates, patience=SHORT) as (server, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         unit = link.unit()
-        await soon(lambda: unit.read("holding_register", 0, 1))
+        await unit.read("holding_register", 0, 1)
         server.inject(Silence(), times=1)
 
+        started_at = time.monotonic()
         with pytest.raises(ReplyTimeoutError, match=r"no response within 0\.4 s") as raised:
             await unit.read("holding_register", 3, 2)
 
+        # On a serial line, the request first waits for the inter-frame delay of 2 ms.
+        assert time.monotonic() - started_at == pytest.approx(RESPONSE_TIMEOUT_S, abs=0.003)
         assert raised.value.reason == "timeout"
         assert isinstance(raised.value, TimeoutError)
         assert "device 1, function 3 at address 3 (2)" in str(raised.value)
-        assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
+        assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@short_timeout
-@pytest.mark.parametrize("over", OVER)
-@real_time
-async def test_a_cancelled_request_leaves_the_link_usable(
-    over: Over, certificates: dict[str, Path]
-) -> None:
-    device = make()
-    async with served(over, certificates, device) as (_, transport), Link(transport) as link:
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_a_cancelled_request_leaves_the_link_usable(over: Over) -> None:
+    device = ScriptedDevice()
+    async with FakeModbusServer(device, over=over) as server, Link(server.transport) as link:
         unit = link.unit()
         await unit.read("holding_register", 0, 1)
         device.inject(Delay(0.1), times=1)
@@ -132,16 +127,17 @@ async def test_a_cancelled_request_leaves_the_link_usable(
         ) == [[0], [1], [2], [3], [4]]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("over", STREAMS)
 @pytest.mark.parametrize(("fault", "end"), [(Close(), "ended"), (Reset(), "reset")], ids=repr)
 @real_time
 async def test_a_connection_that_ends_fails_its_request_at_once(
-    fault: Fault, end: str, over: Over, certificates: dict[str, Path]
+    fault: Fault, end: str, over: Over
 ) -> None:
     with capture("modboss.link.**") as events:
-        async with served(over, certificates) as (server, transport), Link(transport) as link:
+        async with FakeModbusServer(over=over) as server, Link(server.transport) as link:
             unit = link.unit()
+            # After a disconnect on the very first request, the link would add a connect delay.
+            await unit.read("holding_register", 0, 1)
             server.inject(fault, times=1)
 
             # In no time, compared to the time-out.
@@ -162,13 +158,9 @@ async def test_a_connection_that_ends_fails_its_request_at_once(
     assert ends in ([end, "closed"], ["ended", "closed"] if over == "tls" else [end, "closed"])
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("over", OVER)
-@real_time
-async def test_a_corrupt_answer_is_told_from_none(
-    over: Over, certificates: dict[str, Path]
-) -> None:
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_a_corrupt_answer_is_told_from_none(over: Over) -> None:
     if over == "udp":
         fault: Fault = Garbage()  # an octet of data is the data's, as far as UDP is concerned
     elif over in {"tcp", "tls"}:
@@ -176,30 +168,26 @@ async def test_a_corrupt_answer_is_told_from_none(
     else:
         fault = Corrupt()
     async with (
-        served(over, certificates, patience=SHORT) as (server, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         unit = link.unit()
-        await soon(lambda: unit.read("holding_register", 0, 1))
+        await unit.read("holding_register", 0, 1)
         server.inject(fault, times=1)
 
         with pytest.raises((CorruptReplyError, DesyncError)) as raised:
             await unit.read("holding_register", 3, 2)
 
         assert raised.value.reason in {"corrupt", "desync"}
-        assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
+        assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("over", OVER)
-@real_time
-async def test_an_answer_of_another_device_is_not_taken(
-    over: Over, certificates: dict[str, Path]
-) -> None:
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_an_answer_of_another_device_is_not_taken(over: Over) -> None:
     async with (
-        served(over, certificates, patience=SHORT) as (server, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         unit = link.unit()
         server.inject(WrongUnit(), times=1)
@@ -207,18 +195,15 @@ async def test_an_answer_of_another_device_is_not_taken(
         with pytest.raises(DesyncError, match="belongs to another request"):
             await unit.read("holding_register", 3, 2)
 
-        assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
+        assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@short_timeout
 @pytest.mark.parametrize("over", NUMBERED)
-@real_time
-async def test_an_answer_with_another_number_is_not_taken(
-    over: Over, certificates: dict[str, Path]
-) -> None:
+@virtual_time
+async def test_an_answer_with_another_number_is_not_taken(over: Over) -> None:
     async with (
-        served(over, certificates, patience=SHORT) as (server, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         unit = link.unit()
         server.inject(WrongTransaction(), times=1)
@@ -226,17 +211,15 @@ async def test_an_answer_with_another_number_is_not_taken(
         with pytest.raises(DesyncError, match="belongs to another request"):
             await unit.read("holding_register", 3, 2)
 
-        assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
+        assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@short_timeout
-@pytest.mark.slow
 @pytest.mark.parametrize("over", ["tcp", "rtu+tcp", "ascii+tcp", "rtu", "ascii"])
-@real_time
-async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path]) -> None:
+@virtual_time
+async def test_a_cut_frame_is_corrupt(over: Over) -> None:
     async with (
-        served(over, certificates, patience=SHORT) as (server, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         unit = link.unit()
         server.inject(Cut(6), times=1)
@@ -244,18 +227,15 @@ async def test_a_cut_frame_is_corrupt(over: Over, certificates: dict[str, Path])
         with pytest.raises(CorruptReplyError, match="the response is not a Modbus frame"):
             await unit.read("holding_register", 3, 2)
 
-        assert await soon(lambda: unit.read("holding_register", 3, 2)) == [3, 4]
+        assert await unit.read("holding_register", 3, 2) == [3, 4]
 
 
-@short_timeout
 @pytest.mark.parametrize("over", ["rtu", "ascii"])
-@real_time
-async def test_on_a_line_everybody_is_written_to_and_nobody_answers(
-    over: Over, certificates: dict[str, Path]
-) -> None:
+@virtual_time
+async def test_on_a_line_everybody_is_written_to_and_nobody_answers(over: Over) -> None:
     async with (
-        served(over, certificates, patience=SHORT) as (_, transport),
-        Link(transport) as link,
+        FakeModbusServer(over=over, timeout=RESPONSE_TIMEOUT_S) as server,
+        Link(server.transport) as link,
     ):
         await link.unit(0).write("holding_register", 3, 33)
 
@@ -263,16 +243,30 @@ async def test_on_a_line_everybody_is_written_to_and_nobody_answers(
             await link.unit(0).read("holding_register", 3, 1)
 
 
+@pytest.mark.parametrize("over", TRANSPORTS)
+@virtual_time
+async def test_late_response_is_not_returned_for_another_address(over: Over) -> None:
+    async with (
+        scripted_server((Delay(4), [999]), over=over, timeout=3) as server,
+        Link(server.transport) as link,
+    ):
+        with pytest.raises(ReplyTimeoutError):
+            await link.unit().read("holding_register", 10, 1)
+        assert await link.unit().read("holding_register", 20, 1) == [20]
+
+    assert [request.function for request in server.device.requests] == [3, 4, 3], "with one probe"
+
+
 # -- On uvloop -------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("over", OVER)
-def test_uvloop_does_for_a_loop(over: Over, certificates: dict[str, Path]) -> None:
+@pytest.mark.parametrize("over", TRANSPORTS)
+def test_uvloop_does_for_a_loop(over: Over) -> None:
     async def ask() -> None:
-        device = make()
+        device = ScriptedDevice()
         async with (
-            served(over, certificates, device) as (server, transport),
-            Link(transport) as link,
+            FakeModbusServer(device, over=over) as server,
+            Link(server.transport) as link,
         ):
             unit = link.unit()
             assert await unit.read("holding_register", 10, 3) == [10, 11, 12]
@@ -286,3 +280,19 @@ def test_uvloop_does_for_a_loop(over: Over, certificates: dict[str, Path]) -> No
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(ask())
+
+
+def test_timeout_on_uvloop_starts_when_the_request_is_sent() -> None:
+    """uvloop caches its time, which must not shorten the timeout after a slow callback."""
+
+    async def measure_timeout() -> float:
+        async with scripted_server(Silence()) as server, Link(server.transport) as link:
+            await link.connect()
+            time.sleep(0.03)  # noqa: ASYNC251 - blocks the loop on purpose
+            started_at = time.monotonic()
+            with pytest.raises(ReplyTimeoutError):
+                await link.unit(timeout=0.03).read("holding_register", 0, 1)
+            return time.monotonic() - started_at
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        assert runner.run(measure_timeout()) >= 0.03

@@ -7,6 +7,7 @@ import asyncio
 import itertools
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -30,12 +31,12 @@ from heliograph.modboss import (
 from heliograph.modboss.virtual import (
     Delay,
     Silence,
-    VirtualServer,
 )
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.modboss.serving import LONG, SHORT, OwnClient, listening, make, served, soon
-from tests.support.virtual_time import real_time
+from tests.modboss.support import FakeClient, stream_server
+from tests.support.modbus import FakeModbusServer, ScriptedDevice
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -44,10 +45,10 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
 
 @real_time
-async def test_link_connects_lazily_and_emits_event(certificates: dict[str, Path]) -> None:
+async def test_link_connects_lazily_and_emits_event() -> None:
     with capture("modboss.link.**") as events:
-        async with served("tcp", certificates) as (server, transport):
-            async with Link(transport, name="plant") as link:
+        async with FakeModbusServer() as server:
+            async with Link(server.transport, name="plant") as link:
                 states = [link.connected]
                 assert len(events) == 0
                 await link.unit(1).read("holding_register", 0, 2)
@@ -79,12 +80,10 @@ async def test_link_connects_lazily_and_emits_event(certificates: dict[str, Path
 
 
 @real_time
-async def test_link_is_unreachable_until_server_starts(
-    certificates: dict[str, Path],
-) -> None:
-    async with served("tcp", certificates) as (server, transport):
+async def test_link_is_unreachable_until_server_starts() -> None:
+    async with FakeModbusServer() as server:
         pass
-    link = Link(transport)
+    link = Link(server.transport)
     unit = link.unit()
     with capture("modboss.link.**") as events:
         for _ in range(2):
@@ -112,13 +111,11 @@ async def test_link_is_unreachable_until_server_starts(
 
 
 @real_time
-async def test_failed_connect_also_fails_queued_requests(
-    certificates: dict[str, Path],
-) -> None:
-    async with served("tcp", certificates) as (_, transport):
+async def test_failed_connect_also_fails_queued_requests() -> None:
+    async with FakeModbusServer() as server:
         pass
     with capture("modboss.link.unreachable") as events:
-        async with Link(transport) as link:
+        async with Link(server.transport) as link:
             found = await asyncio.gather(
                 *[link.unit(n).read("holding_register", 0, 1) for n in range(20)],
                 return_exceptions=True,
@@ -130,12 +127,11 @@ async def test_failed_connect_also_fails_queued_requests(
 
 
 @real_time
-async def test_a_certificate_of_another_authority_is_no_connection(
-    certificates: dict[str, Path], tmp_path: Path
-) -> None:
+async def test_a_certificate_of_another_authority_is_no_connection(tmp_path: Path) -> None:
     other = tmp_path / "other.pem"
     trustme.CA().cert_pem.write_to_path(other)
-    async with served("tls", certificates) as (_, transport):
+    async with FakeModbusServer(over="tls") as server:
+        transport = server.transport
         assert isinstance(transport, Tls)
         async with Link(replace(transport, ca=str(other))) as link:
             with pytest.raises(UnreachableError, match="certificate verify failed"):
@@ -169,22 +165,21 @@ async def test_a_port_that_is_none_is_no_connection(tmp_path: Path) -> None:
 
 @real_time
 async def test_a_port_that_another_program_has_is_no_connection() -> None:
-    async with VirtualServer(make(), over="rtu") as server, Link(server.transport) as first:
+    async with FakeModbusServer(over="rtu") as server, Link(server.transport) as first:
         await first.connect()
         async with Link(server.transport) as second:
             with pytest.raises(UnreachableError, match="another process is using the port"):
                 await second.connect()
 
 
-@short_timeout
 @real_time
 async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
-    server = VirtualServer(make(), over="rtu")
+    server = FakeModbusServer(over="rtu")
     await server.start()
     with capture("modboss.link.disconnected") as events:
-        async with Link(replace(server.transport, timeout=SHORT)) as link:
+        async with Link(server.transport) as link:
             unit = link.unit()
-            assert await soon(lambda: unit.read("holding_register", 1, 1)) == [1]
+            assert await unit.read("holding_register", 1, 1) == [1]
             await server.stop()
 
             await events.until("modboss.link.disconnected", metadata={"end": "reset"})
@@ -194,9 +189,9 @@ async def test_a_port_that_is_pulled_out_ends_the_connection() -> None:
 
 @real_time
 async def test_over_udp_nobody_there_is_unreachable_too() -> None:
-    async with VirtualServer(make(), over="udp") as server:
-        transport = replace(server.transport, timeout=LONG)
-    async with Link(transport) as link:
+    async with FakeModbusServer(over="udp") as server:
+        pass
+    async with Link(server.transport) as link:
         with pytest.raises(UnreachableError, match="refused"):
             await link.unit().read("holding_register", 0, 1)
 
@@ -211,20 +206,20 @@ async def mute() -> AsyncIterator[tuple[Tls, asyncio.Event]]:
         while await reader.read(100):
             pass
 
-    async with listening(serve) as port:
-        # Reading the certificates alone takes seconds on a busy machine.
-        yield Tls("127.0.0.1", port, timeout=LONG), came
+    async with stream_server(serve) as port:
+        yield Tls("127.0.0.1", port, timeout=WAIT_TIMEOUT_S), came
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_connecting_takes_no_longer_than_its_time() -> None:
     async with mute() as (transport, _), Link(replace(transport, timeout=0.05)) as link:
+        started_at = time.monotonic()
         with pytest.raises(UnreachableError, match=r"no connection within 0\.05 s"):
             await link.connect()
+        assert time.monotonic() - started_at == pytest.approx(0.05, abs=0.001)
 
 
-@real_time
+@virtual_time
 async def test_cancelled_connect_leaves_link_usable() -> None:
     async with mute() as (transport, came), Link(transport) as link:
         connecting = asyncio.create_task(link.connect())
@@ -240,12 +235,10 @@ async def test_cancelled_connect_leaves_link_usable() -> None:
         assert not link.connected
 
 
-@real_time
-async def test_a_link_that_is_closed_while_it_connects_stays_closed(
-    certificates: dict[str, Path],
-) -> None:
-    async with served("tls", certificates) as (_, transport):
-        link = Link(transport)
+@virtual_time
+async def test_a_link_that_is_closed_while_it_connects_stays_closed() -> None:
+    async with FakeModbusServer(over="tls") as server:
+        link = Link(server.transport)
         connecting = asyncio.create_task(link.connect())
         await asyncio.sleep(0)
         await link.close()
@@ -255,6 +248,7 @@ async def test_a_link_that_is_closed_while_it_connects_stays_closed(
         assert not link.connected
 
 
+@pytest.mark.medium
 def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> None:
     program = (
         "import asyncio, sys; sys.modules['pymodbus'] = None\n"
@@ -271,13 +265,12 @@ def test_without_pymodbus_the_error_of_a_serial_line_says_what_to_install() -> N
     assert 'pip install "heliograph[modbus]"' in done.stderr
 
 
-@short_timeout
-@real_time
-async def test_a_wedged_connection_is_made_anew(certificates: dict[str, Path]) -> None:
+@virtual_time
+async def test_a_wedged_connection_is_made_anew() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
-            served("tcp", certificates) as (server, transport),
-            Link(transport, max_silence=2) as link,
+            FakeModbusServer() as server,
+            Link(server.transport, max_silence=2) as link,
         ):
             await link.unit().read("holding_register", 0, 1)
             unit = link.unit(timeout=0.05)
@@ -290,11 +283,11 @@ async def test_a_wedged_connection_is_made_anew(certificates: dict[str, Path]) -
     assert events.one("modboss.link.disconnected").metadata["end"] == "silence"
 
 
-@real_time
-async def test_a_closed_link_stays_closed(certificates: dict[str, Path]) -> None:
-    device = make()
-    async with served("tcp", certificates, device) as (_, transport):
-        link = Link(transport)
+@virtual_time
+async def test_a_closed_link_stays_closed() -> None:
+    device = ScriptedDevice()
+    async with FakeModbusServer(device) as server:
+        link = Link(server.transport)
         unit = link.unit()
         await link.connect()
         device.inject(Silence(), times=1)
@@ -311,8 +304,8 @@ async def test_a_closed_link_stays_closed(certificates: dict[str, Path]) -> None
                 await request
 
 
-def test_a_link_belongs_to_one_loop_at_a_time(certificates: dict[str, Path]) -> None:
-    with VirtualServer(make()) as server:
+def test_a_link_belongs_to_one_loop_at_a_time() -> None:
+    with FakeModbusServer() as server:
         link = Link(server.transport)
         unit = link.unit()
 
@@ -333,15 +326,14 @@ def test_a_link_belongs_to_one_loop_at_a_time(certificates: dict[str, Path]) -> 
 # -- One at a time ---------------------------------------------------------------------------------
 
 
-@short_timeout
-@real_time
-async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Path]) -> None:
-    device = make()
+@virtual_time
+async def test_requests_wait_in_line_and_say_how_long() -> None:
+    device = ScriptedDevice()
     device.inject(Delay(0.2), times=1)
     with capture("modboss.link.waited") as events:
         async with (
-            served("tcp", certificates, device) as (server, transport),
-            Link(transport) as link,
+            FakeModbusServer(device) as server,
+            Link(server.transport) as link,
         ):
             await link.connect()
             unit = link.unit()
@@ -354,10 +346,9 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
     # The first one found nobody before it.
     assert [event.measurements["pacing_wait"] for event in events] == [0, 0, 0]
     waits = [event.measurements["queue_wait"] for event in events]
-    # A busy machine may pause between two requests, so that a later one waits less.
-    assert min(waits) >= 50_000_000
+    assert waits == pytest.approx([200_000_000] * 3, rel=0.001)
     assert events[0].metadata == {
-        "link": str(transport),
+        "link": str(server.transport),
         "server_address": "127.0.0.1",
         "server_port": server.port,
         "network_transport": "tcp",
@@ -365,11 +356,10 @@ async def test_requests_wait_in_line_and_say_how_long(certificates: dict[str, Pa
     }
 
 
-@short_timeout
-@real_time
-async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Path]) -> None:
-    device = make()
-    async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
+@virtual_time
+async def test_cancelled_waiter_does_not_block_others() -> None:
+    device = ScriptedDevice()
+    async with FakeModbusServer(device) as server, Link(server.transport) as link:
         await link.connect()
         unit = link.unit()
         device.inject(Delay(0.05), times=1)
@@ -385,11 +375,9 @@ async def test_cancelled_waiter_does_not_block_others(certificates: dict[str, Pa
     assert [request.address for request in device.requests] == [1, 3]
 
 
-@real_time
-async def test_waiter_cancelled_on_its_turn_passes_the_link_on(
-    certificates: dict[str, Path],
-) -> None:
-    async with served("tcp", certificates) as (_, transport), Link(transport) as link:
+@virtual_time
+async def test_waiter_cancelled_on_its_turn_passes_the_link_on() -> None:
+    async with FakeModbusServer() as server, Link(server.transport) as link:
         await link._acquire()
         second = asyncio.create_task(link.unit().read("holding_register", 2, 1))
         third = asyncio.create_task(link.unit().read("holding_register", 3, 1))
@@ -401,13 +389,13 @@ async def test_waiter_cancelled_on_its_turn_passes_the_link_on(
         assert second.cancelled()
 
 
-@real_time
+@virtual_time
 async def test_spacing_is_kept_from_end_to_start() -> None:
     spacing = 0.03
     loop = asyncio.get_running_loop()
     times: list[tuple[float, float]] = []
 
-    class Slow(OwnClient):
+    class Slow(FakeClient):
         async def read_holding_registers(
             self, address: int, count: int, device_id: int
         ) -> list[int]:
@@ -427,11 +415,9 @@ async def test_spacing_is_kept_from_end_to_start() -> None:
 
     assert len(times) == 5
     pauses = [begin - end for (_, end), (begin, _) in itertools.pairwise(times)]
-    # A loop's timer may go off its resolution early.
-    assert all(pause >= spacing - 0.001 for pause in pauses)
+    assert pauses == pytest.approx([spacing] * 4, rel=0.001)
     waits = [event.measurements["pacing_wait"] for event in events]
-    assert len(waits) == 4  # the first one need not wait
-    assert all(wait > spacing * 1e9 / 2 for wait in waits)
+    assert waits == pytest.approx([spacing * 1e9] * 4, rel=0.001)  # the first one need not wait
 
 
 @pytest.mark.parametrize("options", [{"message_spacing": -1}, {"message_spacing": 1e9}])
@@ -463,9 +449,9 @@ def test_link_rejects_object_that_is_neither_transport_nor_client(where: Any) ->
         Link(where)
 
 
-@real_time
+@virtual_time
 async def test_any_object_with_the_eight_coroutines_is_a_client() -> None:
-    client = OwnClient()
+    client = FakeClient()
     with capture("modboss.link.**") as events:
         async with Link(client, name="simulation") as link:
             assert link.connected

@@ -7,7 +7,7 @@ import asyncio
 import itertools
 import struct
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Any
 
@@ -40,10 +40,10 @@ from heliograph.modboss.virtual import (
     WrongTransaction,
 )
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.modboss.links.slow import Slow, slow
-from tests.modboss.serving import LONG, listening, make
-from tests.support.virtual_time import real_time
+from tests.modboss.links.support import FakeBusDevice
+from tests.modboss.support import stream_server
+from tests.support.modbus import ScriptedDevice
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -98,14 +98,14 @@ class Dongle:
 @asynccontextmanager
 async def dongle(**manners: Any) -> AsyncIterator[tuple[Dongle, Tcp]]:
     device = Dongle(**manners)
-    async with listening(device.serve) as port:
+    async with stream_server(device.serve) as port:
         yield device, Tcp("127.0.0.1", port)
 
 
 # -- One that closes the connection after each answer ----------------------------------------------
 
 
-@real_time
+@virtual_time
 async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
     async with dongle(answers=1) as (device, transport), AsyncDevice(Inverter, transport) as found:
         for _ in range(5):
@@ -115,7 +115,7 @@ async def test_a_device_that_closes_after_each_answer_is_found_out() -> None:
     assert device.connections <= 15 + 2
 
 
-@real_time
+@virtual_time
 async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
     async with dongle(answers=1) as (_, transport), AsyncDevice(Inverter, transport) as device:
         polling = Polling(rest=0)
@@ -127,7 +127,7 @@ async def test_polling_reads_a_device_that_closes_after_each_answer() -> None:
     assert group.values == VALUES
 
 
-@real_time
+@virtual_time
 async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
     with capture("modboss.link.disconnected") as events:
         async with (
@@ -143,7 +143,7 @@ async def test_close_after_0_loses_no_request_to_such_a_device() -> None:
 
 
 @pytest.mark.parametrize("option", ["connect_delay", "message_spacing"])
-@real_time
+@virtual_time
 async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> None:
     async with dongle(needs=0.1) as (device, transport):
         options: dict[str, Any] = {option: 0.6}
@@ -152,8 +152,7 @@ async def test_a_device_gets_the_time_it_needs_after_connecting(option: str) -> 
     assert device.connections == 1
 
 
-@pytest.mark.slow
-@real_time
+@virtual_time
 async def test_connect_delay_is_detected() -> None:
     async with (
         dongle(needs=1.0) as (device, transport),
@@ -165,7 +164,7 @@ async def test_connect_delay_is_detected() -> None:
     assert device.connections == 4, "the third one was without the pause, to find out if it helps"
 
 
-@real_time
+@virtual_time
 async def test_a_device_that_closes_the_connection_meanwhile_is_unreachable() -> None:
     async with (
         dongle(answers=0) as (_, transport),
@@ -179,7 +178,7 @@ async def test_a_device_that_closes_the_connection_meanwhile_is_unreachable() ->
 
 
 @pytest.mark.parametrize("close_after", [0, 0.05])
-@real_time
+@virtual_time
 async def test_a_device_is_released_for_others(close_after: float) -> None:
     async with (
         dongle(alone=True) as (_, transport),
@@ -187,20 +186,12 @@ async def test_a_device_is_released_for_others(close_after: float) -> None:
         AsyncDevice(Inverter, transport, retry=None, close_after=close_after) as other,
     ):
         assert await one.read() == VALUES
-        for _ in range(6000):
-            with suppress(LinkError):
-                assert await other.read("power") == 1
-                return
-            await asyncio.sleep(0.02)
-    raise AssertionError("it was never released")
+        await asyncio.sleep(close_after + 0.001)
+        assert await other.read("power") == 1
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_a_connection_in_use_is_not_closed() -> None:
-    loop: Any = asyncio.get_running_loop()
-    now = loop.time()
-    loop.time = lambda: now  # a busy machine would let the connection rest for longer
     with capture("modboss.link.connected") as events:
         async with (
             dongle() as (_, transport),
@@ -208,12 +199,10 @@ async def test_a_connection_in_use_is_not_closed() -> None:
         ):
             for _ in range(10):
                 assert await link.unit().read("holding_register", 1, 1) == [1]
-                now += 0.15
+                await asyncio.sleep(0.15)
             assert link.connected
             link.close_after = None
-            now += 0.3
-            await asyncio.sleep(0)
-            await asyncio.sleep(0)
+            await asyncio.sleep(0.3)
             assert link.connected
     assert len(events) == 1
 
@@ -228,8 +217,7 @@ def test_seconds_that_are_none_are_refused_by_name(option: str, value: Any) -> N
 # -- Units with needs of their own, on one connection ----------------------------------------------
 
 
-@short_timeout
-@real_time
+@virtual_time
 async def test_timeout_is_per_unit() -> None:
     units = [VirtualDevice(raw={"holding_register": {1: n}}, unit=n) for n in (1, 2)]
     async with VirtualServer(*units) as server:
@@ -246,9 +234,9 @@ async def test_timeout_is_per_unit() -> None:
             assert await slow.read("holding_register", 1, 1) == [1]
 
 
-@real_time
+@virtual_time
 async def test_message_spacing_is_per_unit() -> None:
-    virtual = make()
+    virtual = ScriptedDevice()
     other = VirtualDevice(raw={"holding_register": {1: 1}}, unit=2)
     async with VirtualServer(virtual, other) as server, Link(server.transport) as link:
         paced, loop = link.unit(2, message_spacing=0.1), asyncio.get_running_loop()
@@ -257,10 +245,8 @@ async def test_message_spacing_is_per_unit() -> None:
             began = loop.time()
             await unit.read("holding_register", 1, 1)
             times.append((began, loop.time()))
-    # From before one to after the next: a busy machine may tell of the end of the first one late.
-    pauses = [end - began for (began, _), (_, end) in itertools.pairwise(times)]
-    assert pauses[0] >= 0.099
-    assert pauses[1] >= 0.099
+    durations = [end - began for began, end in times]
+    assert durations == pytest.approx([0, 0.1, 0.1, 0], abs=0.001)
 
 
 def test_a_time_that_is_none_is_refused() -> None:
@@ -283,23 +269,23 @@ def test_transports_to_same_endpoint_have_equal_place(tmp_path: Any) -> None:
 # -- Silence on a serial line ----------------------------------------------------------------------
 
 
-@real_time
+@virtual_time
 async def test_frames_are_apart_by_silence() -> None:
-    device = Slow("rtu")
-    async with slow(device, "rtu", {}, LONG) as transport:
+    device = FakeBusDevice("rtu")
+    async with device.serve() as transport:
         assert isinstance(transport, Serial)
         async with Link(replace(transport, baudrate=9600)) as link:
             for address in range(5):
                 await link.unit().read("holding_register", address, 1)
-    pauses = [after - before for before, after in itertools.pairwise(device.times)]
-    # 10 bits a character; the loop's clock has a resolution of its own.
-    assert min(pauses[1::2]) >= 3.5 * 10 / 9600 - 0.0005
+    pauses = [after - before for before, after in itertools.pairwise(device.frame_times)]
+    # A character has 10 bits.
+    assert pauses[1::2] == pytest.approx([3.5 * 10 / 9600] * 4, rel=0.01)
 
 
 @real_time
 async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
-    device = Slow("rtu")
-    async with slow(device, "rtu", {}, LONG) as transport:
+    device = FakeBusDevice("rtu")
+    async with device.serve() as transport:
         assert isinstance(transport, Serial)
         # Pseudo-terminals have no parity.
         async with Link(replace(transport, parity="E")) as link:
@@ -307,39 +293,37 @@ async def test_a_port_that_cannot_do_what_is_wanted_is_unreachable() -> None:
                 await link.connect()
 
 
-@pytest.mark.parametrize("way", ["rtu", "ascii", "rtu+tcp"])
-@real_time
-async def test_units_get_time_to_carry_out_a_broadcast(way: str) -> None:
-    device = Slow(way)
+@pytest.mark.parametrize("route", ["rtu", "ascii", "rtu+tcp"])
+@virtual_time
+async def test_units_get_time_to_carry_out_a_broadcast(route: str) -> None:
+    device = FakeBusDevice(route)
     loop = asyncio.get_running_loop()
-    async with slow(device, way, {}, LONG) as transport, Link(transport) as link:
+    async with device.serve() as transport, Link(transport) as link:
         await link.connect()
         began = loop.time()
         await link.unit(0).write("holding_register", 7, 100)
         assert await link.unit(1).read("holding_register", 7, 1) == [100]
-    _, request, _ = device.times
-    assert request - began >= 0.199
+    _, request, _ = device.frame_times
+    # The turnaround delay follows the time that it takes to transmit the frame.
+    assert 0.2 <= request - began <= 0.21
 
 
 # -- Virtual devices with these manners ------------------------------------------------------------
 
 
-@short_timeout
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "manner",
     [Close(answered=True), Early(0.5), WrongTransaction(number=0), WrongTransaction(number=65535)],
     ids=repr,
 )
-@real_time
+@virtual_time
 async def test_virtual_devices_have_them_too(manner: Fault) -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(manner)
     unanswered = manner == WrongTransaction(number=65535)
-    patience = 0.5 if unanswered else LONG
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(Inverter, replace(server.transport, timeout=patience)) as device,
+        AsyncDevice(Inverter, server.transport) as device,
     ):
         if unanswered:
             with pytest.raises(LinkError):
@@ -349,7 +333,7 @@ async def test_virtual_devices_have_them_too(manner: Fault) -> None:
             assert await device.read() == VALUES
 
 
-@real_time
+@virtual_time
 async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Early(30))
@@ -363,7 +347,7 @@ async def test_a_virtual_device_that_is_asked_early_closes_the_connection() -> N
 
 
 @pytest.mark.parametrize(("lost", "paused"), [((1, 3), 3), ((1,), 1)])
-@real_time
+@virtual_time
 async def test_a_pause_after_connecting_is_kept_if_it_helps(
     monkeypatch: pytest.MonkeyPatch, lost: tuple[int, ...], paused: int
 ) -> None:

@@ -31,8 +31,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.modboss.serving import LONG
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -71,7 +70,7 @@ def server() -> Iterator[VirtualServer]:
 
 @pytest.fixture
 def client(server: VirtualServer) -> Iterator[ModbusTcpClient]:
-    with ModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG) as connected:
+    with ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as connected:
         yield connected
 
 
@@ -96,7 +95,7 @@ def test_a_program_reads_and_writes_by_name_on_the_connection_it_has(
 @real_time
 async def test_requests_of_the_program_run_beside_those_by_name() -> None:
     async with VirtualServer(VirtualDevice(Thermostat, VALUES)) as server:
-        client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG)
+        client = AsyncModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
         assert await client.connect()
         thermostat = AsyncDevice(Thermostat, client)
 
@@ -136,20 +135,20 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
     assert found == [[20, 2]] * 50
 
 
-@short_timeout
 def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
     server.inject(Silence(), addresses=0)
     server.inject(Refuse(6), addresses=10, times=1)
     with (
-        ModbusTcpClient("127.0.0.1", port=server.port, timeout=0.5, retries=0) as client,
+        ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S, retries=0) as client,
         capture("modboss.read_callback.start") as requests,
     ):
+        client.comm_params.timeout_connect = 0.02  # it has connected, and no response will come
         thermostat = Device(Thermostat, client)
         with pytest.raises(ReplyTimeoutError):
             thermostat.read("outdoor_temp")
         assert len(requests) == 1
     with (
-        ModbusTcpClient("127.0.0.1", port=server.port, timeout=LONG) as client,
+        ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S) as client,
         capture("modboss.read_callback.start") as requests,
     ):
         # For the client, an answer of a busy device is an answer.

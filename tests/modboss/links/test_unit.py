@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -23,8 +22,8 @@ from heliograph.modboss.faults import exception_reply
 from heliograph.modboss.virtual import (
     Refuse,
 )
-from tests.modboss.serving import make, served
-from tests.support.virtual_time import real_time
+from tests.support.modbus import FakeModbusServer, ScriptedDevice
+from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -41,11 +40,11 @@ pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
         (255, ExceptionReplyError, "exception_255"),
     ],
 )
-@real_time
+@virtual_time
 async def test_exception_codes_map_to_their_classes(
-    code: int, kind: type[ExceptionReplyError], reason: str, certificates: dict[str, Path]
+    code: int, kind: type[ExceptionReplyError], reason: str
 ) -> None:
-    async with served("tcp", certificates) as (server, transport), Link(transport) as link:
+    async with FakeModbusServer() as server, Link(server.transport) as link:
         server.inject(Refuse(code), times=1)
         unit = link.unit()
 
@@ -69,10 +68,10 @@ def test_refusals_are_those_of_addresses_and_values() -> None:
 
 
 @pytest.mark.parametrize("value", [-1, 65536, 1.5, "x", None])
-@real_time
-async def test_out_of_range_value_is_not_sent(value: Any, certificates: dict[str, Path]) -> None:
-    device = make()
-    async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
+@virtual_time
+async def test_out_of_range_value_is_not_sent(value: Any) -> None:
+    device = ScriptedDevice()
+    async with FakeModbusServer(device) as server, Link(server.transport) as link:
         unit = link.unit()
         for values in (value, [1, value]):
             with pytest.raises(ValueError, match=r"function (6|16) at address 5.*0 to 65535"):
@@ -92,10 +91,10 @@ def test_invalid_write_is_rejected(object_type: Any) -> None:
         _ = unit.write(object_type, 0, 1)
 
 
-@real_time
-async def test_functions_for_one_value_can_be_done_without(certificates: dict[str, Path]) -> None:
-    device = make()
-    async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
+@virtual_time
+async def test_functions_for_one_value_can_be_done_without() -> None:
+    device = ScriptedDevice()
+    async with FakeModbusServer(device) as server, Link(server.transport) as link:
         for unit in (link.unit(), link.unit(single_writes=False)):
             await unit.write("holding_register", 5, 1)
             await unit.write("holding_register", 5, [2])
@@ -105,11 +104,11 @@ async def test_functions_for_one_value_can_be_done_without(certificates: dict[st
     assert [each.function for each in device.requests] == [6, 6, 5, 16, 16, 16, 15, 16]
 
 
-@real_time
-async def test_bits_are_changed_without_function_22_too(certificates: dict[str, Path]) -> None:
-    device = make()
+@virtual_time
+async def test_bits_are_changed_without_function_22_too() -> None:
+    device = ScriptedDevice()
     device.set_raw("holding_register", 5, [0b1010])
-    async with served("tcp", certificates, device) as (_, transport), Link(transport) as link:
+    async with FakeModbusServer(device) as server, Link(server.transport) as link:
         unit = link.unit()
         device.inject(Refuse(1), times=1)
         await unit.change_bits(5, set_bits=0b100, clear_bits=0b10)
@@ -123,7 +122,7 @@ async def test_bits_are_changed_without_function_22_too(certificates: dict[str, 
 
 
 @pytest.mark.parametrize(("set_bits", "clear_bits"), [(-1, 0), (0, 0x10000), (6, 12)])
-@real_time
+@virtual_time
 async def test_masks_that_are_none_are_refused(set_bits: int, clear_bits: int) -> None:
     unit = Link(Tcp("127.0.0.1")).unit()
 

@@ -17,7 +17,7 @@ from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
 from tests.modboss.plausibility.measure import HOURS, breakdowns, is_right, named, sites, week
 from tests.modboss.plausibility.plant import MISTAKES, UNSAID, Plant, Registers, Site, mistaken
-from tests.modboss.serving import LONG
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 DUMPS = Path("tests/data/devices")
 METER = {
@@ -125,7 +125,7 @@ def test_registers_of_real_devices_are_not_doubted(path: Path) -> None:
     virtual = Snapshot.load(path.with_name(path.name.replace(".expected", ""))).virtual()
     schema = SunSpec if about["schema"] == "sunspec" else profile(about["schema"]).schema
     with VirtualServer(virtual) as server:
-        tcp = Tcp("127.0.0.1", server.port, timeout=LONG)
+        tcp = Tcp("127.0.0.1", server.port, timeout=WAIT_TIMEOUT_S)
         with Device(schema, tcp, virtual.unit, connect_delay=0, message_spacing=0) as device:
             values = device.read("all", on_refusal="split", on_decode_error="omit")
             mappings = device.schema.mappings

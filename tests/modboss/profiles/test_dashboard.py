@@ -10,7 +10,6 @@ import sys
 import urllib.parse
 import urllib.request
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 import yaml
@@ -22,11 +21,11 @@ from heliograph.modboss.profiles.hardware import report
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
-from tests.support.processes import background_process
+from tests.support.processes import REPOSITORY, background_process
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
-ROOT = Path(__file__).parents[3]
-FOLDER = ROOT / "catalogs" / "devices"
+FOLDER = REPOSITORY / "catalogs" / "devices"
 KNOWN = {name for each in profiles() for name in each.schema.mappings} | {*SunSpec.mappings}
 
 
@@ -56,7 +55,7 @@ def test_the_dashboard_for_victoriametrics_is_the_same():
 def database(monkeypatch, foreign_tool, tmp_path):
     """VictoriaMetrics with the dashboard, as the guide starts it."""
     foreign_tool("victoria-metrics", "victoria-metrics")
-    monkeypatch.syspath_prepend(str(ROOT))
+    monkeypatch.syspath_prepend(str(REPOSITORY))
     from benchmarks.gateway.database import Database
 
     options = ("-opentelemetry.usePrometheusNaming", f"-vmui.customDashboardsPath={FOLDER}")
@@ -68,7 +67,7 @@ def database(monkeypatch, foreign_tool, tmp_path):
 def test_every_panel_has_data_of_devices_of_three_makers(database, tmp_path):
     def answer(path, **arguments):
         url = f"http://127.0.0.1:{database.port}{path}?{urllib.parse.urlencode(arguments)}"
-        with urllib.request.urlopen(url, timeout=30) as found:
+        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as found:
             return json.load(found)
 
     def lines(expression):
@@ -84,7 +83,7 @@ def test_every_panel_has_data_of_devices_of_three_makers(database, tmp_path):
             ("charger", "eastron/sdm630", "eastron-sdm630"),
             ("garage", "goodwe/et", "goodwe-et"),
         ):
-            held = Snapshot.load(ROOT / "tests" / "data" / "devices" / f"{dump}.json")
+            held = Snapshot.load(REPOSITORY / "tests" / "data" / "devices" / f"{dump}.json")
             device = held.virtual(profile(schema).schema if name == "charger" else None)
             if name == "roof":
                 device.set_raw("holding_register", 40109, [0, 1 << 7])  # 101.Evt1: OVER_TEMP
@@ -150,7 +149,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
             "exp_alerts": [{"exp_labels": labels, "exp_annotations": annotations}],
         }
 
-    told = {
+    rule_tests = {
         "rule_files": [str(FOLDER / "alerts.yaml")],
         "tests": [
             {
@@ -221,7 +220,7 @@ def test_the_alerts_fire_where_they_should(foreign_tool, tmp_path):
             }
         ],
     }
-    (tmp_path / "test.yaml").write_text(yaml.safe_dump(told), "utf-8")
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump(rule_tests), "utf-8")
     done = subprocess.run(
         [foreign_tool("promtool", "prometheus"), "test", "rules", tmp_path / "test.yaml"],
         capture_output=True,
@@ -238,7 +237,7 @@ def test_a_total_that_is_0_at_night_adds_the_energy_of_the_day_alone(foreign_too
     # 10 Wh a minute until the evening, nothing and then 0 at night, and the same in the morning.
     labels = '{gateway_device_name="roof", gateway_device_mapping="energy_produced"}'
     values = "12340000+10x500 _x9 0x499 12345000+10x500"
-    told = {
+    rule_tests = {
         "tests": [
             {
                 "interval": "1m",
@@ -255,7 +254,7 @@ def test_a_total_that_is_0_at_night_adds_the_energy_of_the_day_alone(foreign_too
             }
         ],
     }
-    (tmp_path / "test.yaml").write_text(yaml.safe_dump(told), "utf-8")
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump(rule_tests), "utf-8")
     done = subprocess.run(
         [foreign_tool("promtool", "prometheus"), "test", "rules", tmp_path / "test.yaml"],
         capture_output=True,

@@ -12,7 +12,7 @@ from pymodbus.simulator import DataType, SimData, SimDevice
 from heliograph.modboss import Link, Tcp
 from heliograph.modboss.profiles import identify, profile
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
-from tests.modboss.serving import LONG
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 async def identified(values=7, /, **names):
@@ -22,7 +22,7 @@ async def identified(values=7, /, **names):
     await server.listen()
     port = server.transport.sockets[0].getsockname()[1]
     try:
-        async with Link(Tcp("127.0.0.1", port, timeout=LONG)) as link:
+        async with Link(Tcp("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)) as link:
             return await identify(link, [1])
     finally:
         await server.shutdown()

@@ -26,9 +26,9 @@ NAMES = [each.name for each in profiles()]
 
 @pytest.mark.parametrize("dump", sorted(DUMPS.keys() - {"sunspec-solaredge"}))
 def test_a_real_device_has_the_values_that_its_owner_saw(dump):
-    told = DUMPS[dump]
+    description = DUMPS[dump]
     taken = Snapshot.load(DATA / f"{dump}.json")
-    for object_type, (first, last) in told.get("not_recorded", {}).items():
+    for object_type, (first, last) in description.get("not_recorded", {}).items():
         # The device has them, and its owner did not write them down.
         taken.objects[object_type] = {
             **dict.fromkeys(range(first, last + 1), 0),
@@ -38,16 +38,16 @@ def test_a_real_device_has_the_values_that_its_owner_saw(dump):
     with (
         VirtualServer(virtual) as server,
         Device(
-            named_schema(told["schema"]),
+            named_schema(description["schema"]),
             server.transport,
             virtual.unit,
             on_refusal="split",
             **AT_ONCE,
         ) as device,
     ):
-        values = device.read(list(told["expected"]))
+        values = device.read(list(description["expected"]))
 
-    assert dict(values) == pytest.approx(told["expected"], rel=1e-4, abs=5e-3)
+    assert dict(values) == pytest.approx(description["expected"], rel=1e-4, abs=5e-3)
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -21,7 +21,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.snapshot import Snapshot, dump
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.modboss.schemas.test_files import write
+from tests.modboss.support import write_file
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -87,7 +87,7 @@ def inverter(request: pytest.FixtureRequest, tmp_path: Path) -> type[Schema]:
     if request.param == "class":
         return Inverter
     text = {"yaml": YAML, "csv": CSV}[request.param]
-    return Schema.from_file(write(tmp_path, f"x.{request.param}", text))
+    return Schema.from_file(write_file(tmp_path, f"x.{request.param}", text))
 
 
 HELD = {

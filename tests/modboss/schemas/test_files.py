@@ -18,6 +18,7 @@ from heliograph._util.files.reading_and_writing import MAX_BYTES
 from heliograph.modboss import Schema, SchemaError
 from heliograph.modboss.schemas import files
 from heliograph.modboss.schemas.csv_files import COLUMNS, MAX_LINES
+from tests.modboss.support import write_file
 
 YAML = """\
 schema: Heat pump
@@ -55,15 +56,9 @@ pump,coil,01h,,,,,,,,,,,,,
 """
 
 
-def write(folder: Path, name: str, text: str | bytes) -> Path:
-    path = folder / name
-    path.write_bytes(text if isinstance(text, bytes) else text.encode())
-    return path
-
-
 def faults(folder: Path, name: str, text: str | bytes) -> list[str]:
     """The faults of a file, its path cut off."""
-    path = write(folder, name, text)
+    path = write_file(folder, name, text)
     with pytest.raises(SchemaError) as caught:
         Schema.from_file(path)
     return [str(fault).replace(f"{path}", name) for fault in caught.value.faults]
@@ -73,7 +68,7 @@ def faults(folder: Path, name: str, text: str | bytes) -> list[str]:
 
 
 def test_a_yaml_file_makes_a_schema(tmp_path: Path) -> None:
-    schema = Schema.from_file(write(tmp_path, "pump.yaml", YAML))
+    schema = Schema.from_file(write_file(tmp_path, "pump.yaml", YAML))
 
     assert schema.schema_name == "Heat pump"
     assert list(map(repr, schema.mappings.values())) == [
@@ -100,7 +95,7 @@ def test_a_yaml_file_makes_a_schema(tmp_path: Path) -> None:
 
 
 def test_a_file_gives_a_schema_its_name_unless_it_is_named(tmp_path: Path) -> None:
-    path = write(tmp_path, "pump.yml", "coils: {pump: 1}")
+    path = write_file(tmp_path, "pump.yml", "coils: {pump: 1}")
 
     assert Schema.from_file(path).schema_name == "pump"
     assert Schema.from_file(str(path), name="Pump 2").schema_name == "Pump 2"
@@ -111,7 +106,7 @@ def test_a_file_may_ask_for_codecs_of_your_own(tmp_path: Path) -> None:
         def decode(self, value: int) -> int:
             return 1 - value
 
-    path = write(tmp_path, "pump.yaml", "coils: {pump: {address: 1, codec: toggle}}")
+    path = write_file(tmp_path, "pump.yaml", "coils: {pump: {address: 1, codec: toggle}}")
 
     schema = Schema.from_file(path, codecs={"toggle": Toggle()})
 
@@ -121,7 +116,10 @@ def test_a_file_may_ask_for_codecs_of_your_own(tmp_path: Path) -> None:
 def test_a_file_may_add_to_a_schema(tmp_path: Path) -> None:
     base = Schema.from_mappings("Base", [{"name": "a", "type": "coil", "address": 1}])
 
-    assert list(base.from_file(write(tmp_path, "b.yaml", "coils: {b: 2}")).mappings) == ["a", "b"]
+    assert list(base.from_file(write_file(tmp_path, "b.yaml", "coils: {b: 2}")).mappings) == [
+        "a",
+        "b",
+    ]
 
 
 def test_everything_wrong_with_a_yaml_file_is_told_by_line(tmp_path: Path) -> None:
@@ -205,7 +203,7 @@ def test_a_file_that_is_no_yaml_is_refused(tmp_path: Path, text: str | bytes, fa
 
 
 def test_yaml_needs_the_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path = write(tmp_path, "pump.yaml", YAML)
+    path = write_file(tmp_path, "pump.yaml", YAML)
     monkeypatch.setitem(sys.modules, "yaml", None)
 
     with pytest.raises(ImportError, match=r'PyYAML: pip install "heliograph\[modbus\]"'):
@@ -222,14 +220,14 @@ def test_a_number_of_an_enum_stands_once(tmp_path: Path) -> None:
 
 def test_units_and_descriptions_are_texts_as_they_are_written(tmp_path: Path) -> None:
     text = "coils:\n  a: {address: 1, unit: 1, description: 007}\n  b: {address: 2, unit: }"
-    a, b = Schema.from_file(write(tmp_path, "x.yaml", text)).mappings.values()
+    a, b = Schema.from_file(write_file(tmp_path, "x.yaml", text)).mappings.values()
 
     assert (a.unit, a.description, b.unit) == ("1", "007", None)
 
 
 def test_mappings_keep_the_order_of_the_file_and_remarks_are_left_out(tmp_path: Path) -> None:
     text = "_by: Ann\nnotes: [x]\ncoils: {b: 2}\ninput_registers:\nholding_registers: {a: 1}\n"
-    path = write(tmp_path, "x.yaml", text)
+    path = write_file(tmp_path, "x.yaml", text)
 
     assert list(Schema.from_file(path).mappings) == ["b", "a"]
     jsonschema.validate(yaml.safe_load(text), files._FILE.schema())
@@ -256,7 +254,7 @@ def test_a_file_of_another_kind_is_refused_after_a_hundred_unknown_keys(tmp_path
     ids=["LF", "CRLF", "BOM", "tabs"],
 )
 def test_a_csv_file_makes_a_schema(tmp_path: Path, change: Any) -> None:
-    schema = Schema.from_file(write(tmp_path, "pump.CSV", change(CSV)))
+    schema = Schema.from_file(write_file(tmp_path, "pump.CSV", change(CSV)))
 
     assert schema.schema_name == "pump"
     assert list(map(repr, schema.mappings.values())) == [
@@ -283,7 +281,7 @@ def test_a_csv_file_makes_a_schema(tmp_path: Path, change: Any) -> None:
 def test_cells_may_be_divided_by_semicolons(tmp_path: Path) -> None:
     text = 'name;type;address;enum\nmode;holding_register;1;"0=off;1=on"\n'
 
-    schema = Schema.from_file(write(tmp_path, "pump.csv", text))
+    schema = Schema.from_file(write_file(tmp_path, "pump.csv", text))
 
     assert schema.mappings["mode"].decode([1]) == "on"
 
@@ -378,7 +376,7 @@ def test_every_column_may_be_there(tmp_path: Path) -> None:
     values = {"name": "x", "type": "holding_register", "address": "1", "codec": "uint16"}
     text = ",".join(COLUMNS) + "\n" + ",".join([values.get(column, "") for column in COLUMNS])
 
-    assert list(Schema.from_file(write(tmp_path, "x.csv", text)).mappings) == ["x"]
+    assert list(Schema.from_file(write_file(tmp_path, "x.csv", text)).mappings) == ["x"]
 
 
 @pytest.mark.medium
@@ -394,7 +392,7 @@ def test_arbitrary_file_yields_a_schema_or_one_error(
     tmp_path: Path, text: bytes, ending: str
 ) -> None:
     header = b"name,type,address,codec,enum,bits\n" if ending == "csv" else b"coils:\n  a: "
-    path = write(tmp_path, f"x.{ending}", header + text)
+    path = write_file(tmp_path, f"x.{ending}", header + text)
     with suppress(SchemaError):
         Schema.from_file(path)
 
@@ -405,7 +403,7 @@ def test_arbitrary_file_yields_a_schema_or_one_error(
 @pytest.mark.parametrize("ending", ["", ".json", ".csv.gz"])
 def test_a_file_is_told_by_its_ending(tmp_path: Path, ending: str) -> None:
     with pytest.raises(SchemaError, match=r"expected \.yaml, \.toml or \.csv"):
-        Schema.from_file(write(tmp_path, f"pump{ending}", YAML))
+        Schema.from_file(write_file(tmp_path, f"pump{ending}", YAML))
 
 
 @pytest.mark.parametrize("ending", ["yaml", "csv"])

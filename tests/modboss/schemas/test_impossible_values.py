@@ -16,7 +16,6 @@ from heliograph.modboss import (
     Device,
     Ignore,
     ImpossibleValueError,
-    Polling,
     Schema,
     SchemaError,
     holding_register,
@@ -28,10 +27,10 @@ from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.test_polling import Client, Time
+from tests.modboss.support import GatedClient, advance, aligned_polling
 from tests.support.sunspec import COMMON_MODEL, model_block
 from tests.support.sunspec import sunspec_device as sunspec
-from tests.support.virtual_time import real_time
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -199,11 +198,11 @@ def test_a_snapshot_has_the_same_values() -> None:
         taken.values(Pump)
 
 
-@real_time
+@virtual_time
 async def test_logs_name_an_impossible_value_once() -> None:
-    clock, client = Time(), Client()
+    client = GatedClient()
     client.registers = {0: 200, 1: 0, 2: 5000}
-    polling = Polling(clock=clock)
+    polling = await aligned_polling()
     device: Any = AsyncDevice(Pump, client, name="pump")  # type: ignore[arg-type]
     group = polling.add(device, every=1.0)
 
@@ -211,7 +210,7 @@ async def test_logs_name_an_impossible_value_once() -> None:
         async with polling:
             for temp in (200, 0x7FFF, 201, 0x7FFF, 202):
                 client.registers[0] = temp
-                await clock.advance(1)
+                await advance(1)
                 assert (group.values.get("temp") is None) == (temp == 0x7FFF)
 
     assert [event.event for event in events] == [

@@ -133,11 +133,11 @@ def test_a_codec_of_your_own_encodes_and_decodes() -> None:
 def test_a_codec_may_ask_for_metadata() -> None:
     each = mapping(codec=Told(), count=2)
     context = {"unit": 5}
-    told = Metadata("x", "holding_register", 2, context)
+    metadata = Metadata("x", "holding_register", 2, context)
 
-    assert each.encode(1, context) == [1, told]
-    assert each.decode([3, 4], context) == ([3, 4], told)
-    assert each.encode(1) == [1, told._replace(context={})]
+    assert each.encode(1, context) == [1, metadata]
+    assert each.decode([3, 4], context) == ([3, 4], metadata)
+    assert each.encode(1) == [1, metadata._replace(context={})]
 
 
 def test_a_codec_error_says_whose_it_is() -> None:

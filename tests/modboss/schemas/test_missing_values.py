@@ -19,7 +19,6 @@ from heliograph.modboss import (
     Device,
     DeviceError,
     OptionError,
-    Polling,
     Reading,
     RefusedError,
     Schema,
@@ -32,9 +31,8 @@ from heliograph.modboss import (
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.modboss.test_polling import Client, Time
-from tests.modboss.test_polling import reading as told_by
-from tests.support.virtual_time import real_time
+from tests.modboss.support import GatedClient, advance, aligned_polling, collect_updates
+from tests.support.virtual_time import real_time, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -253,39 +251,39 @@ async def test_coroutines_do_the_same() -> None:
 # -- Polling ---------------------------------------------------------------------------------------
 
 
-def polled(client: Client) -> AsyncDevice[Inverter]:
+def polled(client: GatedClient) -> AsyncDevice[Inverter]:
     client.registers = {0: 1, 1: 2301}
     return AsyncDevice(Inverter, client, name="roof")  # type: ignore[arg-type]
 
 
-@real_time
+@virtual_time
 async def test_a_polled_value_goes_missing_and_returns() -> None:
-    clock, client = Time(), Client()
-    polling = Polling(clock=clock)
+    client = GatedClient()
+    polling = await aligned_polling()
     group = polling.add(polled(client), every=1.0, dead_bands={"voltage": 5.0})
 
     with capture("modboss.poll.*") as captured:
-        async with polling, told_by(polling) as told:
-            await clock.advance(0.5)
+        async with polling, collect_updates(polling) as updates:
+            await advance(0.5)
             client.registers = {0: 7, 1: 2310}
-            await clock.advance(1)
+            await advance(1)
             assert (group.values, str(group.missing["state"])[:5]) == ({"voltage": 230.1}, "state")
             assert group.failure is None
             # It stays away without another word, and does not keep the others from changing.
             client.registers = {0: 8, 1: 2400}
-            await clock.advance(1)
+            await advance(1)
             client.registers = {0: 9, 1: 2400}
-            await clock.advance(1)
+            await advance(1)
             client.registers = {0: 0, 1: 2400}
-            await clock.advance(1)
+            await advance(1)
 
-    assert [(update.changed, list(update.missing)) for update in told] == [
+    assert [(update.changed, list(update.missing)) for update in updates] == [
         ({"state": "standby", "voltage": 230.1}, []),
         ({}, ["state"]),
         ({"voltage": 240.0}, ["state"]),
         ({"state": "off"}, []),
     ]
-    assert told[-1].values == {"state": "off", "voltage": 240.0}
+    assert updates[-1].values == {"state": "off", "voltage": 240.0}
     events = [event for event in captured if event.event != "modboss.poll.cycle"]
     assert [event.event for event in events] == [
         "modboss.poll.value_missing",
@@ -296,20 +294,20 @@ async def test_a_polled_value_goes_missing_and_returns() -> None:
     assert [event.metadata for event in events] == [about, about]
 
 
-@real_time
+@virtual_time
 async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> None:
-    clock, client = Time(), Client()
-    polling = Polling(clock=clock)
+    client = GatedClient()
+    polling = await aligned_polling()
     polling.add(polled(client), every=1.0)
 
     async with polling:
         updates = polling.updates()
-        await clock.advance(0.5)
+        await advance(0.5)
         await anext(updates)
         client.registers = {0: 0, 1: 2302}
-        await clock.advance(1)
+        await advance(1)
         client.registers = {0: 7, 1: 2302}
-        await clock.advance(1)
+        await advance(1)
         update = await anext(updates)
         await updates.aclose()
 
@@ -323,30 +321,30 @@ async def test_a_slow_reader_is_not_told_values_that_went_missing_since() -> Non
         await late.aclose()
 
 
-@real_time
+@virtual_time
 async def test_read_once_value_is_retried_until_it_decodes() -> None:
-    clock, client = Time(), Client()
-    polling = Polling(clock=clock)
+    client = GatedClient()
+    polling = await aligned_polling()
     group = polling.add(polled(client), every=None)
     client.registers[0] = 7
 
     async with polling:
-        await clock.advance(0.5)
+        await advance(0.5)
         assert (group.values, client.reads) == ({"voltage": 230.1}, 1)
         client.registers[0] = 0
-        await clock.advance(10)
+        await advance(10)
 
     assert (group.values, client.reads) == ({"state": "off", "voltage": 230.1}, 2)
 
 
-@real_time
+@virtual_time
 async def test_a_group_may_still_fail_as_a_whole() -> None:
-    clock, client = Time(), Client()
-    polling = Polling(clock=clock)
+    client = GatedClient()
+    polling = await aligned_polling()
     group = polling.add(polled(client), every=1.0, on_decode_error="raise")
     client.registers[0] = 7
 
     async with polling:
-        await clock.advance(0.5)
+        await advance(0.5)
 
     assert isinstance(group.failure, DecodeError)

@@ -21,7 +21,7 @@ from heliograph.modboss import (
 from heliograph.modboss.schemas.settings import Connection
 from heliograph.modboss.transports import Tcp, transport_from_url
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.modboss.schemas.test_files import write
+from tests.modboss.support import write_file
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
@@ -115,7 +115,7 @@ def meter(request: pytest.FixtureRequest, tmp_path: Path) -> type[Schema]:
     if request.param == "class":
         return Meter
     text = {"yaml": YAML, "toml": TOML, "csv": CSV}[request.param]
-    return Schema.from_file(write(tmp_path, f"x.{request.param}", text))
+    return Schema.from_file(write_file(tmp_path, f"x.{request.param}", text))
 
 
 def test_a_class_and_every_file_say_the_same(meter: type[Schema]) -> None:
@@ -235,7 +235,7 @@ c,holding_register,0x0A,uint16
 d,holding_register,5h,uint16
 """
 
-    schema = Schema.from_file(write(tmp_path, "x.csv", text))
+    schema = Schema.from_file(write_file(tmp_path, "x.csv", text))
 
     assert [each.starting_address for each in schema.mappings.values()] == [0x10, 0x1F, 10, 5]
 
@@ -271,19 +271,19 @@ def test_an_address_below_the_first_one_is_refused() -> None:
 def test_invalid_setting_is_reported_by_line(tmp_path: Path) -> None:
     yaml = "connection:\n  unit: 1\n  spacing: x\nabout: 5\n"
     with pytest.raises(SchemaError) as caught:
-        Schema.from_file(write(tmp_path, "x.yaml", yaml))
+        Schema.from_file(write_file(tmp_path, "x.yaml", yaml))
     assert [str(each.where)[-6:] for each in caught.value.faults] == ["yaml:3", "yaml:4"]
 
     table = '"a" title\nword_order,up\nname,type,address\na,coil,1\n'
     with pytest.raises(SchemaError, match=r"x\.csv:2: word_order is 'up'; it must be"):
-        Schema.from_file(write(tmp_path, "x.csv", table))
+        Schema.from_file(write_file(tmp_path, "x.csv", table))
 
 
 def test_a_misspelt_option_of_a_table_is_no_title(tmp_path: Path) -> None:
     table = "word oder of our meter,little\nwrod_order,little\nname,type,address\na,coil,1\n"
 
     with pytest.raises(SchemaError, match=r"x\.csv:2: there is no option 'wrod_order'; did you"):
-        Schema.from_file(write(tmp_path, "x.csv", table))
+        Schema.from_file(write_file(tmp_path, "x.csv", table))
 
 
 @pytest.mark.parametrize(
@@ -296,7 +296,7 @@ def test_a_misspelt_option_of_a_table_is_no_title(tmp_path: Path) -> None:
 )
 def test_a_toml_file_is_refused_with_its_cause(text: str, fault: str, tmp_path: Path) -> None:
     with pytest.raises(SchemaError) as caught:
-        Schema.from_file(write(tmp_path, "x.toml", text))
+        Schema.from_file(write_file(tmp_path, "x.toml", text))
 
     assert fault in str(caught.value)
 

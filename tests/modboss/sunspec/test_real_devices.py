@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-import time
 from pathlib import Path
 
 import pytest
@@ -29,8 +29,8 @@ from heliograph.modboss.virtual import (
     VirtualServer,
     WrongCount,
 )
-from tests.modboss.serving import LONG
 from tests.support.sunspec import COMMON_MODEL, model_block, model_chain, sunspec_device
+from tests.support.virtual_time import virtual_time
 
 INVERTER = {"W": 1500, "W_SF": 0, "A": 65, "A_SF": -1, "Hz": 5001, "Hz_SF": -2, "St": 4}
 DATA = Path(__file__).parents[2] / "data" / "devices"
@@ -45,6 +45,7 @@ async def read(virtual: VirtualDevice, names="all"):
 
 
 @pytest.mark.parametrize("base", [0, 40000, 50000, 40001])
+@virtual_time
 async def test_the_marker_is_found_at_each_base(base):
     values = await read(
         sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=base)
@@ -55,6 +56,7 @@ async def test_the_marker_is_found_at_each_base(base):
     assert values["manufacturer"] == "Maker"
 
 
+@virtual_time
 async def test_values_have_the_time_of_their_own_request():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
@@ -68,6 +70,7 @@ async def test_values_have_the_time_of_their_own_request():
 
 
 @pytest.mark.parametrize("length", [65, 66, 15])
+@virtual_time
 async def test_the_first_model_may_have_any_length(length):
     values = await read(
         sunspec_device(model_block(1, length, **COMMON_MODEL), model_block(103, **INVERTER))
@@ -78,6 +81,7 @@ async def test_the_first_model_may_have_any_length(length):
     assert values.get("model") == ("Model" if length > 15 else None)
 
 
+@virtual_time
 async def test_registers_that_a_new_firmware_has_moved_are_found_again():
     virtual = sunspec_device(model_block(1, 65, **COMMON_MODEL), model_block(103, **INVERTER))
     moved = model_chain(
@@ -96,6 +100,7 @@ async def test_registers_that_a_new_firmware_has_moved_are_found_again():
     assert (before, after) == (1600, 1600)
 
 
+@virtual_time
 async def test_models_that_appear_while_it_was_away_are_found():
     room = [0xFFFF, *[0] * 120]
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=room)
@@ -116,6 +121,7 @@ async def test_models_that_appear_while_it_was_away_are_found():
 
 
 @pytest.mark.parametrize("end", [[0xFFFF, 0], [0xFFFF], [0, 0], []])
+@virtual_time
 async def test_the_chain_may_end_with_zeros_or_with_an_error(end):
     async with (
         VirtualServer(sunspec_device(model_block(103, **INVERTER), end=end)) as server,
@@ -126,6 +132,7 @@ async def test_the_chain_may_end_with_zeros_or_with_an_error(end):
     assert list(found.notes) == ([] if end else ["end"])
 
 
+@virtual_time
 async def test_a_model_that_does_not_fit_its_length_is_left_out():
     values = await read(
         sunspec_device(model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8))
@@ -136,6 +143,7 @@ async def test_a_model_that_does_not_fit_its_length_is_left_out():
     assert values.missing.keys() == {"803"}
 
 
+@virtual_time
 async def test_why_a_model_cannot_be_read_is_said_for_its_number():
     virtual = sunspec_device(
         model_block(803, 6), model_block(103, **INVERTER), model_block(64999, 8)
@@ -150,12 +158,11 @@ async def test_why_a_model_cannot_be_read_is_said_for_its_number():
 DC = {"NPrt": 1, "DCW": 900, "DCW_SF": 0, "Prt": [{"DCW": 900}]}
 
 
-@pytest.mark.thorough
-@pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize(
     "fault",
     [Refuse(2), WrongCount(1), Refuse(1), Refuse(4), Refuse(11), Silence(), Close(), Reset()],
 )
+@virtual_time
 async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
@@ -164,7 +171,7 @@ async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
     virtual.inject(fault, addresses=range(place + 4, place + 45))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None, timeout=LONG) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as found,
     ):
         values = await found.read()
         await found.read()  # it may have closed the connection, so that the models are looked up
@@ -177,7 +184,8 @@ async def test_a_model_that_the_device_refuses_does_not_hide_the_others(fault):
     assert len(virtual.requests) == 2
 
 
-async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most(monkeypatch):
+@virtual_time
+async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
     )
@@ -190,23 +198,23 @@ async def test_an_answer_that_is_lost_hides_a_model_for_a_minute_at_most(monkeyp
             assert await found.read("active_power") == 1500  # asked again
         with virtual.inject(Refuse(4), addresses=range(40072, 40120)):
             assert "active_power" not in await found.read(["active_power", "grid_active_power"])
-        later = time.monotonic() + 61
-        monkeypatch.setattr(found._reader._port, "now", lambda: later, raising=False)
+        await asyncio.sleep(61)
         assert await found.read("active_power") == 1500
 
 
-@pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize("fault", [Refuse(4), Close(), Silence()])
+@virtual_time
 async def test_the_chain_may_end_with_any_failure(fault):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), end=[])
     virtual.inject(fault, addresses=range(40002 + 68 + 52, 65536))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None, timeout=LONG) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as found,
     ):
         assert await found.read("active_power") == 1500
 
 
+@virtual_time
 async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
@@ -220,6 +228,7 @@ async def test_a_model_is_read_without_its_number_where_the_device_wants_that():
     assert values["active_power"] == 1500
 
 
+@virtual_time
 async def test_a_value_always_has_the_scale_factor_of_its_own_request():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     virtual.clear_log()
@@ -238,6 +247,7 @@ async def test_a_value_always_has_the_scale_factor_of_its_own_request():
         assert {await found.read("active_power") for _ in range(20)} == {1500}
 
 
+@virtual_time
 async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
     modules = [{"DCW": 100 + number} for number in range(8)]
     virtual = sunspec_device(model_block(160, DCW_SF=0, N=8, module=modules))
@@ -268,6 +278,7 @@ async def test_a_factor_that_is_far_from_its_value_is_looked_at_again():
         (4_200_000_000, 4_200_000_000),
     ],
 )
+@virtual_time
 async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(counter, value):
     values = await read(
         sunspec_device(
@@ -280,6 +291,7 @@ async def test_counters_go_up_to_their_end_and_may_have_other_signs_for_none(cou
     assert (values["energy_produced"], values["grid_energy_export"]) == (value, value)
 
 
+@virtual_time
 async def test_kostals_meter_counts_exported_energy_down_from_0():
     common = model_block(1, **{**COMMON_MODEL, "Mn": "KOSTAL"})
     meter = model_block(203, TotWhExp=-5000, TotWhImp=4_200_000_000, TotWh_SF=0)
@@ -298,6 +310,7 @@ async def test_kostals_meter_counts_exported_energy_down_from_0():
         (103, {"WH": 5000, "WH_SF": None}),
     ],
 )
+@virtual_time
 async def test_energy_that_means_nothing_is_none_in_each_type(model, points):
     values = await read(
         sunspec_device(model_block(1, **COMMON_MODEL), model_block(model, **points))
@@ -307,6 +320,7 @@ async def test_energy_that_means_nothing_is_none_in_each_type(model, points):
 
 
 @pytest.mark.parametrize("filler", [[0x8000], [0xFFFF], [0x8000, 0xFFFF]])
+@virtual_time
 async def test_a_device_that_starts_has_no_values(filler):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=5, W_SF=0)
@@ -330,12 +344,14 @@ async def test_a_device_that_starts_has_no_values(filler):
     }
 
 
+@virtual_time
 async def test_a_bit_field_whose_highest_bit_is_set_says_nothing():
     values = await read(sunspec_device(model_block(103, Evt1=0x80000002)), ["103.Evt1"])
 
     assert values == {"103.Evt1": None}
 
 
+@virtual_time
 async def test_identity_reported_during_startup_is_not_cached():
     virtual = sunspec_device(
         model_block(1, **{**COMMON_MODEL, "Mn": "SolarEdge"}), model_block(203, W=-300, W_SF=0)
@@ -354,9 +370,8 @@ async def test_identity_reported_during_startup_is_not_cached():
         assert await found.read("active_power") == 300
 
 
-async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_minute_later(
-    monkeypatch,
-):
+@virtual_time
+async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_minute_later():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(714, **DC))
     count = 40002 + 68 + 4
     assert virtual.raw("holding_register", count) == [DC["NPrt"]]
@@ -367,8 +382,7 @@ async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_min
     ):
         assert "714" in (await found.read()).missing
         virtual.set_raw("holding_register", count, DC["NPrt"])
-        later = time.monotonic() + 61
-        monkeypatch.setattr(found._reader._port, "now", lambda: later, raising=False)
+        await asyncio.sleep(61)
 
         assert (await found.read())["714.DCW"] == 900
 
@@ -376,6 +390,7 @@ async def test_parts_that_a_device_does_not_know_while_it_starts_are_there_a_min
 @pytest.mark.parametrize(
     ("held", "text"), [(b"\xff" * 32, None), (b"Maker\xff\xff\xff", "Maker"), (b" " * 32, None)]
 )
+@virtual_time
 async def test_a_text_may_be_filled_up_with_anything(held, text):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     words = [int.from_bytes(held[at : at + 2], "big") for at in range(0, len(held), 2)]
@@ -385,12 +400,14 @@ async def test_a_text_may_be_filled_up_with_anything(held, text):
 
 
 @pytest.mark.parametrize(("number", "factor"), [(9850, -2), (985, -3), (-985, -3)])
+@virtual_time
 async def test_power_factors_are_shares_whether_or_not_the_device_has_percents(number, factor):
     values = await read(sunspec_device(model_block(103, PF=number, PF_SF=factor)))
 
     assert abs(values["power_factor"]) == 0.985
 
 
+@virtual_time
 async def test_the_same_model_twice_has_two_names():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
@@ -410,6 +427,7 @@ async def test_the_same_model_twice_has_two_names():
 
 
 @pytest.mark.parametrize("integers", [True, False])
+@virtual_time
 async def test_an_inverter_has_integers_or_floats_or_both_by_its_settings(integers):
     whole = model_block(103, **INVERTER) if integers else model_block(103)
     values = await read(
@@ -421,6 +439,7 @@ async def test_an_inverter_has_integers_or_floats_or_both_by_its_settings(intege
 
 
 @pytest.mark.parametrize(("maker", "power"), [("SolarEdge", 300), ("Fronius", -300)])
+@virtual_time
 async def test_import_from_the_grid_is_positive_whichever_way_the_maker_counts(maker, power):
     common = model_block(1, **{**COMMON_MODEL, "Mn": maker})
     values = await read(sunspec_device(common, model_block(203, W=-300, W_SF=0)))
@@ -428,23 +447,25 @@ async def test_import_from_the_grid_is_positive_whichever_way_the_maker_counts(m
     assert values["active_power"] == power
 
 
+@virtual_time
 async def test_a_device_without_a_marker_says_where_else_to_look():
     with pytest.raises(NotSunSpecError, match="another unit ID"):
         await read(VirtualDevice(raw={"holding_register": {0: [1, 2, 3]}}))
 
 
-@pytest.mark.usefixtures("quick_silence")
+@virtual_time
 async def test_a_device_that_is_silent_has_timed_out():
     virtual = sunspec_device(model_block(103, **INVERTER))
     virtual.inject(Silence())
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None, timeout=LONG) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as found,
     ):
         with pytest.raises(ReplyTimeoutError):
             await found.read()
 
 
+@virtual_time
 async def test_a_scale_factor_beyond_the_specification_is_a_value_without_meaning():
     values = await read(
         sunspec_device(model_block(103, **{**INVERTER, "W_SF": 77})), ["active_power", "current"]
@@ -454,6 +475,7 @@ async def test_a_scale_factor_beyond_the_specification_is_a_value_without_meanin
     assert "scale factor is 77" in str(values.missing["active_power"])
 
 
+@virtual_time
 async def test_an_inverter_and_its_meter_take_two_requests_a_second():
     virtual = Snapshot.load(DATA / "sunspec-solaredge.json").virtual()
     async with (
@@ -468,6 +490,7 @@ async def test_an_inverter_and_its_meter_take_two_requests_a_second():
     assert not any(request.values for request in virtual.requests)
 
 
+@virtual_time
 async def test_a_real_inverter_has_the_values_that_another_client_read():
     expected = json.loads((DATA / "sunspec-solaredge.expected.json").read_text("utf-8"))
     virtual = Snapshot.load(DATA / "sunspec-solaredge.json").virtual()
@@ -484,6 +507,7 @@ def test_a_program_without_asyncio_reads_it_too():
         assert found.schema.mappings["active_power"].unit == "W"
 
 
+@virtual_time
 async def test_a_group_that_is_polled_follows_what_the_device_has():
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER))
     async with VirtualServer(virtual) as server, Link(server.transport) as link:
@@ -525,6 +549,7 @@ def test_an_alarm_bit_is_a_number_for_limits():
 
 @pytest.mark.medium
 @pytest.mark.parametrize(("most", "requests"), [(100, 8), (60, 11)])
+@virtual_time
 async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(most, requests):
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL),
@@ -548,19 +573,20 @@ async def test_a_device_that_gives_fewer_registers_at_once_is_asked_for_fewer(mo
     assert len(virtual.requests) <= requests
 
 
-@pytest.mark.usefixtures("quick_silence")
 @pytest.mark.parametrize("fault", [Silence(), Close()])
+@virtual_time
 async def test_the_marker_is_found_where_the_device_is_silent_elsewhere(fault):
     virtual = sunspec_device(model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), base=0)
     virtual.inject(fault, addresses=range(30000, 65536))
     async with (
         VirtualServer(virtual) as server,
-        AsyncDevice(SunSpec, server.transport, retry=None, timeout=LONG) as found,
+        AsyncDevice(SunSpec, server.transport, retry=None) as found,
     ):
         assert await found.read("active_power") == 1500
 
 
-async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning(monkeypatch):
+@virtual_time
+async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(701, W=1500, W_SF=0), model_block(714, **DC)
     )
@@ -572,12 +598,12 @@ async def test_a_model_that_is_refused_at_night_is_there_again_in_the_morning(mo
         assert "714.DCW" not in await found.read()
         rule.lift()
         assert "714.DCW" not in await found.read()
-        later = time.monotonic() + 700
-        monkeypatch.setattr(found._reader._port, "now", lambda: later, raising=False)
+        await asyncio.sleep(700)
 
         assert (await found.read())["714.DCW"] == 900
 
 
+@virtual_time
 async def test_an_inverter_with_many_models_has_one_name_for_each_value():
     # The models and lengths of a Kostal PLENTICORE: https://github.com/evcc-io/evcc/issues/15726
     virtual = sunspec_device(
@@ -612,6 +638,7 @@ async def test_an_inverter_with_many_models_has_one_name_for_each_value():
     assert await read(virtual, "120.WRtg") == 8000
 
 
+@virtual_time
 async def test_a_device_that_closes_each_connection_is_not_walked_again_and_again():
     virtual = sunspec_device(
         model_block(1, **COMMON_MODEL), model_block(103, **INVERTER), model_block(203, W=-5, W_SF=0)

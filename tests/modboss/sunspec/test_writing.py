@@ -23,9 +23,10 @@ from heliograph.modboss import (
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.sunspec.models import Point, model, numbers
 from heliograph.modboss.virtual import VirtualServer
-from tests.modboss.sunspec.test_foreign import counted, filled, flat
+from tests.modboss.sunspec.support import flatten_points, random_values
 from tests.support.sunspec import model_block, model_chain, sunspec_device
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time
 
 CONTROLS = model_block(123, WMaxLimPct=1000, WMaxLimPct_SF=-1, WMaxLim_Ena=0)
 
@@ -59,6 +60,7 @@ def test_a_limit_of_power_is_written_with_its_scale_factor(server: VirtualServer
     assert controls.WMaxLim_Ena.value == 1
 
 
+@real_time
 async def test_the_factor_is_the_one_that_the_device_has_now(server: VirtualServer) -> None:
     async with AsyncDevice(SunSpec, server.transport) as inverter:
         await inverter.write({"123.WMaxLimPct": 50})
@@ -133,7 +135,7 @@ def test_every_point_that_can_be_written_is_what_another_client_reads(part: int)
     blocks = []
     for number in chosen:
         group = model(number).group
-        blocks.append(model_block(number, **filled(group, rng, counted(group))))
+        blocks.append(model_block(number, **random_values(group, rng)))
     with VirtualServer(sunspec_device(model_block(1, Mn="Maker"), *blocks)) as server:
         with Device(SunSpec, server.transport) as ours:
             held = ours.read([str(number) for number in chosen])
@@ -149,7 +151,7 @@ def test_every_point_that_can_be_written_is_what_another_client_reads(part: int)
 
     compared = 0
     for number in chosen:
-        for name, point in flat(other.models[number][0], str(number)).items():
+        for name, point in flatten_points(other.models[number][0], str(number)).items():
             if name not in wanted:
                 continue
             theirs, found = point.cvalue, wanted[name]

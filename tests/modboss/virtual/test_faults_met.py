@@ -7,14 +7,9 @@ The exception that its caller gets, the events in their order, and that the next
 from __future__ import annotations
 
 import asyncio
-import dataclasses
-import logging
-import ssl
-from collections.abc import Iterator
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple
 
 import pytest
-import trustme
 
 from heliograph import Error, Ok
 from heliograph.modboss import (
@@ -28,7 +23,6 @@ from heliograph.modboss import (
     Reading,
     ReplyTimeoutError,
     Schema,
-    Tls,
     WrongCountError,
     holding_register,
 )
@@ -50,8 +44,11 @@ from heliograph.modboss.virtual import (
 )
 from heliograph.modboss.virtual.server import Over
 from heliograph.testing import Captured, capture
+from tests.support.modbus import TRANSPORTS, scripted_server
+from tests.support.virtual_time import virtual_time
 
-OVER: tuple[Over, ...] = get_args(Over)
+pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
+
 NUMBERED = {"tcp", "tls", "udp"}
 CONNECTED = {"tcp", "tls", "rtu+tcp", "ascii+tcp"}
 SERIAL = {"rtu", "ascii"}
@@ -63,30 +60,6 @@ class Meter(Schema):
 
 
 VALUES = {"power": 1, "energy": 2}
-
-
-@pytest.fixture(autouse=True)
-def quiet() -> Iterator[None]:
-    """pymodbus logs what these tests are about."""
-    logger = logging.getLogger("pymodbus")
-    before = logger.level
-    logger.setLevel(logging.CRITICAL)
-    yield
-    logger.setLevel(before)
-
-
-@pytest.fixture(scope="module")
-def contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """The server's and the client's, who ask for each other's certificates."""
-    ca = trustme.CA()
-    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    ca.issue_cert("127.0.0.1").configure_cert(server)
-    ca.configure_trust(server)
-    server.verify_mode = ssl.CERT_REQUIRED
-    client = ssl.create_default_context()
-    ca.configure_trust(client)
-    ca.issue_cert("client@example.org").configure_cert(client)
-    return server, client
 
 
 class Met(NamedTuple):
@@ -143,8 +116,6 @@ FAULTS: tuple[Fault, ...] = (
     Close(),
     Reset(),
 )
-# What ends in waiting has a short wait; what is answered may take its time on a busy machine.
-WAITED_FOR = (Silence, Delay, WrongUnit, WrongTransaction, WrongCount, Cut, Garbage, Corrupt)
 
 
 def names(seen: Captured) -> list[str]:
@@ -157,38 +128,27 @@ def expected_events(expected: Met) -> list[str]:
     return ["read.start", "read_callback.start", *lost, "read_callback.stop", end]
 
 
-@pytest.mark.flaky(reason="a real server must connect and respond within a timeout of 0.3 s")
-@pytest.mark.slow
-@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("over", TRANSPORTS)
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
-def test_a_fault_is_met_and_the_next_read_succeeds(
-    fault: Fault, over: Over, contexts: tuple[ssl.SSLContext, ssl.SSLContext]
-) -> None:
+@virtual_time
+async def test_a_fault_is_met_and_the_next_read_succeeds(fault: Fault, over: Over) -> None:
     expected = met(fault, over)
-
-    async def main() -> None:
-        virtual = VirtualDevice(Meter, VALUES)
-        context = contexts[0] if over == "tls" else None
-        async with VirtualServer(virtual, over=over, context=context) as server:
-            silent = isinstance(fault, WAITED_FOR) or expected.error is ReplyTimeoutError
-            transport = dataclasses.replace(server.transport, timeout=0.3 if silent else 5.0)
-            if isinstance(transport, Tls):
-                transport = dataclasses.replace(transport, context=contexts[1])
-            async with AsyncDevice(Meter, transport) as device:
-                assert await device.read() == VALUES
-                with virtual.inject(fault), capture() as seen:
-                    error = await failure(device)
-                assert type(error) is (expected.error or type(None))
-                assert names(seen) == expected_events(expected)
-                stop = seen.one("modboss.read_callback.stop")
-                assert stop.metadata["result"] == expected.reason
-                with capture() as seen:
-                    assert await device.read() == VALUES
-                again = ["link.reconnecting", "link.connected"] if expected.lost else []
-                assert names(seen)[2 : 2 + len(again)] == again
-                assert [each.faults for each in virtual.requests if each.faults] == [(fault,)]
-
-    asyncio.run(main())
+    async with (
+        scripted_server(None, fault, schema=Meter, values=VALUES, over=over, timeout=0.5) as server,
+        AsyncDevice(Meter, server.transport) as device,
+    ):
+        assert await device.read() == VALUES
+        with capture() as seen:
+            error = await failure(device)
+        assert type(error) is (expected.error or type(None))
+        assert names(seen) == expected_events(expected)
+        stop = seen.one("modboss.read_callback.stop")
+        assert stop.metadata["result"] == expected.reason
+        with capture() as seen:
+            assert await device.read() == VALUES
+        again = ["link.reconnecting", "link.connected"] if expected.lost else []
+        assert names(seen)[2 : 2 + len(again)] == again
+        assert [each.faults for each in server.device.requests if each.faults] == [(fault,)]
 
 
 async def failure(device: AsyncDevice[Any]) -> Exception | None:
@@ -200,16 +160,14 @@ async def failure(device: AsyncDevice[Any]) -> Exception | None:
 
 
 @pytest.mark.parametrize("over", ["tcp", "rtu"])
-def test_devices_try_again_by_themselves(over: Over) -> None:
-    virtual = VirtualDevice(Meter, VALUES)
-    virtual.inject(Refuse(6), calls=1)
-    virtual.inject(Cut(), calls=2)
-    with (
-        VirtualServer(virtual, over=over) as server,
-        Device(Meter, dataclasses.replace(server.transport, timeout=1)) as device,
-        capture() as seen,
+@virtual_time
+async def test_devices_try_again_by_themselves(over: Over) -> None:
+    async with (
+        scripted_server(Refuse(6), Cut(), schema=Meter, values=VALUES, over=over) as server,
+        AsyncDevice(Meter, server.transport) as device,
     ):
-        assert device.read() == VALUES
+        with capture() as seen:
+            assert await device.read() == VALUES
 
     attempts = seen.named("modboss.read_callback.stop")
     assert [each.metadata["result"] for each in attempts] == [

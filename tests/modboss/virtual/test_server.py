@@ -6,14 +6,13 @@ from __future__ import annotations
 import asyncio
 import errno
 import gc
-import logging
 import socket
 import ssl
 import struct
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 import trustme
@@ -48,21 +47,14 @@ from heliograph.modboss.virtual import (
     WrongUnit,
 )
 from heliograph.modboss.virtual.server import Over
-from tests.markers import short_timeout
+from tests.support.modbus import TRANSPORTS
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
-OVER: tuple[Over, ...] = get_args(Over)
-# How long a client waits for what comes, on a busy machine too, and for what never comes.
-LONG, SHORT = 60.0, 0.1
+pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
 
-
-@pytest.fixture(autouse=True)
-def quiet() -> Iterator[None]:
-    """pymodbus' clients log what these tests are about."""
-    logger = logging.getLogger("pymodbus")
-    before = logger.level
-    logger.setLevel(logging.CRITICAL)
-    yield
-    logger.setLevel(before)
+# Only used for requests that can't succeed, so a busy machine doesn't change their outcome.
+NO_RESPONSE_TIMEOUT_S = 0.02
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +83,7 @@ def make() -> VirtualDevice:
 
 
 def client_of(server: VirtualServer, context: ssl.SSLContext | None = None) -> Any:
-    options: dict[str, Any] = {"timeout": LONG, "retries": 0, "reconnect_delay": 0}
+    options: dict[str, Any] = {"timeout": WAIT_TIMEOUT_S, "retries": 0, "reconnect_delay": 0}
     transport = server.transport
     if isinstance(transport, Serial):
         framer = FramerType(transport.framing)
@@ -125,9 +117,9 @@ async def serving(
 @contextmanager
 def impatient(client: Any) -> Iterator[None]:
     """The client expects no answer, and does not wait long for none."""
-    client.ctx.comm_params.timeout_connect = SHORT
+    client.ctx.comm_params.timeout_connect = NO_RESPONSE_TIMEOUT_S
     yield
-    client.ctx.comm_params.timeout_connect = LONG
+    client.ctx.comm_params.timeout_connect = WAIT_TIMEOUT_S
 
 
 async def ask(client: Any, count: int = 3, unit: int = 1) -> Any:
@@ -141,7 +133,7 @@ async def ask_again(client: Any) -> list[int]:
     return list((await ask(client)).registers)
 
 
-@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("over", TRANSPORTS)
 def test_function_codes_work_over_all_transports(over: Over, contexts: Any) -> None:
     async def main() -> None:
         device = make()
@@ -174,9 +166,30 @@ def test_function_codes_work_over_all_transports(over: Over, contexts: Any) -> N
 UNANSWERED: tuple[Fault, ...] = (Silence(), WrongUnit(), Cut(), Garbage(), Close(), Reset())
 
 
-@short_timeout
-@pytest.mark.slow
-@pytest.mark.parametrize("over", OVER)
+async def fail_request(client: Any, device: VirtualDevice, fault: Fault, over: Over) -> None:
+    """Assert that the fault fails a request, and wait until all of its effects have arrived."""
+    received: list[bytes] = []
+
+    def trace_packet(sending: bool, data: bytes) -> bytes:
+        if not sending:
+            received.append(data)
+        return data
+
+    client.ctx.trace_packet = trace_packet
+    request_number = len(device.requests) + 1
+    with device.inject(fault):
+        with impatient(client), pytest.raises(ModbusIOException, match="No response"):
+            await ask(client)
+        await device.await_requests(request_number)
+    if isinstance(fault, Close | Reset):
+        if over not in {"udp", "rtu", "ascii"}:
+            await async_wait_until(lambda: not client.connected)
+    elif not isinstance(fault, Silence):
+        await async_wait_until(lambda: received)
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("over", TRANSPORTS)
 def test_every_fault_is_seen_over_every_transport_and_then_all_is_well(
     over: Over, contexts: Any
 ) -> None:
@@ -199,19 +212,13 @@ def test_every_fault_is_seen_over_every_transport_and_then_all_is_well(
                 with device.inject(WrongTransaction()):
                     assert (await ask(client)).registers == [1, 2, 3], "without such an id"
             for fault in unanswered:
-                with (
-                    device.inject(fault),
-                    impatient(client),
-                    pytest.raises(ModbusIOException, match="No response"),
-                ):
-                    await ask(client)
+                await fail_request(client, device, fault, over)
                 assert await ask_again(client) == [1, 2, 3], fault
 
     asyncio.run(main())
 
 
-@short_timeout
-@pytest.mark.parametrize("over", OVER)
+@pytest.mark.parametrize("over", TRANSPORTS)
 def test_several_units_share_a_server(over: Over, contexts: Any) -> None:
     async def main() -> None:
         other = VirtualDevice(raw={"holding_register": {100: 9}}, unit=2)
@@ -242,7 +249,6 @@ def test_a_broadcast_on_a_serial_line_is_for_all_and_nobody_answers(contexts: An
     asyncio.run(main())
 
 
-@short_timeout
 def test_a_write_whose_answer_is_lost_has_happened_unless_the_device_is_deaf(
     contexts: Any,
 ) -> None:
@@ -290,7 +296,6 @@ def test_a_reset_is_one() -> None:
     asyncio.run(main())
 
 
-@short_timeout
 def test_requests_that_come_at_once_are_answered_in_turn() -> None:
     async def main() -> None:
         device = make()
@@ -374,7 +379,7 @@ def test_hostile_bytes_do_it_no_harm(
         "ascii+tcp": b":010300C8000133\r\n".hex(),
     }.get(over, "0009 0000 0006 01 03 00c8 0001")
     with socket.socket(socket.AF_INET, kind) as peer:
-        peer.settimeout(LONG)
+        peer.settimeout(WAIT_TIMEOUT_S)
         peer.connect(("127.0.0.1", server.port))
         peer.send(bytes.fromhex(question))
         assert (b"0004" if over == "ascii+tcp" else b"\x00\x04") in peer.recv(100)
@@ -443,7 +448,6 @@ def test_a_write_has_no_count_to_be_wrong(contexts: Any) -> None:
     asyncio.run(main())
 
 
-@short_timeout
 def test_connections_are_dropped_on_demand(contexts: Any) -> None:
     async def main() -> None:
         async with serving(make(), over="tcp", contexts=contexts) as (server, client):
@@ -451,6 +455,7 @@ def test_connections_are_dropped_on_demand(contexts: Any) -> None:
             server.drop_connections()
             with impatient(client), pytest.raises(ModbusIOException):
                 await ask(client)
+            await async_wait_until(lambda: not client.connected)
             assert await ask_again(client) == [1, 2, 3]
 
     asyncio.run(main())
@@ -535,7 +540,7 @@ def test_server_uses_a_given_serial_line() -> None:
         with Line() as line:
             async with VirtualServer(make(), over="rtu", line=line.device, baudrate=9600) as server:
                 assert server.transport == Serial(line.device, baudrate=9600)
-                client = AsyncModbusSerialClient(line.client, timeout=LONG, retries=0)
+                client = AsyncModbusSerialClient(line.client, timeout=WAIT_TIMEOUT_S, retries=0)
                 await client.connect()
                 assert (await ask(client)).registers == [1, 2, 3]
                 client.close()
@@ -603,7 +608,7 @@ def test_early_fault_has_no_effect_over_udp() -> None:
         VirtualServer(device, over="udp") as server,
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,
     ):
-        client.settimeout(LONG)
+        client.settimeout(WAIT_TIMEOUT_S)
         client.sendto(bytes.fromhex("0001 0000 0006 01 03 0000 0001"), ("127.0.0.1", server.port))
 
         assert client.recv(256) == bytes.fromhex("0001 0000 0005 01 03 02 0007")
