@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Spans, points and log records to receive and to show."""
+"""Builds sample spans, metrics and log records, both decoded and as OTLP requests.
+
+Keyword arguments override the fields of the decoded objects.
+"""
 
 from __future__ import annotations
 
@@ -27,14 +30,15 @@ from heliograph.apps.collect import (
     Span,
 )
 
-TRACE = "0af7651916cd43dd8448eb211c80319c"
+TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 SOURCE = Source({"service.name": "shop"}, "", Scope("shop", "1.0.0", "https://shop.example/1", {}))
 
 
-def span(span_id: str, parent_id: str | None = None, **given: Any) -> Span:
+def build_span(span_id: str, parent_id: str | None = None, **overrides: Any) -> Span:
+    """Return a span of one millisecond, which is named after its ID."""
     defaults: dict[str, Any] = {
         "source": SOURCE,
-        "trace_id": TRACE,
+        "trace_id": TRACE_ID,
         "name": span_id,
         "kind": "internal",
         "start": 0,
@@ -47,14 +51,18 @@ def span(span_id: str, parent_id: str | None = None, **given: Any) -> Span:
         "trace_state": "",
         "flags": 1,
     }
-    return Span(span_id=span_id, parent_id=parent_id, **(defaults | given))
+    return Span(span_id=span_id, parent_id=parent_id, **(defaults | overrides))
 
 
-def number(value: float | None, **attributes: Any) -> NumberPoint:
+def build_number_point(value: float | None, **attributes: Any) -> NumberPoint:
+    """Return a point of a sum or gauge, with the given attributes."""
     return NumberPoint(attributes, 0, 1, value)
 
 
-def histogram(counts: tuple[int, ...], bounds: tuple[float, ...], **given: Any) -> HistogramPoint:
+def build_histogram_point(
+    counts: tuple[int, ...], bounds: tuple[float, ...], **overrides: Any
+) -> HistogramPoint:
+    """Return a histogram point with explicit bucket bounds."""
     defaults: dict[str, Any] = {
         "attributes": {},
         "start": 0,
@@ -64,10 +72,11 @@ def histogram(counts: tuple[int, ...], bounds: tuple[float, ...], **given: Any) 
         "min": None,
         "max": None,
     }
-    return HistogramPoint(bounds=bounds, bucket_counts=counts, **(defaults | given))
+    return HistogramPoint(bounds=bounds, bucket_counts=counts, **(defaults | overrides))
 
 
-def exponential(**given: Any) -> ExponentialPoint:
+def build_exponential_point(**overrides: Any) -> ExponentialPoint:
+    """Return an exponential histogram point, which is empty by default."""
     defaults: dict[str, Any] = {
         "attributes": {},
         "start": 0,
@@ -83,10 +92,11 @@ def exponential(**given: Any) -> ExponentialPoint:
         "negative_offset": 0,
         "negative": (),
     }
-    return ExponentialPoint(**(defaults | given))
+    return ExponentialPoint(**(defaults | overrides))
 
 
-def metric(*points: Any, **given: Any) -> Metric:
+def build_metric(*points: Any, **overrides: Any) -> Metric:
+    """Return a metric, which is a cumulative counter by default."""
     defaults: dict[str, Any] = {
         "source": SOURCE,
         "name": "shop.orders",
@@ -96,10 +106,11 @@ def metric(*points: Any, **given: Any) -> Metric:
         "temporality": "cumulative",
         "monotonic": True,
     }
-    return Metric(points=points, **(defaults | given))
+    return Metric(points=points, **(defaults | overrides))
 
 
-def log(**given: Any) -> Log:
+def build_log(**overrides: Any) -> Log:
+    """Return a log record with an event name and no trace context."""
     defaults: dict[str, Any] = {
         "source": SOURCE,
         "event_name": "shop.order.placed",
@@ -112,19 +123,20 @@ def log(**given: Any) -> Log:
         "trace_id": None,
         "span_id": None,
     }
-    return Log(**(defaults | given))
+    return Log(**(defaults | overrides))
 
 
 def traces_request() -> ExportTraceServiceRequest:
-    """A request with one span that has everything."""
+    """Return a request with one span that has an event, a link and every attribute type."""
     request = ExportTraceServiceRequest()
-    group = request.resource_spans.add(schema_url="https://resource.example/1")
-    group.resource.attributes.add(key="service.name").value.string_value = "shop"
-    part = group.scope_spans.add(schema_url="https://shop.example/1")
-    part.scope.name, part.scope.version = "shop", "1.0.0"
-    part.scope.attributes.add(key="plan").value.bool_value = True
-    each = part.spans.add(
-        trace_id=bytes.fromhex(TRACE),
+    resource_spans = request.resource_spans.add(schema_url="https://resource.example/1")
+    resource_spans.resource.attributes.add(key="service.name").value.string_value = "shop"
+    scope_spans = resource_spans.scope_spans.add(schema_url="https://shop.example/1")
+    scope_spans.scope.name = "shop"
+    scope_spans.scope.version = "1.0.0"
+    scope_spans.scope.attributes.add(key="plan").value.bool_value = True
+    span = scope_spans.spans.add(
+        trace_id=bytes.fromhex(TRACE_ID),
         span_id=bytes.fromhex("b7ad6b7169203331"),
         parent_span_id=bytes.fromhex("00f067aa0ba902b7"),
         name="checkout",
@@ -134,7 +146,8 @@ def traces_request() -> ExportTraceServiceRequest:
         trace_state="vendor=1",
         flags=257,
     )
-    each.status.code, each.status.message = Status.STATUS_CODE_ERROR, "no money"
+    span.status.code = Status.STATUS_CODE_ERROR
+    span.status.message = "no money"
     values = {
         "string": {"string_value": "text"},
         "int": {"int_value": -5},
@@ -145,33 +158,33 @@ def traces_request() -> ExportTraceServiceRequest:
         "nothing": {},
     }
     for key, value in values.items():
-        each.attributes.add(key=key, value=value)
-    event = each.events.add(name="retry", time_unix_nano=2_000)
+        span.attributes.add(key=key, value=value)
+    event = span.events.add(name="retry", time_unix_nano=2_000)
     event.attributes.add(key="attempt").value.int_value = 2
-    each.links.add(trace_id=bytes.fromhex(TRACE), span_id=bytes.fromhex("00f067aa0ba902b7"))
+    span.links.add(trace_id=bytes.fromhex(TRACE_ID), span_id=bytes.fromhex("00f067aa0ba902b7"))
     return request
 
 
 def metrics_request() -> ExportMetricsServiceRequest:
-    """A request with one metric of each kind, and one of none."""
+    """Return a request with one metric of each kind, and one that has no data."""
     request = ExportMetricsServiceRequest()
-    part = request.resource_metrics.add().scope_metrics.add()
-    part.metrics.add(name="nothing")
-    gauge = part.metrics.add(name="gauge", unit="Cel", description="Heat").gauge
+    metrics = request.resource_metrics.add().scope_metrics.add().metrics
+    metrics.add(name="nothing")
+    gauge = metrics.add(name="gauge", unit="Cel", description="Heat").gauge
     gauge.data_points.add(as_double=20.5, time_unix_nano=2)
     gauge.data_points.add()
-    total = part.metrics.add(name="sum").sum
+    total = metrics.add(name="sum").sum
     total.aggregation_temporality = AGGREGATION_TEMPORALITY_DELTA
     total.is_monotonic = True
     total.data_points.add(as_int=3, start_time_unix_nano=1, time_unix_nano=2)
-    explicit = part.metrics.add(name="histogram").histogram
+    explicit = metrics.add(name="histogram").histogram
     explicit.aggregation_temporality = AGGREGATION_TEMPORALITY_CUMULATIVE
     explicit.data_points.add(
         count=3, sum=6.0, min=1.0, max=3.0, explicit_bounds=[2.0], bucket_counts=[1, 2]
     )
     explicit.data_points.add(count=1)
-    fine = part.metrics.add(name="exponential").exponential_histogram
-    fine.data_points.add(
+    exponential_histogram = metrics.add(name="exponential").exponential_histogram
+    exponential_histogram.data_points.add(
         count=3,
         sum=1.0,
         min=-1.0,
@@ -181,14 +194,14 @@ def metrics_request() -> ExportMetricsServiceRequest:
         positive={"offset": 2, "bucket_counts": [1]},
         negative={"offset": -1, "bucket_counts": [1]},
     )
-    fine.data_points.add(count=0)
-    quantiles = part.metrics.add(name="summary").summary.data_points.add(count=2, sum=3.0)
+    exponential_histogram.data_points.add(count=0)
+    quantiles = metrics.add(name="summary").summary.data_points.add(count=2, sum=3.0)
     quantiles.quantile_values.add(quantile=0.5, value=1.5)
     return request
 
 
 def logs_request() -> ExportLogsServiceRequest:
-    """A request with one log event."""
+    """Return a request with one log record."""
     request = ExportLogsServiceRequest()
     record = (
         request.resource_logs.add()
@@ -199,7 +212,7 @@ def logs_request() -> ExportLogsServiceRequest:
             observed_time_unix_nano=2,
             severity_number=13,
             severity_text="WARN",
-            trace_id=bytes.fromhex(TRACE),
+            trace_id=bytes.fromhex(TRACE_ID),
             span_id=bytes(8),
         )
     )

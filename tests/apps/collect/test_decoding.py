@@ -28,7 +28,7 @@ from heliograph.apps.collect import (
 )
 from heliograph.apps.collect.decoding import Encoding, success_response_body
 from heliograph.apps.collect.model import Signal
-from tests.support.otlp_samples import TRACE, logs_request, metrics_request, traces_request
+from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
 
 
 def otlp_json(request: Message) -> bytes:
@@ -64,7 +64,7 @@ def test_a_span_with_everything() -> None:
             "https://resource.example/1",
             Scope("shop", "1.0.0", "https://shop.example/1", {"plan": True}),
         ),
-        trace_id=TRACE,
+        trace_id=TRACE_ID,
         span_id="b7ad6b7169203331",
         parent_id="00f067aa0ba902b7",
         name="checkout",
@@ -83,7 +83,7 @@ def test_a_span_with_everything() -> None:
             "nothing": None,
         },
         events=(SpanEvent(2_000, "retry", {"attempt": 2}),),
-        links=(SpanLink(TRACE, "00f067aa0ba902b7", {}),),
+        links=(SpanLink(TRACE_ID, "00f067aa0ba902b7", {}),),
         trace_state="vendor=1",
         flags=257,
     )
@@ -128,7 +128,7 @@ def test_a_log_event_whose_span_id_is_all_zeros_has_none() -> None:
         {"count": 3},
     )
     assert (log.time, log.observed, log.severity, log.severity_text) == (1, 2, 13, "WARN")
-    assert (log.trace_id, log.span_id) == (TRACE, None)
+    assert (log.trace_id, log.span_id) == (TRACE_ID, None)
     assert log.source.service == ""
 
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from heliograph.apps.collect.terminal_text import metric_lines, trace_lines, wrap_line
 from heliograph.apps.collect.traces import Trace
-from tests.support.otlp_samples import TRACE, span
+from tests.support.otlp_samples import TRACE_ID, build_span
 
 
 def texts(lines: object) -> list[str]:
@@ -18,17 +18,19 @@ def texts(lines: object) -> list[str]:
 def test_wrapped_lines_continue_the_tree() -> None:
     attributes = {f"server.key{number}": "value" for number in range(4)}
     trace = Trace(
-        TRACE,
+        TRACE_ID,
         (
-            span("a", attributes=attributes),
-            span("b", "a", attributes=attributes),
-            span("c", "b", attributes={"url": "u" * 48}, status="error", status_message="no " * 30),
-            span("d", "a"),
+            build_span("a", attributes=attributes),
+            build_span("b", "a", attributes=attributes),
+            build_span(
+                "c", "b", attributes={"url": "u" * 48}, status="error", status_message="no " * 30
+            ),
+            build_span("d", "a"),
         ),
     )
 
     assert texts(part for line in trace_lines(trace) for part in wrap_line(line, 60)) == [
-        f"trace {TRACE}  shop",
+        f"trace {TRACE_ID}  shop",
         "      4 spans  1.00 ms",
         "  a        1.00 ms  ━━━━━━━━━━━━  server.key0=value",
         "      server.key1=value  server.key2=value",

@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import http.client
 from typing import Any
 
 import pytest
 
 from heliograph.apps.collect import Batch, Receiver
 from heliograph.apps.collect.http_server import Origins
+from tests.support.http_client import http_request
 
 
 @pytest.mark.parametrize(
@@ -58,16 +58,11 @@ def test_invalid_origin_is_rejected(given: str) -> None:
 
 
 def asked(receiver: Receiver, method: str, origin: str, **headers: str) -> tuple[int, Any, bytes]:
-    address = receiver.http
-    assert address is not None
-    connection = http.client.HTTPConnection(address.host, address.port, timeout=60)
     about = {"Origin": origin, "Content-Type": "application/json"}
     asking = {name.replace("_", "-"): value for name, value in headers.items()}
-    connection.request(method, "/v1/traces", b"{}" if method == "POST" else None, about | asking)
-    answer = connection.getresponse()
-    found = answer.status, answer.headers, answer.read()
-    connection.close()
-    return found
+    url = f"http://{receiver.http}/v1/traces"
+    body = b"{}" if method == "POST" else None
+    return http_request(url, method=method, body=body, headers=about | asking)
 
 
 def test_browsers_are_told_what_a_page_may_send() -> None:

@@ -32,14 +32,14 @@ from heliograph.apps.collect.terminal_text import (
 from heliograph.apps.collect.traces import FlushDelays, Trace
 from tests.support.otlp_samples import (
     SOURCE,
-    TRACE,
-    exponential,
-    histogram,
-    log,
-    metric,
+    TRACE_ID,
+    build_exponential_point,
+    build_histogram_point,
+    build_log,
+    build_metric,
+    build_number_point,
+    build_span,
     metrics_request,
-    number,
-    span,
 )
 
 TILL = Source({"service.name": "till"}, "", Scope("till", "1", "", {}))
@@ -55,16 +55,16 @@ def text(line: Line) -> str:
 
 def test_a_trace_is_a_tree_with_times_and_bars() -> None:
     trace = Trace(
-        TRACE,
+        TRACE_ID,
         (
-            span("pay", "checkout", start=6_000_000, end=12_000_000, kind="client"),
-            span("pick", "checkout", start=0, end=3_000_000, attributes={"shelf": "A 7"}),
-            span("checkout", start=0, end=12_000_000, kind="server"),
+            build_span("pay", "checkout", start=6_000_000, end=12_000_000, kind="client"),
+            build_span("pick", "checkout", start=0, end=3_000_000, attributes={"shelf": "A 7"}),
+            build_span("checkout", start=0, end=12_000_000, kind="server"),
         ),
     )
 
     assert [text(line) for line in trace_lines(trace)] == [
-        f"trace {TRACE}  shop  3 spans  12.0 ms",
+        f"trace {TRACE_ID}  shop  3 spans  12.0 ms",
         "  checkout  12.0 ms  ━━━━━━━━━━━━  server",
         '  ├─ pick   3.00 ms  ━━━           shelf="A 7"',
         "  └─ pay    6.00 ms        ━━━━━━  client",
@@ -73,18 +73,18 @@ def test_a_trace_is_a_tree_with_times_and_bars() -> None:
 
 def test_everything_that_can_be_said_of_a_span() -> None:
     events = (SpanEvent(0, "retry", {}),)
-    links = (SpanLink(TRACE, "b", {}), SpanLink(TRACE, "c", {}))
+    links = (SpanLink(TRACE_ID, "b", {}), SpanLink(TRACE_ID, "c", {}))
     trace = Trace(
-        TRACE,
+        TRACE_ID,
         (
-            span("a", "gone", status="error", status_message="no money", source=TILL),
-            span("b", "a", status="error", events=events, links=links, source=NOBODY),
+            build_span("a", "gone", status="error", status_message="no money", source=TILL),
+            build_span("b", "a", status="error", events=events, links=links, source=NOBODY),
         ),
         frozenset({"b"}),
     )
 
     assert [text(line) for line in trace_lines(trace)] == [
-        f"trace {TRACE}  till  2 spans  1.00 ms  again, with 1 more",
+        f"trace {TRACE_ID}  till  2 spans  1.00 ms  again, with 1 more",
         "  a     1.00 ms  ━━━━━━━━━━━━  till  error: no money  parent not received",
         "  └─ b  1.00 ms  ━━━━━━━━━━━━  error  late  1 event  2 links",
     ]
@@ -92,7 +92,7 @@ def test_everything_that_can_be_said_of_a_span() -> None:
 
 def test_a_failed_request_shows_its_exception_and_its_status_before_its_connection() -> None:
     raised = {"exception.type": "LookupError", "exception.message": "order 7 has no customer"}
-    request = span(
+    request = build_span(
         "GET /orders/{number}",
         kind="server",
         status="error",
@@ -107,7 +107,7 @@ def test_a_failed_request_shows_its_exception_and_its_status_before_its_connecti
         },
     )
 
-    assert text(trace_lines(Trace(TRACE, (request,)))[1]) == (
+    assert text(trace_lines(Trace(TRACE_ID, (request,)))[1]) == (
         "  GET /orders/{number}  1.00 ms  ━━━━━━━━━━━━  server  "
         "error: LookupError: order 7 has no customer  "
         "http.target=/orders/7  http.status_code=500  … 4 more  1 event"
@@ -115,17 +115,19 @@ def test_a_failed_request_shows_its_exception_and_its_status_before_its_connecti
 
 
 def test_single_span_without_a_service() -> None:
-    trace = Trace(TRACE, (span("a", source=NOBODY, end=0, kind="unspecified"),))
+    trace = Trace(TRACE_ID, (build_span("a", source=NOBODY, end=0, kind="unspecified"),))
 
     assert [text(line) for line in trace_lines(trace)] == [
-        f"trace {TRACE}  1 span  0 ns",
+        f"trace {TRACE_ID}  1 span  0 ns",
         "  a  0 ns  ━",
     ]
 
 
 def test_many_attributes_are_cut_and_counted() -> None:
     attributes: dict[str, Any] = {f"key{number}": number for number in range(12)}
-    trace = Trace(TRACE, (span("a", attributes={"exception.stacktrace": "long", **attributes}),))
+    trace = Trace(
+        TRACE_ID, (build_span("a", attributes={"exception.stacktrace": "long", **attributes}),)
+    )
 
     line = text(trace_lines(trace)[1])
 
@@ -140,11 +142,11 @@ def test_many_attributes_are_cut_and_counted() -> None:
 )
 def test_no_trace_is_too_strange_to_be_shown(parts: list[tuple[str, int, int]]) -> None:
     spans = tuple(
-        span(str(index), name=name, start=start, end=end, attributes={name: name})
+        build_span(str(index), name=name, start=start, end=end, attributes={name: name})
         for index, (name, start, end) in enumerate(parts)
     )
 
-    lines = [text(line) for line in trace_lines(Trace(TRACE, spans))]
+    lines = [text(line) for line in trace_lines(Trace(TRACE_ID, spans))]
 
     assert len(lines) == len(spans) + 1
     assert all(line.isprintable() for line in lines)
@@ -168,7 +170,7 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
     [
         ({}, "22:13:20.123  INFO   shop.order.placed  shop"),
         (
-            {"attributes": {"count": 3}, "trace_id": TRACE, "severity": 24},
+            {"attributes": {"count": 3}, "trace_id": TRACE_ID, "severity": 24},
             "22:13:20.123  FATAL  shop.order.placed  count=3  shop  trace 0af76519",
         ),
         ({"severity": 1}, "22:13:20.123  TRACE  shop.order.placed  shop"),
@@ -188,11 +190,11 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
     ],
 )
 def test_a_log_record_is_one_line(given: dict[str, Any], expected: str) -> None:
-    assert text(log_line(log(**given))) == expected
+    assert text(log_line(build_log(**given))) == expected
 
 
 def test_a_time_that_no_calendar_has_is_left_out() -> None:
-    assert text(log_line(log(time=10**30))) == "              INFO   shop.order.placed  shop"
+    assert text(log_line(build_log(time=10**30))) == "              INFO   shop.order.placed  shop"
 
 
 def test_texts_are_cut_and_harmless() -> None:
@@ -209,20 +211,23 @@ def test_texts_are_cut_and_harmless() -> None:
     ("row", "expected"),
     [
         (
-            metric_row(metric(), number(3, shop="A", plan="B")),
+            metric_row(build_metric(), build_number_point(3, shop="A", plan="B")),
             ("shop.orders", "shop=A  plan=B", "3", "{order}", "counter"),
         ),
         (
-            metric_row(metric(monotonic=False, temporality="delta"), number(0.123456)),
+            metric_row(
+                build_metric(monotonic=False, temporality="delta"), build_number_point(0.123456)
+            ),
             ("shop.orders", "", "0.1235", "{order}", "up-down counter, delta"),
         ),
         (
-            metric_row(metric(kind="gauge", temporality=None), number(None)),
+            metric_row(build_metric(kind="gauge", temporality=None), build_number_point(None)),
             ("shop.orders", "", "none", "{order}", "gauge"),
         ),
         (
             metric_row(
-                metric(kind="histogram"), histogram((0, 4, 0), (1.0, 3.0), sum=8.0, max=3.0)
+                build_metric(kind="histogram"),
+                build_histogram_point((0, 4, 0), (1.0, 3.0), sum=8.0, max=3.0),
             ),
             (
                 "shop.orders",
@@ -233,12 +238,12 @@ def test_texts_are_cut_and_harmless() -> None:
             ),
         ),
         (
-            metric_row(metric(kind="exponential_histogram"), exponential()),
+            metric_row(build_metric(kind="exponential_histogram"), build_exponential_point()),
             ("shop.orders", "", "count 0", "{order}", "exponential histogram"),
         ),
         (
             metric_row(
-                metric(kind="summary", temporality=None),
+                build_metric(kind="summary", temporality=None),
                 SummaryPoint({}, 0, 0, 2, 3.0, ((0.5, 1.5), (0.999, 2.0))),
             ),
             ("shop.orders", "", "count 2  sum 3  p50 1.5  p99.9 2", "{order}", "summary"),
@@ -257,7 +262,7 @@ MOMENTS = FlushDelays(quiet=1, rootless_idle_s=5, max_delay_s=10)
 def test_log_records_are_shown_at_once() -> None:
     viewer = Viewer(MOMENTS)
 
-    (view,) = viewer.add(Batch(logs=(log(), log())), 0)
+    (view,) = viewer.add(Batch(logs=(build_log(), build_log())), 0)
 
     assert isinstance(view, LineBlock)
     assert len(view.lines) == 2
@@ -267,8 +272,14 @@ def test_log_records_are_shown_at_once() -> None:
 def test_traces_and_metrics_are_shown_when_it_is_quiet() -> None:
     viewer = Viewer(MOMENTS)
 
-    assert viewer.add(Batch(spans=(span("root"),)), 0) == []
-    assert viewer.add(Batch(metrics=(metric(number(1), number(2, shop="A")),)), 0.5) == []
+    assert viewer.add(Batch(spans=(build_span("root"),)), 0) == []
+    assert (
+        viewer.add(
+            Batch(metrics=(build_metric(build_number_point(1), build_number_point(2, shop="A")),)),
+            0.5,
+        )
+        == []
+    )
     assert viewer.next_due() == 1
     assert viewer.due(0.9) == []
     (trace,) = viewer.due(1)
@@ -282,8 +293,16 @@ def test_traces_and_metrics_are_shown_when_it_is_quiet() -> None:
 
 def test_of_a_series_the_latest_is_shown_and_services_are_apart() -> None:
     viewer = Viewer(MOMENTS)
-    viewer.add(Batch(metrics=(metric(number(1)),)), 0)
-    viewer.add(Batch(metrics=(metric(number(2)), metric(number(5), source=TILL))), 0)
+    viewer.add(Batch(metrics=(build_metric(build_number_point(1)),)), 0)
+    viewer.add(
+        Batch(
+            metrics=(
+                build_metric(build_number_point(2)),
+                build_metric(build_number_point(5), source=TILL),
+            )
+        ),
+        0,
+    )
 
     views = viewer.rest()
 
@@ -301,7 +320,7 @@ def test_of_a_series_the_latest_is_shown_and_services_are_apart() -> None:
 def test_metrics_that_never_stop_are_shown_meanwhile() -> None:
     viewer = Viewer(MOMENTS)
     for moment in range(20):
-        viewer.add(Batch(metrics=(metric(number(moment)),)), moment / 2)
+        viewer.add(Batch(metrics=(build_metric(build_number_point(moment)),)), moment / 2)
 
     assert viewer.next_due() == 10
     assert len(viewer.due(10)) == 1
@@ -310,7 +329,9 @@ def test_metrics_that_never_stop_are_shown_meanwhile() -> None:
 def test_more_series_than_are_held_are_shown_early() -> None:
     viewer = Viewer(MOMENTS, capacity=2)
 
-    views = viewer.add(Batch(metrics=(metric(*(number(1, shop=n) for n in range(3))),)), 0)
+    views = viewer.add(
+        Batch(metrics=(build_metric(*(build_number_point(1, shop=n) for n in range(3))),)), 0
+    )
 
     assert [len(view.rows) for view in views if isinstance(view, MetricsTable)] == [2]
     assert len(viewer.rest()) == 1
@@ -318,7 +339,7 @@ def test_more_series_than_are_held_are_shown_early() -> None:
 
 def test_pending_data_is_shown_at_the_end() -> None:
     viewer = Viewer(MOMENTS)
-    viewer.add(Batch(spans=(span("child", "root"),)), 0)
+    viewer.add(Batch(spans=(build_span("child", "root"),)), 0)
 
     assert len(viewer.rest()) == 1
 
@@ -327,19 +348,19 @@ def test_pending_data_is_shown_at_the_end() -> None:
 
 
 def test_a_span_for_programs() -> None:
-    each = span(
+    each = build_span(
         "a",
         "b",
         attributes={"octets": b"\x00", "list": [math.inf, {"deep": math.nan}]},
         events=(SpanEvent(1, "retry", {"least": -math.inf}),),
-        links=(SpanLink(TRACE, "c", {}),),
+        links=(SpanLink(TRACE_ID, "c", {}),),
     )
 
     (found,) = json_objects(Batch(spans=(each,)))
 
     assert found == {
         "kind": "span",
-        "trace_id": TRACE,
+        "trace_id": TRACE_ID,
         "span_id": "a",
         "parent_id": "b",
         "name": "a",
@@ -351,7 +372,7 @@ def test_a_span_for_programs() -> None:
         "status_message": "",
         "attributes": {"octets": "00", "list": ["Infinity", {"deep": "NaN"}]},
         "events": [{"time": 1, "name": "retry", "attributes": {"least": "-Infinity"}}],
-        "links": [{"trace_id": TRACE, "span_id": "c", "attributes": {}}],
+        "links": [{"trace_id": TRACE_ID, "span_id": "c", "attributes": {}}],
         "trace_state": "",
         "flags": 1,
         "resource": {"service.name": "shop"},
@@ -395,10 +416,10 @@ def test_points_for_programs() -> None:
 
 
 def test_log_records_for_programs() -> None:
-    (found,) = json_objects(Batch(logs=(log(body=b"\xff", trace_id=TRACE),)))
+    (found,) = json_objects(Batch(logs=(build_log(body=b"\xff", trace_id=TRACE_ID),)))
 
     assert found["kind"] == "log"
-    assert (found["body"], found["trace_id"], found["span_id"]) == ("ff", TRACE, None)
+    assert (found["body"], found["trace_id"], found["span_id"]) == ("ff", TRACE_ID, None)
     assert found["scope"]["name"] == SOURCE.scope.name
     assert json.dumps(found, allow_nan=False)
 
@@ -406,9 +427,11 @@ def test_log_records_for_programs() -> None:
 def test_printed_output_is_redacted() -> None:
     attributes = {"http.route": "/join/{token}", "url.path": "/join/hunter2", "cookie": "hunter2"}
     batch = Batch(
-        spans=(span("root", attributes=attributes, status_message="[parameters: ('hunter2',)]"),),
-        metrics=(metric(number(1, token="hunter2")),),
-        logs=(log(body="GET /join/hunter2"),),
+        spans=(
+            build_span("root", attributes=attributes, status_message="[parameters: ('hunter2',)]"),
+        ),
+        metrics=(build_metric(build_number_point(1, token="hunter2")),),
+        logs=(build_log(body="GET /join/hunter2"),),
     )
     viewer = Viewer(MOMENTS)
 

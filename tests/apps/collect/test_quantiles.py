@@ -8,37 +8,37 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.apps.collect.quantiles import quantile
-from tests.support.otlp_samples import exponential, histogram
+from tests.support.otlp_samples import build_exponential_point, build_histogram_point
 
 
 @pytest.mark.parametrize(
     ("point", "q", "expected"),
     [
-        (histogram((), ()), 0.5, None),
-        (histogram((0, 0), (1.0,)), 0.5, None),
-        (histogram((0, 4, 0), (1.0, 3.0)), 0.5, 2.0),
-        (histogram((0, 4, 0), (1.0, 3.0)), 0.0, 1.0),
-        (histogram((0, 4, 0), (1.0, 3.0)), 1.0, 3.0),
-        (histogram((0, 2, 2, 0), (1.0, 3.0, 7.0)), 0.75, 5.0),
+        (build_histogram_point((), ()), 0.5, None),
+        (build_histogram_point((0, 0), (1.0,)), 0.5, None),
+        (build_histogram_point((0, 4, 0), (1.0, 3.0)), 0.5, 2.0),
+        (build_histogram_point((0, 4, 0), (1.0, 3.0)), 0.0, 1.0),
+        (build_histogram_point((0, 4, 0), (1.0, 3.0)), 1.0, 3.0),
+        (build_histogram_point((0, 2, 2, 0), (1.0, 3.0, 7.0)), 0.75, 5.0),
         # Without a bound on one side, the other is all that is known.
-        (histogram((4, 0), (1.0,)), 0.5, 1.0),
-        (histogram((0, 4), (1.0,)), 0.5, 1.0),
-        (histogram((4,), ()), 0.5, None),
+        (build_histogram_point((4, 0), (1.0,)), 0.5, 1.0),
+        (build_histogram_point((0, 4), (1.0,)), 0.5, 1.0),
+        (build_histogram_point((4,), ()), 0.5, None),
         # With extremes there are bounds on both.
-        (histogram((4,), (), min=1.0, max=3.0), 0.5, 2.0),
-        (histogram((0, 4), (1.0,), max=3.0), 0.5, 2.0),
-        (histogram((0, 4, 0), (0.0, 100.0), min=10.0, max=20.0), 0.5, 15.0),
-        (exponential(), 0.5, None),
-        (exponential(positive=(2, 2)), 0.5, 2.0),
-        (exponential(positive=(2, 2)), 1.0, 4.0),
-        (exponential(positive_offset=1, positive=(4,), max=3.0), 1.0, 3.0),
-        (exponential(zero_count=3), 0.5, 0.0),
-        (exponential(negative=(2, 2), zero_count=4), 0.25, -2.0),
-        (exponential(negative_offset=1, negative=(4,)), 0.0, -4.0),
-        (exponential(scale=1, positive_offset=2, positive=(4,)), 0.0, 2.0),
+        (build_histogram_point((4,), (), min=1.0, max=3.0), 0.5, 2.0),
+        (build_histogram_point((0, 4), (1.0,), max=3.0), 0.5, 2.0),
+        (build_histogram_point((0, 4, 0), (0.0, 100.0), min=10.0, max=20.0), 0.5, 15.0),
+        (build_exponential_point(), 0.5, None),
+        (build_exponential_point(positive=(2, 2)), 0.5, 2.0),
+        (build_exponential_point(positive=(2, 2)), 1.0, 4.0),
+        (build_exponential_point(positive_offset=1, positive=(4,), max=3.0), 1.0, 3.0),
+        (build_exponential_point(zero_count=3), 0.5, 0.0),
+        (build_exponential_point(negative=(2, 2), zero_count=4), 0.25, -2.0),
+        (build_exponential_point(negative_offset=1, negative=(4,)), 0.0, -4.0),
+        (build_exponential_point(scale=1, positive_offset=2, positive=(4,)), 0.0, 2.0),
         # Indices beyond what a float can say.
-        (exponential(positive_offset=5000, positive=(1,), max=7.0), 1.0, 7.0),
-        (exponential(positive_offset=5000, positive=(1,)), 1.0, None),
+        (build_exponential_point(positive_offset=5000, positive=(1,), max=7.0), 1.0, 7.0),
+        (build_exponential_point(positive_offset=5000, positive=(1,)), 1.0, None),
     ],
 )
 def test_quantiles_are_estimated_within_their_bucket(
@@ -54,7 +54,7 @@ def test_an_estimate_is_as_good_as_the_bucket_is_narrow(values: list[float], q: 
     counts = [0] * 7
     for value in values:
         counts[sum(value > bound for bound in bounds)] += 1
-    point = histogram(tuple(counts), bounds, min=min(values), max=max(values))
+    point = build_histogram_point(tuple(counts), bounds, min=min(values), max=max(values))
 
     estimate = quantile(point, q)
 

@@ -20,7 +20,14 @@ from heliograph.apps.demo.observations import DeviceSeries
 from heliograph.apps.demo.web import PageViewer, declared
 from heliograph.apps.page import panel_data
 from heliograph.catalog import load
-from tests.support.otlp_samples import exponential, histogram, log, metric, number, span
+from tests.support.otlp_samples import (
+    build_exponential_point,
+    build_histogram_point,
+    build_log,
+    build_metric,
+    build_number_point,
+    build_span,
+)
 
 
 def shown(viewer: PageViewer) -> dict[str, dict[str, Any]]:
@@ -44,9 +51,11 @@ def event(name: str, **metadata: Any) -> dict[str, Any]:
 
 def test_a_trace_has_its_spans_in_order_with_times_from_its_begin() -> None:
     spans = (
-        span("b", "a", start=1_000_500, end=1_000_900, attributes={"modboss.attempt.number": 2}),
-        span("a", start=1_000_000, end=1_002_000, name="modboss.read"),
-        span("c", "a", start=1_000_100, end=1_000_300, status="error", status_message="busy"),
+        build_span(
+            "b", "a", start=1_000_500, end=1_000_900, attributes={"modboss.attempt.number": 2}
+        ),
+        build_span("a", start=1_000_000, end=1_002_000, name="modboss.read"),
+        build_span("c", "a", start=1_000_100, end=1_000_300, status="error", status_message="busy"),
     )
     made: dict[str, Any] = panel_data.trace(Trace("t1", spans))
 
@@ -77,24 +86,32 @@ def test_a_trace_has_its_spans_in_order_with_times_from_its_begin() -> None:
     ],
 )
 def test_a_span_is_a_retry_if_it_says_so(attributes: dict[str, Any], again: int) -> None:
-    assert panel_data.trace(Trace("t", (span("a", attributes=attributes),)))["retries"] == again
+    assert (
+        panel_data.trace(Trace("t", (build_span("a", attributes=attributes),)))["retries"] == again
+    )
 
 
 def test_the_first_of_a_trace_is_the_one_without_a_parent_that_is_there() -> None:
-    spans = (span("b", "a", start=5, name="child"), span("a", "far", start=5, name="first"))
+    spans = (
+        build_span("b", "a", start=5, name="child"),
+        build_span("a", "far", start=5, name="first"),
+    )
 
     assert panel_data.trace(Trace("t", spans))["name"] == "first"
 
 
 def test_a_trace_in_a_circle_is_shown_all_the_same() -> None:
-    spans = (span("a", "b", start=2, name="late"), span("b", "a", start=1, name="early"))
+    spans = (
+        build_span("a", "b", start=2, name="late"),
+        build_span("b", "a", start=1, name="early"),
+    )
 
     assert panel_data.trace(Trace("t", spans))["name"] == "early"
 
 
 def test_an_endless_trace_is_cut_and_says_how_much_there_was() -> None:
     made: dict[str, Any] = panel_data.trace(
-        Trace("t", tuple(span(str(n), start=n) for n in range(500)))
+        Trace("t", tuple(build_span(str(n), start=n) for n in range(500)))
     )
 
     assert (made["count"], len(made["spans"])) == (500, 200)
@@ -110,7 +127,7 @@ def test_attributes_are_cut_and_their_integers_exact() -> None:
 
 
 def test_a_spans_events_are_there() -> None:
-    one = span("a", start=1000, events=(SpanEvent(1500, "retry", {"attempt": 2}),))
+    one = build_span("a", start=1000, events=(SpanEvent(1500, "retry", {"attempt": 2}),))
     made: dict[str, Any] = panel_data.trace(Trace("t", (one,)))
 
     assert made["spans"][0]["events"] == [
@@ -122,33 +139,35 @@ def test_a_spans_events_are_there() -> None:
 
 
 def test_a_log_event_has_the_time_at_which_it_happened_or_was_seen() -> None:
-    assert panel_data.log(log())["at"] == 1_700_000_000_123
-    assert panel_data.log(log(time=0, observed=5_000_000))["at"] == 5
+    assert panel_data.log(build_log())["at"] == 1_700_000_000_123
+    assert panel_data.log(build_log(time=0, observed=5_000_000))["at"] == 5
 
 
 def test_metrics_tell_their_latest_in_a_way_that_json_can() -> None:
-    gauge = metric(kind="gauge", monotonic=None, temporality=None)
+    gauge = build_metric(kind="gauge", monotonic=None, temporality=None)
 
-    assert panel_data.metric(gauge, number(2.5))["value"] == 2.5
-    assert panel_data.metric(gauge, number(None))["value"] is None
-    assert panel_data.metric(gauge, number(math.inf))["value"] is None
-    assert panel_data.metric(gauge, number(1))["kind"] == "gauge"
-    assert panel_data.metric(metric(), number(1))["kind"] == "counter"
+    assert panel_data.metric(gauge, build_number_point(2.5))["value"] == 2.5
+    assert panel_data.metric(gauge, build_number_point(None))["value"] is None
+    assert panel_data.metric(gauge, build_number_point(math.inf))["value"] is None
+    assert panel_data.metric(gauge, build_number_point(1))["kind"] == "gauge"
+    assert panel_data.metric(build_metric(), build_number_point(1))["kind"] == "counter"
 
 
 def test_a_histogram_tells_how_many_and_where() -> None:
-    one = histogram((0, 100, 0), (1.0, 2.0), max=2.0, sum=150.0)
-    made: dict[str, Any] = panel_data.metric(metric(kind="histogram"), one)
+    one = build_histogram_point((0, 100, 0), (1.0, 2.0), max=2.0, sum=150.0)
+    made: dict[str, Any] = panel_data.metric(build_metric(kind="histogram"), one)
 
     assert (made["count"], made["sum"], made["max"]) == (100, 150.0, 2.0)
     assert 1.0 <= made["p50"] <= made["p95"] <= 2.0
-    empty: dict[str, Any] = panel_data.metric(metric(kind="exponential_histogram"), exponential())
+    empty: dict[str, Any] = panel_data.metric(
+        build_metric(kind="exponential_histogram"), build_exponential_point()
+    )
     assert (empty["count"], empty["p95"]) == (0, None)
 
 
 def test_a_summary_tells_the_quantiles_that_its_sender_knows() -> None:
     one = SummaryPoint({}, 0, 1, 4, 10.0, ((0.5, 2.0), (0.99, math.nan)))
-    made = panel_data.metric(metric(kind="summary"), one)
+    made = panel_data.metric(build_metric(kind="summary"), one)
 
     assert (made["count"], made["sum"], made["p50"], made["p99"]) == (4, 10.0, 2.0, None)
 
@@ -157,7 +176,14 @@ def test_series_are_told_apart_and_remember_what_they_were() -> None:
     viewer = PageViewer()
     for value in (1, 2, 3):
         viewer.take(
-            Batch(metrics=(metric(number(value, tag="a"), number(10 * value, tag="b")),)), 0
+            Batch(
+                metrics=(
+                    build_metric(
+                        build_number_point(value, tag="a"), build_number_point(10 * value, tag="b")
+                    ),
+                )
+            ),
+            0,
         )
     a, b = shown(viewer)["series"].values()
 
@@ -168,7 +194,7 @@ def test_series_are_told_apart_and_remember_what_they_were() -> None:
 def test_a_history_has_an_end() -> None:
     viewer = PageViewer()
     for value in range(100):
-        viewer.take(Batch(metrics=(metric(number(value)),)), 0)
+        viewer.take(Batch(metrics=(build_metric(build_number_point(value)),)), 0)
     [series] = shown(viewer)["series"].values()
 
     assert series["history"] == list(range(68, 100))
@@ -178,12 +204,12 @@ def test_a_history_has_an_end() -> None:
 def test_topics_stay_within_their_capacity() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(3000):
-        one = span(f"s{each}", trace_id=f"t{each}", status="error" if each % 2 else "ok")
+        one = build_span(f"s{each}", trace_id=f"t{each}", status="error" if each % 2 else "ok")
         viewer.take(Batch(spans=(one,)), float(each))
-        viewer.take(Batch(metrics=(metric(number(each, tag=each)),)), float(each))
+        viewer.take(Batch(metrics=(build_metric(build_number_point(each, tag=each)),)), float(each))
         up = {"partisan.node.name": f"n{each}", "partisan.peer.name": f"n{each + 1}"}
         name = "partisan.membership.peer.up"
-        viewer.take(Batch(logs=(log(event_name=name, attributes=up),)), float(each))
+        viewer.take(Batch(logs=(build_log(event_name=name, attributes=up),)), float(each))
         viewer.due(float(each))
     viewer.show(Demo())
     found = {topic: len(items) for topic, items in shown(viewer).items()}
@@ -195,7 +221,7 @@ def test_topics_stay_within_their_capacity() -> None:
 def test_failed_traces_are_not_evicted_by_successful_ones() -> None:
     viewer = PageViewer(FlushDelays(quiet=0.0))
     for each in range(500):
-        one = span("s", trace_id=f"t{each}", status="error" if each == 0 else "ok")
+        one = build_span("s", trace_id=f"t{each}", status="error" if each == 0 else "ok")
         viewer.take(Batch(spans=(one,)), 0.0)
         viewer.due(0.0)
 
@@ -217,7 +243,7 @@ def demo() -> Demo:
 def linked(viewer: PageViewer, node: str, peer: str, *, up: bool = True) -> None:
     name = f"partisan.membership.peer.{'up' if up else 'down'}"
     ends = {"partisan.node.name": node, "partisan.peer.name": peer}
-    viewer.take(Batch(logs=(log(event_name=name, attributes=ends),)), 0.0)
+    viewer.take(Batch(logs=(build_log(event_name=name, attributes=ends),)), 0.0)
 
 
 def test_members_and_devices_have_their_places() -> None:
@@ -257,7 +283,7 @@ def test_killed_member_has_no_links_even_after_restarting() -> None:
 
 def test_only_members_that_meet_and_part_make_links() -> None:
     viewer = PageViewer()
-    viewer.take(Batch(logs=(log(),)), 0.0)
+    viewer.take(Batch(logs=(build_log(),)), 0.0)
     viewer.show(demo())
 
     assert list(shown(viewer)["log"]) == ["1"]
@@ -315,12 +341,12 @@ def test_a_value_that_is_no_number_is_none() -> None:
 def test_an_alarm_stands_as_long_as_it_stands_and_its_limit_is_known_from_then_on() -> None:
     viewer = PageViewer()
     made = demo()
-    point = number(
+    point = build_number_point(
         76.0,
         **{"gateway.device.name": "boiler", "gateway.device.mapping": "temperature"},
     )
     given: dict[str, Any] = {"name": "gateway.device.value", "source": source(NAMES[0])}
-    made.scene.take(Batch(metrics=(metric(point, **given),)), 0.0)
+    made.scene.take(Batch(metrics=(build_metric(point, **given),)), 0.0)
 
     def told() -> tuple[Any, ...]:
         viewer.show(made)

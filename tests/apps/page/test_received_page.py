@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import urllib.error
-import urllib.request
 from dataclasses import replace
 from typing import Any
 
@@ -15,8 +13,15 @@ import pytest
 from heliograph.apps.collect import Batch
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
-from tests.support.otlp_samples import SOURCE, histogram, log, metric, number, span
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.http_client import http_get, http_request
+from tests.support.otlp_samples import (
+    SOURCE,
+    build_histogram_point,
+    build_log,
+    build_metric,
+    build_number_point,
+    build_span,
+)
 
 
 class Elsewhere(Address):
@@ -25,15 +30,9 @@ class Elsewhere(Address):
     loopback = False
 
 
-def get(address: str, **headers: str) -> Any:
-    request = urllib.request.Request(address, headers=headers)
-    with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
-        return answer.read()
-
-
 def latest(page: ReceivedPage) -> dict[str, list[Any]]:
     found: dict[str, list[Any]] = {}
-    for topic, _, each in json.loads(get(f"{page.url}latest"))["items"]:
+    for topic, _, each in json.loads(http_get(f"{page.url}latest"))["items"]:
         found.setdefault(topic, []).append(each)
     return found
 
@@ -41,17 +40,26 @@ def latest(page: ReceivedPage) -> dict[str, list[Any]]:
 def test_received_telemetry_is_shown() -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         page.take(Batch())
-        page.take(Batch(spans=(span("a", name="order", status="error", status_message="gone"),)))
-        page.take(Batch(logs=(log(event_name="shop.paid", severity=9),)))
-        spread = histogram((0, 100), (0.001,), sum=0.4, max=0.004)
-        page.take(Batch(metrics=(metric(number(3), name="n"), metric(spread, kind="histogram"))))
+        page.take(
+            Batch(spans=(build_span("a", name="order", status="error", status_message="gone"),))
+        )
+        page.take(Batch(logs=(build_log(event_name="shop.paid", severity=9),)))
+        spread = build_histogram_point((0, 100), (0.001,), sum=0.4, max=0.004)
+        page.take(
+            Batch(
+                metrics=(
+                    build_metric(build_number_point(3), name="n"),
+                    build_metric(spread, kind="histogram"),
+                )
+            )
+        )
 
         found = latest(page)
         assert [(each["name"], each["failure"]) for each in found["trace"]] == [("order", "gone")]
         assert [each["name"] for each in found["log"]] == ["shop.paid"]
         assert len(found["series"]) == 2
         assert [each["name"] for each in found["head"][0]["workers"]] == ["shop"]
-        assert b"<title>heliograph" in get(page.url)
+        assert "<title>heliograph" in http_get(page.url)
 
 
 def test_processes_are_told_apart() -> None:
@@ -62,7 +70,7 @@ def test_processes_are_told_apart() -> None:
         {"process.pid": 4711},
     ]
     spans = (
-        span(
+        build_span(
             f"{number}" * 16,
             trace_id=f"{number}" * 32,
             source=replace(SOURCE, resource={"service.name": "shop", **resource}),
@@ -77,12 +85,12 @@ def test_processes_are_told_apart() -> None:
         workers = found["head"][0]["workers"]
         assert {each["name"] for each in workers} == names
         assert not [each for each in workers if each["ended"] or each["silent"]]
-        choices = json.loads(get(f"{page.url}choices"))
+        choices = json.loads(http_get(f"{page.url}choices"))
         assert [each["name"] for each in choices] == ["process"]
 
 
 def test_the_page_goes_on_after_its_folder_or_its_file_has_failed() -> None:
-    batch = Batch(spans=(span("a", name="order"),))
+    batch = Batch(spans=(build_span("a", name="order"),))
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
         file = page.history.file
         file.write_bytes(b"no database" * 1000)
@@ -102,24 +110,21 @@ def test_the_page_goes_on_after_its_folder_or_its_file_has_failed() -> None:
 def test_a_foreign_name_gets_no_answer() -> None:
     """A site whose name resolves to this machine could read the page otherwise."""
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        with pytest.raises(urllib.error.HTTPError, match="403") as refused:
-            get(page.url, Host="shop.example")
-        refused.value.close()
-        assert get(page.url, Host="localhost")
+        assert http_request(page.url, headers={"Host": "shop.example"}).status == 403
+        assert http_get(page.url, headers={"Host": "localhost"})
 
 
 def test_others_need_the_token() -> None:
     with ReceivedPage(Elsewhere("127.0.0.1", 0)) as page:
         root, token = page.url.rstrip("/").rsplit("/", 1)
         assert len(token) >= 32
-        assert b"<title>heliograph" in get(page.url, Host="shop.example")
-        assert b"<title>heliograph" in get(f"{root}/{token}")
+        assert "<title>heliograph" in http_get(page.url, headers={"Host": "shop.example"})
+        assert "<title>heliograph" in http_get(f"{root}/{token}")
         assert latest(page)["head"]
         for wrong in ("", "latest", f"{token[:-1]}/", f"{token}x/latest"):
-            with pytest.raises(urllib.error.HTTPError, match="403") as refused:
-                get(f"{root}/{wrong}")
-            with refused.value as answer:
-                assert b"Missing or invalid token" in answer.read()
+            response = http_request(f"{root}/{wrong}")
+            assert response.status == 403
+            assert b"Missing or invalid token" in response.body
 
 
 def test_an_address_in_use_is_an_error() -> None:

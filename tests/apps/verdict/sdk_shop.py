@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A shop with OpenTelemetry's official SDK; its arguments name the mistakes that it makes."""
+"""A sample application that uses the official SDK. Its arguments select mistakes to make."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ MISTAKES = {
 
 
 def main(*mistakes: str) -> None:
+    """Export three orders, with the named deviations from the catalog."""
     resource = Resource({"service.name": "web"})
-    tracers = TracerProvider(resource=resource)
-    tracers.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+    tracer_provider = TracerProvider(resource=resource)
+    tracer_provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     reader = PeriodicExportingMetricReader(OTLPMetricExporter())
-    meters = MeterProvider([reader], resource)
-    trace.set_tracer_provider(tracers)
-    metrics.set_meter_provider(meters)
+    meter_provider = MeterProvider([reader], resource)
+    trace.set_tracer_provider(tracer_provider)
+    metrics.set_meter_provider(meter_provider)
 
     unit = "order" if "unit" in mistakes else "{order}"
     orders = metrics.get_meter("shop").create_counter("shop.orders", unit)
@@ -45,8 +46,8 @@ def main(*mistakes: str) -> None:
             name, kind=SpanKind.SERVER, attributes=attributes
         ):
             orders.add(1, {"shop.order.id": f"A-{number}"} if "series" in mistakes else {})
-    tracers.shutdown()
-    meters.shutdown()
+    tracer_provider.shutdown()
+    meter_provider.shutdown()
 
 
 if __name__ == "__main__":

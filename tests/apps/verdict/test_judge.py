@@ -13,12 +13,20 @@ from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.findings import VerdictFinding
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
-from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
-from tests.support.otlp_samples import logs_request, metrics_request, traces_request
+from tests.support.conformance_samples import (
+    ORDER_ATTRIBUTES,
+    PLACED_ATTRIBUTES,
+    SHOP_CATALOG,
+    build_source,
+    counter_batch,
+    log_batch,
+    span_batch,
+)
+from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
 
 
 def judge(*batches: Batch, **options: Any) -> Validator:
-    made = Validator(of_documents([load_text(SHOP, "shop.yaml")]), **options)
+    made = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]), **options)
     for batch in batches:
         made.add(batch)
     return made
@@ -31,20 +39,30 @@ def found(*batches: Batch, **options: Any) -> list[VerdictFinding]:
 @pytest.mark.parametrize(
     "batch",
     [
-        span("shop.checkout", ORDER),
-        span("shop.checkout", ORDER | {"shop.method": "card", "shop.tags": ["gift", "heavy"]}),
+        span_batch("shop.checkout", ORDER_ATTRIBUTES),
+        span_batch(
+            "shop.checkout",
+            ORDER_ATTRIBUTES | {"shop.method": "card", "shop.tags": ["gift", "heavy"]},
+        ),
         # JavaScript sends 3.0 as 3, and the count 3 as 3.0.
-        span("shop.checkout", ORDER | {"shop.weight": 3}),
-        counter("shop.orders", {}, value=3.0),
+        span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.weight": 3}),
+        counter_batch("shop.orders", {}, value=3.0),
         # SDKs and agents add these.
-        span("shop.checkout", ORDER | {"thread.id": 1, "code.line.number": 2, "error.type": "x"}),
-        log("shop.order.placed", PLACED),
-        log("", {"event.name": "shop.order.placed", **PLACED}),
-        log("", {"any": "text"}),
+        span_batch(
+            "shop.checkout",
+            ORDER_ATTRIBUTES | {"thread.id": 1, "code.line.number": 2, "error.type": "x"},
+        ),
+        log_batch("shop.order.placed", PLACED_ATTRIBUTES),
+        log_batch("", {"event.name": "shop.order.placed", **PLACED_ATTRIBUTES}),
+        log_batch("", {"any": "text"}),
         # The headers are there, but not what they hold.
-        log("", {"http.request.header.cookie": ["[REDACTED]"]}),
+        log_batch("", {"http.request.header.cookie": ["[REDACTED]"]}),
         # A library's span is none of the program's doing.
-        span("GET /", {"http.route": "/"}, origin=source(scope="@opentelemetry/instrumentation-x")),
+        span_batch(
+            "GET /",
+            {"http.route": "/"},
+            origin=build_source(scope="@opentelemetry/instrumentation-x"),
+        ),
     ],
 )
 def test_valid_telemetry_has_no_findings(batch: Batch) -> None:
@@ -54,112 +72,146 @@ def test_valid_telemetry_has_no_findings(batch: Batch) -> None:
 @pytest.mark.parametrize(
     ("batch", "rule", "name", "detail", "words"),
     [
-        (span("shop.chekout"), "missing_span", "shop.chekout", "", "mean `shop.checkout`?"),
-        (span("stocktaking"), "missing_span", "stocktaking", "", "declare it"),
-        (counter("orders", {}), "missing_metric", "orders", "", "did you mean `shop.orders`?"),
-        (log("shop.order.paid"), "missing_event", "shop.order.paid", "", "declare it"),
+        (span_batch("shop.chekout"), "missing_span", "shop.chekout", "", "mean `shop.checkout`?"),
+        (span_batch("stocktaking"), "missing_span", "stocktaking", "", "declare it"),
         (
-            span("shop.checkout", ORDER | {"shop.coupon": "X"}),
+            counter_batch("orders", {}),
+            "missing_metric",
+            "orders",
+            "",
+            "did you mean `shop.orders`?",
+        ),
+        (log_batch("shop.order.paid"), "missing_event", "shop.order.paid", "", "declare it"),
+        (
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.coupon": "X"}),
             "missing_attribute",
             "shop.checkout",
             "shop.coupon",
             "declare it",
         ),
         (
-            span("shop.checkout", ORDER | {"metod": "X"}),
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"metod": "X"}),
             "missing_attribute",
             "shop.checkout",
             "metod",
             "did you mean `shop.method`?",
         ),
         (
-            span("shop.checkout"),
+            span_batch("shop.checkout"),
             "required_attribute_not_present",
             "shop.checkout",
             "shop.order.id",
             "set it",
         ),
         (
-            log("shop.order.placed", PLACED | {"shop.lines": "3"}),
+            log_batch("shop.order.placed", PLACED_ATTRIBUTES | {"shop.lines": "3"}),
             "type_mismatch",
             "shop.order.placed",
             "shop.lines",
             "convert it",
         ),
         (
-            log("shop.order.placed", PLACED | {"shop.lines": 3.5}),
+            log_batch("shop.order.placed", PLACED_ATTRIBUTES | {"shop.lines": 3.5}),
             "type_mismatch",
             "shop.order.placed",
             "shop.lines",
             "convert it",
         ),
         (
-            span("shop.checkout", ORDER | {"shop.tags": ["gift", 3]}),
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.tags": ["gift", 3]}),
             "type_mismatch",
             "shop.checkout",
             "shop.tags",
             "convert it",
         ),
-        (counter("shop.orders", {}, value=1.5), "type_mismatch", "shop.orders", "", "integers"),
         (
-            span("shop.checkout", ORDER | {"shop.method": "cash"}),
+            counter_batch("shop.orders", {}, value=1.5),
+            "type_mismatch",
+            "shop.orders",
+            "",
+            "integers",
+        ),
+        (
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.method": "cash"}),
             "undefined_enum_variant",
             "shop.checkout",
             "shop.method",
             "one of `card`, `invoice`",
         ),
-        (counter("shop.orders", {}, unit="s"), "unit_mismatch", "shop.orders", "", "is created"),
-        (counter("shop.orders", {}, unit=""), "unit_mismatch", "shop.orders", "", "is created"),
         (
-            counter("shop.orders", {}, monotonic=None, kind="gauge"),
+            counter_batch("shop.orders", {}, unit="s"),
+            "unit_mismatch",
+            "shop.orders",
+            "",
+            "is created",
+        ),
+        (
+            counter_batch("shop.orders", {}, unit=""),
+            "unit_mismatch",
+            "shop.orders",
+            "",
+            "is created",
+        ),
+        (
+            counter_batch("shop.orders", {}, monotonic=None, kind="gauge"),
             "unexpected_instrument",
             "shop.orders",
             "",
             "create a counter",
         ),
         (
-            counter("shop.orders", ORDER),
+            counter_batch("shop.orders", ORDER_ATTRIBUTES),
             "missing_attribute",
             "shop.orders",
             "shop.order.id",
             "remove it from the metric",
         ),
         (
-            span("shop.checkout", ORDER | {"shop.customer": "Ada"}),
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.customer": "Ada"}),
             "sensitive",
             "shop.checkout",
             "shop.customer",
             "remove it",
         ),
         (
-            log("", {"http.request.header.authorization": "Basic x"}),
+            log_batch("", {"http.request.header.authorization": "Basic x"}),
             "sensitive",
             "log record",
             "http.request.header.authorization",
             "remove it",
         ),
         (
-            span("shop.checkout", ORDER, events=(SpanEvent(1, "login", {"password": "x"}),)),
+            span_batch(
+                "shop.checkout",
+                ORDER_ATTRIBUTES,
+                events=(SpanEvent(1, "login", {"password": "x"}),),
+            ),
             "sensitive",
             "shop.checkout",
             "password",
             "remove it",
         ),
         (
-            log("shop.order.made", PLACED),
+            log_batch("shop.order.made", PLACED_ATTRIBUTES),
             "deprecated",
             "shop.order.made",
             "",
             "use `shop.order.placed`",
         ),
         (
-            span("shop.checkout", ORDER | {"shop.till": 3}),
+            span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.till": 3}),
             "deprecated",
             "shop.checkout",
             "shop.till",
             "the order has it",
         ),
-        (span("shop.checkout", ORDER, kind="client"), "span_kind", "shop.checkout", "", "server"),
+        (
+            span_batch("shop.checkout", ORDER_ATTRIBUTES, kind="client"),
+            "span_kind",
+            "shop.checkout",
+            "",
+            "server",
+        ),
     ],
 )
 def test_violations_produce_one_finding_each(
@@ -170,11 +222,11 @@ def test_violations_produce_one_finding_each(
     assert (finding.rule, finding.name, finding.detail) == (rule, name, detail)
     assert words in finding.fix
     assert finding.services == ["web"]
-    assert finding.trace == (None if batch.metrics else TRACE)
+    assert finding.trace == (None if batch.metrics else TRACE_ID)
 
 
 def test_series_are_counted_not_how_often_they_are_sent() -> None:
-    batch = counter("shop.orders", {"shop.till": 1}, {"shop.till": 2}, unit="s")
+    batch = counter_batch("shop.orders", {"shop.till": 1}, {"shop.till": 2}, unit="s")
 
     findings = found(batch, batch, batch)
 
@@ -185,8 +237,10 @@ def test_series_are_counted_not_how_often_they_are_sent() -> None:
 
 
 def test_series_are_counted_per_process() -> None:
-    many = [counter("shop.orders", {"a": n}, origin=source("crawler")) for n in range(9)]
-    few = counter("shop.orders", {}, origin=source("web"))
+    many = [
+        counter_batch("shop.orders", {"a": n}, origin=build_source("crawler")) for n in range(9)
+    ]
+    few = counter_batch("shop.orders", {}, origin=build_source("web"))
 
     varied = [each for each in found(few, *many, few) if each.rule == "too_varied"]
 
@@ -196,14 +250,17 @@ def test_series_are_counted_per_process() -> None:
 
 
 def test_an_sdk_that_gave_up_on_series_is_reported() -> None:
-    findings = found(counter("shop.orders", {"otel.metric.overflow": True}))
+    findings = found(counter_batch("shop.orders", {"otel.metric.overflow": True}))
 
     assert [each.rule for each in findings] == ["too_varied"]
 
 
 def test_only_names_that_a_pattern_matches_are_judged() -> None:
     seen = judge(
-        span("other.thing"), span("shop.chekout"), counter("shop.orders", {}), only=["shop.c*"]
+        span_batch("other.thing"),
+        span_batch("shop.chekout"),
+        counter_batch("shop.orders", {}),
+        only=["shop.c*"],
     )
 
     assert [each.name for each in seen.findings.all()] == ["shop.chekout"]
@@ -212,12 +269,14 @@ def test_only_names_that_a_pattern_matches_are_judged() -> None:
 
 
 def test_the_text_of_an_exception_is_sensitive_if_only_its_class_may_leave() -> None:
-    text = SHOP.replace("brief: A shop\n", "brief: A shop\nexceptions: class\n")
+    text = SHOP_CATALOG.replace("brief: A shop\n", "brief: A shop\nexceptions: class\n")
     judge = Validator(of_documents([load_text(text, "shop.yaml")]))
     raised = {"exception.type": "ValueError", "exception.message": "Ada has no money"}
 
-    judge.add(span("shop.checkout", ORDER, events=(SpanEvent(1, "exception", raised),)))
-    judge.add(log("shop.checkout.exception", ORDER | raised))
+    judge.add(
+        span_batch("shop.checkout", ORDER_ATTRIBUTES, events=(SpanEvent(1, "exception", raised),))
+    )
+    judge.add(log_batch("shop.checkout.exception", ORDER_ATTRIBUTES | raised))
 
     assert [(each.rule, each.name, each.detail) for each in judge.findings.all()] == [
         ("sensitive", "shop.checkout.exception", "exception.message"),
@@ -226,9 +285,9 @@ def test_the_text_of_an_exception_is_sensitive_if_only_its_class_may_leave() -> 
 
 
 def test_an_event_of_a_span_is_judged_as_the_log_event() -> None:
-    event = SpanEvent(1, "shop.order.placed", PLACED | {"shop.coupon": "X"})
+    event = SpanEvent(1, "shop.order.placed", PLACED_ATTRIBUTES | {"shop.coupon": "X"})
 
-    seen = judge(span("shop.checkout", ORDER, events=(event,)))
+    seen = judge(span_batch("shop.checkout", ORDER_ATTRIBUTES, events=(event,)))
 
     assert seen.expected.events["shop.order.placed"].count == 1
     assert [(each.name, each.detail) for each in seen.findings.all()] == [
@@ -248,7 +307,7 @@ def test_every_kind_of_value_and_point_is_taken() -> None:
 
 
 def test_a_misspelt_attribute_is_not_reported_as_absent_too() -> None:
-    findings = found(span("shop.checkout", {"shop.ordr.id": "A-1"}))
+    findings = found(span_batch("shop.checkout", {"shop.ordr.id": "A-1"}))
 
     assert [each.detail for each in findings] == ["shop.ordr.id"]
 
@@ -256,7 +315,7 @@ def test_a_misspelt_attribute_is_not_reported_as_absent_too() -> None:
 def test_names_with_numbers_are_one_finding() -> None:
     names = ["order 17", "order 18", "order 2f1e7a0c-77aa", "other"]
 
-    findings = found(*(span(name) for name in names))
+    findings = found(*(span_batch(name) for name in names))
 
     assert [(each.name, each.count, each.fix) for each in findings] == [
         ("order 17", 3, "put the number in its name into an attribute"),
@@ -291,33 +350,40 @@ def paid(batch: Batch) -> list[tuple[str, str, str]]:
 @pytest.mark.parametrize(
     ("batch", "findings"),
     [
-        (span("pay by card", PAY, kind="internal"), []),
-        (span("GET /bills", {"till.verb": "GET", "till.route": "/bills"}), []),
-        (span("GET", {"till.verb": "GET"}), []),
+        (span_batch("pay by card", PAY, kind="internal"), []),
+        (span_batch("GET /bills", {"till.verb": "GET", "till.route": "/bills"}), []),
+        (span_batch("GET", {"till.verb": "GET"}), []),
         # It fits the name, so it is that span, whatever it lacks.
         (
-            span("pay by card", {"till.payment": "card"}, kind="internal"),
+            span_batch("pay by card", {"till.payment": "card"}, kind="internal"),
             [("required_attribute_not_present", "till.pay", "till.desk")],
         ),
         (
-            span("pay by card", {"till.payment": "card", "till.dsk": "north"}, kind="internal"),
+            span_batch(
+                "pay by card", {"till.payment": "card", "till.dsk": "north"}, kind="internal"
+            ),
             [("missing_attribute", "till.pay", "till.dsk")],
         ),
         (
-            span("pay by cheque", PAY | {"till.payment": "cheque"}, kind="internal"),
+            span_batch("pay by cheque", PAY | {"till.payment": "cheque"}, kind="internal"),
             [("undefined_enum_variant", "till.pay", "till.payment")],
         ),
-        (span("pay by card", PAY, kind="client"), [("span_kind", "till.pay", "")]),
+        (span_batch("pay by card", PAY, kind="client"), [("span_kind", "till.pay", "")]),
         (
-            span("PUT /bills", {"till.route": "/bills"}),
+            span_batch("PUT /bills", {"till.route": "/bills"}),
             [("required_attribute_not_present", "till.request", "till.verb")],
         ),
         # Nothing else is that span, even with all its attributes.
-        (span("till.refund", PAY, kind="internal"), [("missing_span", "till.refund", "")]),
-        (span("refund", {"till.verb": "GET"}), [("missing_span", "refund", "")]),
-        (span("till.request.count", {}), [("missing_span", "till.request.count", "")]),
+        (span_batch("till.refund", PAY, kind="internal"), [("missing_span", "till.refund", "")]),
+        (span_batch("refund", {"till.verb": "GET"}), [("missing_span", "refund", "")]),
+        (span_batch("till.request.count", {}), [("missing_span", "till.request.count", "")]),
         # What OpenTelemetry's instrumentation makes may have such a name by chance.
-        (span("GET /", {"http.route": "/"}, origin=source(scope="opentelemetry.http")), []),
+        (
+            span_batch(
+                "GET /", {"http.route": "/"}, origin=build_source(scope="opentelemetry.http")
+            ),
+            [],
+        ),
     ],
 )
 def test_a_span_whose_name_is_made_of_fields_is_known_by_it(
@@ -327,10 +393,10 @@ def test_a_span_whose_name_is_made_of_fields_is_known_by_it(
 
 
 def test_the_severity_of_a_log_event_is_judged() -> None:
-    late = SHOP.replace("An order came in,", "An order came in, severity: warn,")
+    late = SHOP_CATALOG.replace("An order came in,", "An order came in, severity: warn,")
     judge = Validator(of_documents([load_text(late, "shop.yaml")]))
 
-    judge.add(log("shop.order.placed", PLACED))
+    judge.add(log_batch("shop.order.placed", PLACED_ATTRIBUTES))
 
     [finding] = judge.findings.all()
     assert (finding.rule, finding.level) == ("severity", "warning")
@@ -339,9 +405,11 @@ def test_the_severity_of_a_log_event_is_judged() -> None:
 
 def test_a_renamed_attribute_is_reported_with_its_new_name() -> None:
     fields = "fields:\n  place: {type: string, brief: Place, deprecated: {renamed_to: order}}\n"
-    judge = Validator(of_documents([load_text(SHOP.replace("fields:\n", fields), "shop.yaml")]))
+    judge = Validator(
+        of_documents([load_text(SHOP_CATALOG.replace("fields:\n", fields), "shop.yaml")])
+    )
 
-    judge.add(span("shop.checkout", ORDER | {"shop.place": "A-1"}))
+    judge.add(span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.place": "A-1"}))
 
     [finding] = judge.findings.all()
     assert (finding.rule, finding.detail) == ("deprecated", "shop.place")
@@ -364,7 +432,7 @@ events:
 def test_an_event_may_carry_an_old_attribute_beside_the_new_one() -> None:
     judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
 
-    judge.add(log("shop.both", {"shop.region": "north", "shop.area": "north"}))
+    judge.add(log_batch("shop.both", {"shop.region": "north", "shop.area": "north"}))
 
     assert judge.findings.all() == []
 
@@ -373,7 +441,7 @@ def test_a_wrong_value_hides_no_deprecation() -> None:
     """Otherwise, a line of the file of known findings would seem to be done with."""
     judge = Validator(of_documents([load_text(MOVING, "shop.yaml")]))
 
-    judge.add(log("shop.old", {"shop.region": "west"}))
+    judge.add(log_batch("shop.old", {"shop.region": "west"}))
 
     found = sorted(each.rule for each in judge.findings.all())
     assert found == ["deprecated", "undefined_enum_variant"]
@@ -384,7 +452,7 @@ def test_events_of_other_catalogs_may_have_what_programs_bind() -> None:
     other = "catalog: depot\nversion: 1.0.0\nbrief: Depot\nevents: {depot.opened: {brief: Opened}}"
     judge = Validator(of_documents([load_text(bound, "shop.yaml"), load_text(other, "depot.yaml")]))
 
-    judge.add(log("depot.opened", {"shop.area": "x"}))
+    judge.add(log_batch("depot.opened", {"shop.area": "x"}))
 
     assert judge.findings.all() == []
 
@@ -396,12 +464,12 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
     """heliograph exports them beside the new ones, until they are removed there."""
     old = "  shop.orders:\n    deprecated: {renamed_to: shop.sales}\n"
     new = "  shop.sales: {brief: Orders, instrument: counter, event: shop.order.placed}\n"
-    text = SHOP.replace("  shop.orders:\n", new + old)
+    text = SHOP_CATALOG.replace("  shop.orders:\n", new + old)
     judge = Validator(of_documents([load_text(text, "shop.yaml")]))
-    by = source()
+    by = build_source()
     origin = replace(by, scope=replace(by.scope, version=version))
 
-    judge.add(counter("shop.orders", {}, origin=origin))
+    judge.add(counter_batch("shop.orders", {}, origin=origin))
 
     assert [each.rule for each in judge.findings.all()] == expected
 
@@ -417,4 +485,4 @@ def test_a_program_does_not_answer_for_the_old_metrics_of_its_catalog(
     ],
 )
 def test_secret_names_come_from_the_shared_list(name, value, reported) -> None:
-    assert bool(found(log("", {name: value}))) is reported
+    assert bool(found(log_batch("", {name: value}))) is reported

@@ -12,13 +12,13 @@ from heliograph.apps.verdict.findings import read_baseline, write_baseline
 from heliograph.apps.verdict.report import conclude
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
-from tests.apps.verdict.telemetry import ORDER, SHOP, span
+from tests.support.conformance_samples import ORDER_ATTRIBUTES, SHOP_CATALOG, span_batch
 
 
 def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
-    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
-    judge.add(span("a name\nof two lines"))
-    judge.add(span("shop.checkout", ORDER | {"shop.coupon": "X"}))
+    judge = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
+    judge.add(span_batch("a name\nof two lines"))
+    judge.add(span_batch("shop.checkout", ORDER_ATTRIBUTES | {"shop.coupon": "X"}))
     file = tmp_path / "known.txt"
     assert read_baseline(file) is None
 

@@ -14,11 +14,20 @@ from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.report import Outcome, conclude, junit, lines, outcome_to_json
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
-from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, TRACE, counter, log, source, span
+from tests.support.conformance_samples import (
+    ORDER_ATTRIBUTES,
+    PLACED_ATTRIBUTES,
+    SHOP_CATALOG,
+    build_source,
+    counter_batch,
+    log_batch,
+    span_batch,
+)
+from tests.support.otlp_samples import TRACE_ID
 
 
 def outcome(*batches: Batch, **options: Any) -> Outcome:
-    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
     for batch in batches:
         judge.add(batch)
     return conclude(judge, **options)
@@ -28,18 +37,20 @@ def text(made: Outcome) -> str:
     return "\n".join("".join(part for part, _ in line) for line in lines(made))
 
 
-WRONG = span("shop.checkout", ORDER | {"ordr.id": 1, "shop.coupon": 1, "shop.customer": "Ada"})
+WRONG = span_batch(
+    "shop.checkout", ORDER_ATTRIBUTES | {"ordr.id": 1, "shop.coupon": 1, "shop.customer": "Ada"}
+)
 
 
 def test_a_report_says_what_where_and_the_fix() -> None:
-    made = outcome(WRONG, WRONG, log("shop.order.made", PLACED), coverage=True)
+    made = outcome(WRONG, WRONG, log_batch("shop.order.made", PLACED_ATTRIBUTES), coverage=True)
 
     assert (
         text(made)
         == f"""\
-shop.order.made  1 log event of web, first trace {TRACE}, shop.yaml:15
+shop.order.made  1 log event of web, first trace {TRACE_ID}, shop.yaml:15
   ! is deprecated; use `shop.order.placed`
-shop.checkout  2 spans of web, first trace {TRACE}, shop.yaml:17
+shop.checkout  2 spans of web, first trace {TRACE_ID}, shop.yaml:17
   ✗ attribute `ordr.id` is not declared; did you mean `shop.order.id`?
   ✗ attribute `shop.coupon` is not declared; declare it, or remove it
   ✗ attribute `shop.customer` is sensitive; remove it: it must not be exported
@@ -51,7 +62,7 @@ Telemetry failed: 6 findings in 2 spans, 0 metric points, 1 log record."""
 
 
 def test_warnings_fail_only_a_strict_run() -> None:
-    old = log("shop.order.made", PLACED)
+    old = log_batch("shop.order.made", PLACED_ATTRIBUTES)
 
     assert outcome(old).result == "passed"
     assert outcome(old, strict=True).result == "failed"
@@ -62,7 +73,11 @@ def test_warnings_fail_only_a_strict_run() -> None:
     [
         ((), "Nothing arrived; does the application initialize OpenTelemetry"),
         (
-            (span("GET /", origin=source(scope="@opentelemetry/instrumentation-http")),),
+            (
+                span_batch(
+                    "GET /", origin=build_source(scope="@opentelemetry/instrumentation-http")
+                ),
+            ),
             "Nothing to validate: 1 span",
         ),
     ],
@@ -76,9 +91,9 @@ def test_a_run_with_nothing_to_judge_is_no_success(batches: tuple[Batch, ...], w
 
 def test_reports_of_exceptions_are_asked_for_only_on_demand() -> None:
     right = (
-        span("shop.checkout", ORDER),
-        counter("shop.orders", {}),
-        log("shop.order.placed", PLACED),
+        span_batch("shop.checkout", ORDER_ATTRIBUTES),
+        counter_batch("shop.orders", {}),
+        log_batch("shop.order.placed", PLACED_ATTRIBUTES),
     )
 
     assert outcome(*right, coverage=True).result == "passed"
@@ -88,12 +103,12 @@ def test_reports_of_exceptions_are_asked_for_only_on_demand() -> None:
 
 def test_a_report_stays_below_1_mb() -> None:
     """It does not grow any more after 500 findings."""
-    judge = Validator(of_documents([load_text(SHOP, "shop.yaml")]))
+    judge = Validator(of_documents([load_text(SHOP_CATALOG, "shop.yaml")]))
     letters = str.maketrans("0123456789", "klmnopqrst")
     for number in range(1000):
         name = str(number).translate(letters) * 100
-        (made,) = span("shop.checkout", ORDER | {name: 1}).spans
-        (other,) = span(name).spans
+        (made,) = span_batch("shop.checkout", ORDER_ATTRIBUTES | {name: 1}).spans
+        (other,) = span_batch(name).spans
         judge.add(Batch(spans=(made, other)))
 
     made = conclude(judge, coverage=True)
@@ -105,7 +120,7 @@ def test_a_report_stays_below_1_mb() -> None:
 
 
 def test_junit_has_a_case_for_each_signal() -> None:
-    made = outcome(WRONG, span("a\x00b"), run_errors=["`npm test` exited with status 1"])
+    made = outcome(WRONG, span_batch("a\x00b"), run_errors=["`npm test` exited with status 1"])
 
     suite = ElementTree.fromstring(junit(made))[0]
 

@@ -13,7 +13,15 @@ from heliograph.apps.verdict.validator import Validator
 from heliograph.apps.verdict.weaver_registry import is_registry, read_registry
 from heliograph.catalog import CatalogError, load_text
 from heliograph.catalog.outputs import weaver
-from tests.apps.verdict.telemetry import ORDER, PLACED, SHOP, counter, log, source, span
+from tests.support.conformance_samples import (
+    ORDER_ATTRIBUTES,
+    PLACED_ATTRIBUTES,
+    SHOP_CATALOG,
+    build_source,
+    counter_batch,
+    log_batch,
+    span_batch,
+)
 
 DEFINITION = """
 file_format: definition/2
@@ -100,7 +108,7 @@ def rules(judge: Validator) -> list[tuple[str, str]]:
 
 
 def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
-    document = load_text(SHOP, "shop.yaml")
+    document = load_text(SHOP_CATALOG, "shop.yaml")
     for name, text in weaver.render(document).items():
         (tmp_path / name).write_text(text, encoding="utf-8")
     own = of_documents([document])
@@ -116,9 +124,9 @@ def test_generated_registry_matches_its_catalog(tmp_path: Path) -> None:
                 *(other.unit, other.instrument, other.is_integer, other.limit, other.kind),
             )
     right = (
-        span("shop.checkout", ORDER),
-        counter("shop.orders", {}),
-        log("shop.order.placed", PLACED),
+        span_batch("shop.checkout", ORDER_ATTRIBUTES),
+        counter_batch("shop.orders", {}),
+        log_batch("shop.order.placed", PLACED_ATTRIBUTES),
     )
     assert rules(judged(tmp_path, *right)) == []
 
@@ -130,13 +138,17 @@ def test_a_span_whose_name_is_prose_is_known_by_its_attributes(tmp_path: Path) -
 
     judge = judged(
         file,
-        span("rye in 3", loaf | {"bakery.note.taste": ["sour"]}, kind="internal"),
+        span_batch("rye in 3", loaf | {"bakery.note.taste": ["sour"]}, kind="internal"),
         # Enumerations of OpenTelemetry may grow, and refinements add attributes.
-        span("rye in 4", loaf | {"bakery.size": "huge", "thing.elsewhere": 1}, kind="internal"),
-        span("rye in 5", loaf | {"bakery.note.taste": "sour", "server.port": "x"}, kind="internal"),
-        span("rye in 6", loaf | {"bakery.note.password": ["x"]}, kind="internal"),
-        span("something else", {}),
-        span("bakery.bakin", {}),
+        span_batch(
+            "rye in 4", loaf | {"bakery.size": "huge", "thing.elsewhere": 1}, kind="internal"
+        ),
+        span_batch(
+            "rye in 5", loaf | {"bakery.note.taste": "sour", "server.port": "x"}, kind="internal"
+        ),
+        span_batch("rye in 6", loaf | {"bakery.note.password": ["x"]}, kind="internal"),
+        span_batch("something else", {}),
+        span_batch("bakery.bakin", {}),
     )
 
     assert judge.expected.spans["bakery.baking"].count == 4
@@ -155,9 +167,9 @@ def test_the_older_format_is_read(tmp_path: Path) -> None:
 
     judge = judged(
         file,
-        span("rye", {"bakery.loaf": "rye", "bakery.oven": "left"}, kind="internal"),
-        counter("bakery.loaves", {"bakery.oven": 3}, unit="{loaf}"),
-        log("bakery.burnt", {}),
+        span_batch("rye", {"bakery.loaf": "rye", "bakery.oven": "left"}, kind="internal"),
+        counter_batch("bakery.loaves", {"bakery.oven": 3}, unit="{loaf}"),
+        log_batch("bakery.burnt", {}),
     )
 
     assert [each.count for each in judge.expected] == [1, 1, 1]
@@ -167,7 +179,7 @@ def test_the_older_format_is_read(tmp_path: Path) -> None:
 def test_a_registry_adds_to_a_catalog(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(GROUPS, encoding="utf-8")
-    both = of_documents([load_text(SHOP, "shop.yaml")])
+    both = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
 
     both.add(read_registry(str(file)))
 
@@ -178,25 +190,29 @@ def test_a_registry_adds_to_a_catalog(tmp_path: Path) -> None:
 def test_undeclared_spans_are_reported_beside_a_registry(tmp_path: Path) -> None:
     file = tmp_path / "bakery.yaml"
     file.write_text(DEFINITION, encoding="utf-8")
-    both = of_documents([load_text(SHOP, "shop.yaml")])
+    both = of_documents([load_text(SHOP_CATALOG, "shop.yaml")])
     both.add(read_registry(str(file)))
     judge = Validator(both)
     loaf = {"bakery.loaf": "rye"}
 
-    judge.add(span("rye in 3", loaf, kind="internal"))  # one of the registry's
-    judge.add(span("shop.refund", loaf, kind="internal"))  # the shop's catalog lacks it
-    judge.add(span("stocktaking", {}))
+    judge.add(span_batch("rye in 3", loaf, kind="internal"))  # one of the registry's
+    judge.add(span_batch("shop.refund", loaf, kind="internal"))  # the shop's catalog lacks it
+    judge.add(span_batch("stocktaking", {}))
 
     found = [(each.rule, each.name) for each in judge.findings.all()]
     assert found == [("missing_span", "shop.refund"), ("missing_span", "stocktaking")]
 
 
 def test_names_that_are_made_of_fields_survive_the_registry(tmp_path: Path) -> None:
-    text = SHOP.replace("kind: server\n", 'kind: server\n    span_name: "check out {method}"\n')
+    text = SHOP_CATALOG.replace(
+        "kind: server\n", 'kind: server\n    span_name: "check out {method}"\n'
+    )
     for name, written in weaver.render(load_text(text, "shop.yaml")).items():
         (tmp_path / name).write_text(written, encoding="utf-8")
 
-    judge = judged(tmp_path, span("check out card", {}), span("shop.refund", ORDER))
+    judge = judged(
+        tmp_path, span_batch("check out card", {}), span_batch("shop.refund", ORDER_ATTRIBUTES)
+    )
 
     assert rules(judge) == [
         ("required_attribute_not_present", "shop.order.id"),
@@ -210,9 +226,11 @@ def test_a_packaged_registry_is_read(tmp_path: Path) -> None:
 
     judge = judged(
         tmp_path,
-        counter("bakery.loaves", {"bakery.loaf": "rye"}, unit="{loaf}"),
-        counter("bakery.loaves", {"bakery.loaf": 3}, unit="{loaf}", origin=source("other")),
-        counter("bakery.loaves", {}, unit="kg", origin=source("third")),
+        counter_batch("bakery.loaves", {"bakery.loaf": "rye"}, unit="{loaf}"),
+        counter_batch(
+            "bakery.loaves", {"bakery.loaf": 3}, unit="{loaf}", origin=build_source("other")
+        ),
+        counter_batch("bakery.loaves", {}, unit="kg", origin=build_source("third")),
     )
 
     assert sorted(rules(judge)) == [
@@ -248,7 +266,7 @@ def test_a_faulty_registry_has_one_clear_error(tmp_path: Path, text: str, proble
 
 
 def test_a_catalog_is_no_registry(tmp_path: Path) -> None:
-    (tmp_path / "shop.yaml").write_text(SHOP, encoding="utf-8")
+    (tmp_path / "shop.yaml").write_text(SHOP_CATALOG, encoding="utf-8")
 
     assert not is_registry(str(tmp_path / "shop.yaml"))
     assert not is_registry(str(tmp_path / "nothing.yaml"))
