@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -13,6 +11,7 @@ import pytest
 from heliograph import catalog
 from heliograph.catalog.document_cache import read_cached, write_cache
 from heliograph.catalog.find import _read, builtin_folder
+from tests.support.processes import run_python
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
 
@@ -94,7 +93,7 @@ def test_names_that_are_imported_late_are_listed_and_others_are_not_there() -> N
 @pytest.mark.medium
 def test_the_export_is_imported_without_the_code_that_checks_catalogs():
     program = "import sys, heliograph.otel.bridge, heliograph.otel.setup; print(*sys.modules)"
-    loaded = subprocess.check_output([sys.executable, "-c", program], text=True).split()
+    loaded = run_python("-c", program).split()
 
     assert "heliograph.otel.module_catalogs" in loaded
     assert "heliograph.catalog.loading.loader" not in loaded

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -20,18 +19,17 @@ from heliograph.catalog.exported import (
 )
 from heliograph.catalog.loading.loader import load_document, load_text
 from heliograph.catalog.model import TYPES, Document, FieldSpec
-
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import REPOSITORY
 
 
 @pytest.fixture(scope="module")
 def everything() -> Document:
-    return load_document(ROOT / "tests" / "data" / "everything.yaml")
+    return load_document(REPOSITORY / "tests" / "data" / "everything.yaml")
 
 
 @pytest.fixture(scope="module")
 def modboss() -> Document:
-    return load_document(ROOT / "catalogs" / "modboss.yaml")
+    return load_document(REPOSITORY / "catalogs" / "modboss.yaml")
 
 
 def brief(attributes: tuple[Attribute, ...]) -> dict[str, str]:

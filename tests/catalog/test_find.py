@@ -6,7 +6,6 @@ from __future__ import annotations
 import importlib
 import re
 import shutil
-import subprocess
 import sys
 import zipapp
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 import heliograph
 from heliograph.catalog import CatalogError, load, load_text
 from heliograph.catalog.find import builtin_folder, installed, load_installed
+from tests.support.processes import run_python
 
 SHOP = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
 
@@ -252,14 +252,10 @@ def test_catalogs_are_found_in_a_zip_file(tmp_path: Path) -> None:
     )
     zipapp.create_archive(program, tmp_path / "program.pyz")
 
-    ended = subprocess.run(
-        [sys.executable, tmp_path / "program.pyz"], capture_output=True, text=True, check=False
-    )
+    output = run_python(tmp_path / "program.pyz", cwd=Path.cwd())
 
-    assert ended.returncode == 0, ended.stderr
-    assert re.fullmatch(
-        r"shop (unknown|[0-9.]+(dev[0-9]+)?)\n2\n", ended.stdout
-    )  # installed here, or not
+    # The version is unknown if heliograph is not installed.
+    assert re.fullmatch(r"shop (unknown|[0-9.]+(dev[0-9]+)?)\n2\n", output)
 
 
 def test_a_package_in_a_zip_file_registers_its_catalog(

@@ -8,6 +8,8 @@ import sys
 
 import pytest
 
+from tests.support.processes import run_process
+
 PROGRAM = """
 import heliograph
 from heliograph import otel
@@ -29,8 +31,6 @@ def test_a_packed_program_finds_its_catalogs_and_exports(tmp_path):
     pack = [sys.executable, "-m", "PyInstaller", "--onedir", "--log-level", "ERROR", "app.py"]
     subprocess.run(pack, check=True, cwd=tmp_path)
 
-    found = subprocess.run(
-        [tmp_path / "dist" / "app" / "app"], check=False, capture_output=True, text=True
-    )
+    found = run_process(tmp_path / "dist" / "app" / "app")
 
     assert (found.stdout, found.stderr) == ("1 True traceparent\n", "")

@@ -7,16 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog import CatalogError, load_text
+from heliograph.catalog import load_text
+from tests.catalog.loading.support import load_error
 
 SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_text("utf-8")
 HEAD = "catalog: shop\nversion: 1.0.0\nbrief: A shop\n"
-
-
-def faults(text: str) -> str:
-    with pytest.raises(CatalogError) as caught:
-        load_text(text, "shop.yaml")
-    return str(caught.value)
 
 
 def test_the_catalog_that_is_broken_below_is_sound() -> None:
@@ -231,7 +226,7 @@ def test_the_catalog_that_is_broken_below_is_sound() -> None:
 def test_a_faulty_head_or_field(text: str, expected: str) -> None:
     whole = text if text.startswith("catalog") else HEAD + text
 
-    assert faults(whole) == expected
+    assert load_error(whole) == expected
 
 
 @pytest.mark.parametrize(
@@ -411,7 +406,7 @@ def test_a_faulty_head_or_field(text: str, expected: str) -> None:
     ],
 )
 def test_a_faulty_event_or_span(sound: str, broken: str, expected: str) -> None:
-    assert faults(SHOP.replace(sound, broken, 1)) == expected
+    assert load_error(SHOP.replace(sound, broken, 1)) == expected
 
 
 ORDERS = """\
@@ -535,13 +530,13 @@ def test_common_mistake_produces_a_single_message(right: str, wrong: str, expect
     if "kind" in wrong:
         text = text.replace("metadata: [order_id", "metadata: [kind, order_id")
 
-    [only] = faults(text).splitlines()
+    [only] = load_error(text).splitlines()
 
     assert only.startswith(f"shop.yaml:{expected}")
 
 
 def test_a_section_that_is_indented_too_far_is_reported_where_it_is() -> None:
-    places = faults(ORDERS.replace("events:", "  events:", 1)).splitlines()
+    places = load_error(ORDERS.replace("events:", "  events:", 1)).splitlines()
 
     assert [place.split(": ")[0] for place in places] == ["shop.yaml:10:3", "shop.yaml:11:3"]
 
@@ -549,6 +544,6 @@ def test_a_section_that_is_indented_too_far_is_reported_where_it_is() -> None:
 def test_a_name_that_is_no_name_is_not_unknown_where_it_is_used() -> None:
     text = ORDERS.replace("shop.order.placed:", "shop.orderPlaced:", 1)
 
-    [only] = faults(text).splitlines()
+    [only] = load_error(text).splitlines()
 
     assert "'shop.orderPlaced' is not a dotted name" in only

@@ -16,10 +16,10 @@ from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import format_reference, json_schema, load_text
 from heliograph.catalog.errors import Faults
 from heliograph.catalog.loading.grammar import CATALOG
+from tests.support.processes import REPOSITORY
 
-ROOT = Path(__file__).parents[3]
-SHOP = ROOT / "tests" / "data" / "catalogs" / "shop.yaml"
-CATALOGS = [*sorted(ROOT.glob("catalogs/*.yaml")), SHOP]
+SHOP = REPOSITORY / "tests" / "data" / "catalogs" / "shop.yaml"
+CATALOGS = [*sorted(REPOSITORY.glob("catalogs/*.yaml")), SHOP]
 
 
 def validator() -> jsonschema.Draft202012Validator:
@@ -31,7 +31,7 @@ def test_the_schema_is_one_of_draft_2020_12() -> None:
 
 
 def test_the_schema_beside_the_catalogs_is_the_one_of_the_table() -> None:
-    stored = ROOT.joinpath("catalogs", "catalog.schema.json").read_text("utf-8")
+    stored = REPOSITORY.joinpath("catalogs", "catalog.schema.json").read_text("utf-8")
 
     assert stored == json.dumps(json_schema(), indent=2) + "\n"
 

@@ -7,15 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog import CatalogError, load_text
+from tests.catalog.loading.support import load_error
 
 SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_text("utf-8")
-
-
-def faults(text: str) -> str:
-    with pytest.raises(CatalogError) as caught:
-        load_text(text, "shop.yaml")
-    return str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -363,4 +357,4 @@ def faults(text: str) -> str:
 def test_a_faulty_metric(metric: str, expected: str) -> None:
     text = f"{SHOP}metrics:\n  shop.m: {{brief: A metric, {metric}}}\n"
 
-    assert faults(text) == expected
+    assert load_error(text) == expected

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +17,7 @@ from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.model import Document
 from heliograph.catalog.outputs import markdown
 from heliograph.catalog.outputs.markdown import escaped
+from tests.support.processes import run_process
 
 CONF = """
 extensions = ["myst_parser"]
@@ -30,20 +30,17 @@ html_theme = "furo"
 
 @pytest.mark.slow
 def test_sphinx_builds_the_pages_without_a_warning(
-    shop: Document, everything: Document, tmp_path: Path
+    shop_catalog: Document, full_catalog: Document, tmp_path: Path
 ) -> None:
     source = tmp_path / "source"
     source.mkdir()
     (source / "conf.py").write_text(CONF)
     (source / "index.md").write_text("# Index\n\n```{toctree}\nshop\nall\n```\n")
-    for document in (shop, everything):
+    for document in (shop_catalog, full_catalog):
         (source / f"{document.name}.md").write_text(markdown.render(document))
 
-    built = subprocess.run(
-        [sys.executable, "-m", "sphinx", "-n", "-W", "-q", "-b", "html", source, tmp_path / "html"],
-        capture_output=True,
-        text=True,
-        check=False,
+    built = run_process(
+        sys.executable, "-m", "sphinx", "-n", "-W", "-q", "-b", "html", source, tmp_path / "html"
     )
 
     assert built.returncode == 0, built.stderr
@@ -52,23 +49,23 @@ def test_sphinx_builds_the_pages_without_a_warning(
     assert "code | bar" in re.sub("<[^>]+>", "", page)
 
 
-def test_every_event_span_and_metric_has_a_target(any_document: Document) -> None:
-    page = markdown.render(any_document)
+def test_every_event_span_and_metric_has_a_target(any_catalog: Document) -> None:
+    page = markdown.render(any_catalog)
     targets = set(re.findall(r"^\((.+)\)=$", page, re.MULTILINE))
 
-    expected = {f"catalog-{any_document.name}"}
-    expected |= {f"event-{e.name}" for e in any_document.events.values() if e.alias_of is None}
-    expected |= {f"metric-{name}" for name in any_document.metrics}
+    expected = {f"catalog-{any_catalog.name}"}
+    expected |= {f"event-{e.name}" for e in any_catalog.events.values() if e.alias_of is None}
+    expected |= {f"metric-{name}" for name in any_catalog.metrics}
     expected |= {
         f"span-{span.name}"
-        for span in any_document.spans.values()
+        for span in any_catalog.spans.values()
         if span.deprecated is None or span.deprecated.renamed_to is None
     }
     assert targets == expected
 
 
-def test_every_link_has_its_target(any_document: Document) -> None:
-    page = markdown.render(any_document)
+def test_every_link_has_its_target(any_catalog: Document) -> None:
+    page = markdown.render(any_catalog)
 
     assert set(re.findall(r"\]\(#([^)]+)\)", page)) <= set(
         re.findall(r"^\((.+)\)=$", page, re.MULTILINE)
@@ -92,8 +89,8 @@ def test_every_link_has_its_target(any_document: Document) -> None:
         "| Attributes | none |",
     ],
 )
-def test_a_page_says(shop: Document, line: str) -> None:
-    assert line in markdown.render(shop).splitlines()
+def test_a_page_says(shop_catalog: Document, line: str) -> None:
+    assert line in markdown.render(shop_catalog).splitlines()
 
 
 @pytest.mark.parametrize(
@@ -137,14 +134,14 @@ def test_a_page_says(shop: Document, line: str) -> None:
         "| Alert | warning: 0.5 quantile over 5m above 1 for 5m. Too much rest |",
     ],
 )
-def test_a_page_says_of_everything(everything: Document, line: str) -> None:
-    assert line in markdown.render(everything).splitlines()
+def test_a_page_says_of_everything(full_catalog: Document, line: str) -> None:
+    assert line in markdown.render(full_catalog).splitlines()
 
 
-def test_a_metric_about_another_catalogs_event_has_no_link(everything: Document) -> None:
-    metric = replace(everything.metrics["all.work.duration"], events=("other.happened",))
+def test_a_metric_about_another_catalogs_event_has_no_link(full_catalog: Document) -> None:
+    metric = replace(full_catalog.metrics["all.work.duration"], events=("other.happened",))
     alert = replace(metric.alert, quantile=None) if metric.alert else None
-    document = replace(everything, metrics={metric.name: replace(metric, alert=alert)})
+    document = replace(full_catalog, metrics={metric.name: replace(metric, alert=alert)})
 
     lines = markdown.render(document).splitlines()
 

@@ -20,6 +20,7 @@ from heliograph.catalog.outputs import (
     weaver,
     write,
 )
+from tests.support.processes import REPOSITORY
 
 
 def test_writing_makes_folders_and_reports_what_changed(tmp_path: Path) -> None:
@@ -110,29 +111,33 @@ def test_yaml_keeps_order_and_says_what_python_said() -> None:
 
 
 @pytest.mark.thorough
-def test_every_output_is_the_same_every_time(any_document: Document) -> None:
+def test_every_output_is_the_same_every_time(any_catalog: Document) -> None:
     def render_all() -> list[object]:
         modules = (python, markdown, weaver, grafana, alerts)
-        return [module.render(any_document) for module in modules]
+        return [module.render(any_catalog) for module in modules]
 
     assert render_all() == render_all()
 
 
 @pytest.mark.thorough
-def test_the_outputs_in_this_repository_are_up_to_date(ours: Document, root: Path) -> None:
-    name = ours.name
-    package = root / "src" / "heliograph"
+def test_the_outputs_in_this_repository_are_up_to_date(bundled_catalog: Document) -> None:
+    name = bundled_catalog.name
+    package = REPOSITORY / "src" / "heliograph"
     places = {"heliograph": package, "gateway": package / "apps" / "gateway"}
     package = places.get(name, package / name)
-    shown = root / "examples" / "observability"
+    shown = REPOSITORY / "examples" / "observability"
 
     files = {
-        package / "events.py": python.render(ours, licence="Apache-2.0"),
-        root / "docs" / "reference" / "events" / f"{name}.md": markdown.render(ours),
-        shown / "grafana" / f"{name}.json": grafana.render(ours),
-        shown / "alerts" / f"{name}.yaml": alerts.render(ours),
+        package / "events.py": python.render(bundled_catalog, licence="Apache-2.0"),
+        REPOSITORY / "docs" / "reference" / "events" / f"{name}.md": markdown.render(
+            bundled_catalog
+        ),
+        shown / "grafana" / f"{name}.json": grafana.render(bundled_catalog),
+        shown / "alerts" / f"{name}.yaml": alerts.render(bundled_catalog),
     }
-    files |= {shown / "weaver" / name / k: text for k, text in weaver.render(ours).items()}
+    files |= {
+        shown / "weaver" / name / k: text for k, text in weaver.render(bundled_catalog).items()
+    }
 
     assert [str(found) for found in drift(files)] == []
 

@@ -120,8 +120,8 @@ def test_metric_names_cover_every_backend(
     assert found[0] == metric_name(name, unit, instrument)
 
 
-def test_a_query_asks_for_all_names(everything: Document) -> None:
-    metric = everything.metrics["all.last"]
+def test_a_query_asks_for_all_names(full_catalog: Document) -> None:
+    metric = full_catalog.metrics["all.last"]
     bracketed = replace(metric, unit="[ppm]")
 
     assert selector(metric) == "all_last_bytes"
@@ -131,8 +131,8 @@ def test_a_query_asks_for_all_names(everything: Document) -> None:
     )
 
 
-def test_tags_become_labels(everything: Document) -> None:
-    assert labels(everything.metrics["all.work.duration"], everything) == (
+def test_tags_become_labels(full_catalog: Document) -> None:
+    assert labels(full_catalog.metrics["all.work.duration"], full_catalog) == (
         "server_address",
         "error_type",
     )

@@ -8,9 +8,7 @@ the series over which its own tool evaluates the rules.
 from __future__ import annotations
 
 import json
-import os
 import subprocess
-import sys
 import time
 import urllib.parse
 import urllib.request
@@ -20,9 +18,9 @@ from pathlib import Path
 import pytest
 
 from heliograph.catalog import load_document
-from tests.catalog.outputs.conftest import ROOT, Check, Scrape
-from tests.catalog.outputs.test_firing import Event, fired
+from tests.catalog.outputs.support import Event, Promtool, Scrape, ServiceProcess, expect_fired
 from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 PARCELS = """
@@ -71,7 +69,7 @@ class Depot:
         self.catalog.write_text(PARCELS)
         self.ports = free_port(), free_port()
         self.scrapes: list[Scrape] = []
-        self._processes: dict[int, subprocess.Popen[str]] = {}
+        self._processes: dict[int, ServiceProcess] = {}
         own = free_port()
         self._url = f"http://127.0.0.1:{own}/api/v1/query?query="
         targets = [f"127.0.0.1:{port}" for port in self.ports]
@@ -84,34 +82,28 @@ class Depot:
                 f"--config.file={folder / 'prometheus.yaml'}",
                 f"--storage.tsdb.path={folder / 'data'}",
                 f"--web.listen-address=127.0.0.1:{own}",
+                "--scrape.discovery-reload-interval=100ms",  # otherwise it idles for 5 s
             ],
             stderr=subprocess.DEVNULL,
         )
 
     def start(self, place: int = 0) -> None:
-        command = [sys.executable, "-m", "tests.catalog.outputs.emitter", str(self.catalog)]
-        variables = {**os.environ, "PORT": str(self.ports[place])}
-        process = subprocess.Popen(
-            command, cwd=ROOT, env=variables, stdout=subprocess.PIPE, text=True
-        )
-        assert process.stdout is not None
-        assert process.stdout.readline()
-        self._processes[place] = process
+        self._processes[place] = ServiceProcess(self.catalog, port=self.ports[place])
 
     def end(self, place: int = 0) -> None:
-        process = self._processes.pop(place)
-        process.kill()
-        process.communicate()
+        self._processes.pop(place).kill()
 
     def minutes(self, count: int = 1, *events: Event, place: int = 0) -> None:
         """Execute events once, and let minutes pass."""
         if events:
-            body = json.dumps(events).encode()
-            url = f"http://127.0.0.1:{self.ports[place]}/"
-            urllib.request.urlopen(url, body, timeout=30).close()
+            self._processes[place].emit(*events)
         began = time.time()
         wait_until(lambda: len(self._ask(f"timestamp(up) > {began:f}")) == len(self.ports))
-        now = dict(self._ask('{job="depot",__name__=~"depot.*"}'))
+        now = {
+            series: value
+            for series, value in wait_until(self._read_complete_scrape)
+            if not series.startswith("up{")
+        }
         gone = {series: "stale" for scrape in self.scrapes[-1:] for series in scrape}
         self.scrapes += [gone | now] * count
 
@@ -121,10 +113,19 @@ class Depot:
         self._prometheus.terminate()
         self._prometheus.wait()
 
+    def _read_complete_scrape(self) -> list[tuple[str, str]]:
+        """Return the latest samples, or none if the scrape of a running process has timed out.
+
+        The scrape timeout can't exceed the short interval, so a busy machine may miss it.
+        """
+        samples = self._ask('{job="depot",__name__=~"depot.*|up"}')
+        targets_up = sum(int(value) for series, value in samples if series.startswith("up{"))
+        return samples if targets_up == len(self._processes) else []
+
     def _ask(self, query: str) -> list[tuple[str, str]]:
         try:
             with urllib.request.urlopen(
-                self._url + urllib.parse.quote(query), timeout=30
+                self._url + urllib.parse.quote(query), timeout=WAIT_TIMEOUT_S
             ) as answer:
                 found = json.load(answer)["data"]["result"]
         except OSError:  # it has only just started
@@ -161,7 +162,7 @@ def counted(waiting: int) -> Event:
 
 
 @pytest.mark.thorough
-def test_failures_right_after_a_restart_fire(depot: Depot, check: Check) -> None:
+def test_failures_right_after_a_restart_fire(depot: Depot, promtool: Promtool) -> None:
     depot.start()
     depot.minutes(70, *refused(15))
     depot.end()
@@ -171,11 +172,15 @@ def test_failures_right_after_a_restart_fire(depot: Depot, check: Check) -> None
     depot.minutes(10, *refused(20))
 
     rules = [load_document(depot.catalog)]
-    check(rules, depot.scrapes, [fired(at="71m"), fired("DepotRefusalsHigh", at="80m")])
+    promtool.test_queries(
+        rules, depot.scrapes, [expect_fired(at="71m"), expect_fired("DepotRefusalsHigh", at="80m")]
+    )
 
 
 @pytest.mark.thorough
-def test_failures_before_and_after_a_restart_count_together(depot: Depot, check: Check) -> None:
+def test_failures_before_and_after_a_restart_count_together(
+    depot: Depot, promtool: Promtool
+) -> None:
     depot.start()
     depot.minutes(30, *refused(3))
     depot.minutes(1, *refused(12))
@@ -183,11 +188,13 @@ def test_failures_before_and_after_a_restart_count_together(depot: Depot, check:
     depot.start()
     depot.minutes(10, *refused(14))
 
-    check([load_document(depot.catalog)], depot.scrapes, [fired("DepotRefusalsHigh", at="40m")])
+    promtool.test_queries(
+        [load_document(depot.catalog)], depot.scrapes, [expect_fired("DepotRefusalsHigh", at="40m")]
+    )
 
 
 @pytest.mark.thorough
-def test_a_restart_is_no_lack_of_work(depot: Depot, check: Check) -> None:
+def test_a_restart_is_no_lack_of_work(depot: Depot, promtool: Promtool) -> None:
     depot.start()
     for _ in range(15):
         depot.minutes(2, *sent(3))
@@ -196,13 +203,15 @@ def test_a_restart_is_no_lack_of_work(depot: Depot, check: Check) -> None:
     for _ in range(15):
         depot.minutes(2, *sent(3))
 
-    check([load_document(depot.catalog)], depot.scrapes, [fired("DepotWaitHigh", at="59m")])
+    promtool.test_queries(
+        [load_document(depot.catalog)], depot.scrapes, [expect_fired("DepotWaitHigh", at="59m")]
+    )
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("waiting", "alert"), [(200, "MostHigh"), (0, "LeastLow")])
 def test_a_last_value_outlives_its_process(
-    waiting: int, alert: str, depot: Depot, check: Check
+    waiting: int, alert: str, depot: Depot, promtool: Promtool
 ) -> None:
     depot.start()
     depot.minutes(10, counted(50))
@@ -226,4 +235,4 @@ def test_a_last_value_outlives_its_process(
     }
     over = {**lasting, "exp_samples": [{"labels": "{}", "value": 0}], "eval_time": "26m"}
     each = [{**lasting, "eval_time": f"{minute}m"} for minute in range(15, 24)]
-    check(rules, depot.scrapes, [fired(at="13m"), *each, over])
+    promtool.test_queries(rules, depot.scrapes, [expect_fired(at="13m"), *each, over])

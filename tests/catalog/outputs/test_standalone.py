@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 from pathlib import Path
 
@@ -16,9 +15,9 @@ from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.loading.module_data import load_module_data
 from heliograph.catalog.new import starter
 from heliograph.catalog.outputs import standalone
+from tests.support.processes import REPOSITORY, run_process
 
-ROOT = Path(__file__).parents[3]
-EVERYTHING = (ROOT / "tests/data/everything.yaml").read_text("utf-8")
+EVERYTHING = (REPOSITORY / "tests/data/everything.yaml").read_text("utf-8")
 
 USE = """
 from typing import Literal
@@ -66,9 +65,7 @@ def work() -> None: ...
 
 
 def run(folder: Path, *command: str | Path) -> str:
-    done = subprocess.run(
-        [sys.executable, *command], capture_output=True, text=True, check=False, cwd=folder
-    )
+    done = run_process(sys.executable, *command, cwd=folder)
     return f"{done.stdout}{done.stderr}exit {done.returncode}"
 
 

@@ -15,6 +15,7 @@ from markdown_it import MarkdownIt
 from heliograph.catalog import Document, load_text
 from heliograph.catalog.outputs import alerts, grafana, markdown, python, weaver
 from heliograph.catalog.outputs.python_layout import literal
+from tests.support.processes import run_process
 
 # As YAML writes them: control characters, quotation marks of both languages, markup, templates.
 NASTY = r"\0\a\e[31mred\x7f\x9b0m \"\"\" ''' ` `` \\N \\ <script>alert(1)</script> {{ $job }} #"
@@ -58,7 +59,7 @@ def test_python_is_python(document: Document, tmp_path: Path) -> None:
     assert {"MOVED", "MOVE", "MovedMetadata"} <= module.keys()
     (tmp_path / "events.py").write_text(source)
     tidy = [sys.executable, "-m", "ruff", "check", "--isolated", "--select", "F", "."]
-    checked = subprocess.run(tidy, cwd=tmp_path, capture_output=True, text=True, check=False)
+    checked = run_process(*tidy, cwd=tmp_path)
     assert checked.returncode == 0, checked.stdout
 
 

@@ -11,9 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.gateway.database import Database
 from heliograph import Telemetry, otel
 from heliograph.catalog import load_document
 from heliograph.catalog.outputs import alerts, grafana, vmui
+from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 CATALOG = """
@@ -43,12 +45,10 @@ METRICS = (
 
 @pytest.fixture
 def ask(
-    monkeypatch: pytest.MonkeyPatch, foreign_tool: Callable[[str, str], Path], tmp_path: Path
+    foreign_tool: Callable[[str, str], Path], tmp_path: Path
 ) -> Iterator[Callable[[str], list[object]]]:
     """Asks a database that has got the metrics twice."""
     foreign_tool("victoria-metrics", "victoria-metrics")
-    monkeypatch.syspath_prepend(str(Path(__file__).parents[3]))
-    from benchmarks.gateway.database import Database
 
     path = tmp_path / "room.yaml"
     path.write_text(
@@ -74,11 +74,14 @@ def ask(
         def ask(query: str) -> list[object]:
             asked = urllib.parse.urlencode({"query": query})
             url = f"http://127.0.0.1:{database.port}/api/v1/query?{asked}"
-            with urllib.request.urlopen(url, timeout=30) as answer:
+            with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
                 found: list[object] = json.load(answer)["data"]["result"]
             return found
 
-        # New names are found a moment later; a histogram has three.
+        # Flush before the first query, because an empty result would be cached for ten seconds.
+        flush_url = f"http://127.0.0.1:{database.port}/internal/force_flush"
+        urllib.request.urlopen(flush_url, timeout=WAIT_TIMEOUT_S).close()
+        # A histogram has three names.
         names = 'count by (__name__) ({__name__=~"room_.*"})'
         wait_until(lambda: len(ask(names)) == len(METRICS) + 2 * 3)
         yield ask

@@ -58,24 +58,24 @@ def references(found: dict[str, Any]) -> Iterator[str]:
 
 
 @pytest.mark.slow
-def test_the_registry_is_valid_by_the_official_schema(any_document: Document) -> None:
+def test_the_registry_is_valid_by_the_official_schema(any_catalog: Document) -> None:
     schema = official("semconv.schema.v2.json")
-    for name, text in weaver.render(any_document).items():
+    for name, text in weaver.render(any_catalog).items():
         if name != weaver.MANIFEST:
             jsonschema.validate(yaml.safe_load(text), schema)
 
 
-def test_the_manifest_is_valid_by_the_official_schema(any_document: Document) -> None:
+def test_the_manifest_is_valid_by_the_official_schema(any_catalog: Document) -> None:
     schema = official("definition-manifest.v2.json")
     # Weaver derives this part from the fields of its own type, but reads and writes a plain string.
     schema["$defs"]["SchemaUrl"] = {"type": "string", "pattern": r"^https?://[^/]+/.+"}
 
-    jsonschema.validate(registry(any_document)["manifest"], schema)
+    jsonschema.validate(registry(any_catalog)["manifest"], schema)
 
 
 @pytest.mark.thorough
-def test_every_reference_is_defined_here_or_by_the_conventions(any_document: Document) -> None:
-    found = registry(any_document)
+def test_every_reference_is_defined_here_or_by_the_conventions(any_catalog: Document) -> None:
+    found = registry(any_catalog)
     own = {entry["key"] for entry in found.get("attributes", ())}
     conventions = set(semconv.load().attributes)
 
@@ -87,11 +87,11 @@ def test_every_reference_is_defined_here_or_by_the_conventions(any_document: Doc
 
 
 def test_the_conventions_are_a_dependency_at_the_version_checked_against(
-    everything: Document,
+    full_catalog: Document,
 ) -> None:
     version = semconv.load().version
 
-    assert registry(everything)["manifest"]["dependencies"] == [
+    assert registry(full_catalog)["manifest"]["dependencies"] == [
         {
             "schema_url": f"https://opentelemetry.io/schemas/{version}",
             "registry_path": "https://github.com/open-telemetry/semantic-conventions"
@@ -100,17 +100,21 @@ def test_the_conventions_are_a_dependency_at_the_version_checked_against(
     ]
 
 
-def test_a_catalog_without_a_schema_url_gets_one_that_leads_nowhere(shop: Document) -> None:
-    assert registry(shop)["manifest"] == {
+def test_a_catalog_without_a_schema_url_gets_one_that_leads_nowhere(shop_catalog: Document) -> None:
+    assert registry(shop_catalog)["manifest"] == {
         "description": "A small shop.",
         "schema_url": "https://shop.invalid/schemas/1.2.3",
         "stability": "development",
-        "dependencies": registry(shop)["manifest"]["dependencies"],
+        "dependencies": registry(shop_catalog)["manifest"]["dependencies"],
     }
 
 
-def test_a_catalog_that_needs_no_conventions_depends_on_none(shop: Document) -> None:
-    pure = replace(shop, spans={}, events={"shop.order.placed": shop.events["shop.order.placed"]})
+def test_a_catalog_that_needs_no_conventions_depends_on_none(shop_catalog: Document) -> None:
+    pure = replace(
+        shop_catalog,
+        spans={},
+        events={"shop.order.placed": shop_catalog.events["shop.order.placed"]},
+    )
 
     assert "dependencies" not in registry(pure)["manifest"]
     assert set(weaver.render(pure)) == {
@@ -122,25 +126,25 @@ def test_a_catalog_that_needs_no_conventions_depends_on_none(shop: Document) -> 
 
 
 @pytest.mark.thorough
-def test_signals_are_those_that_are_exported(any_document: Document) -> None:
-    found = registry(any_document)
-    logged = {event.name for event in log_events(any_document)}
+def test_signals_are_those_that_are_exported(any_catalog: Document) -> None:
+    found = registry(any_catalog)
+    logged = {event.name for event in log_events(any_catalog)}
 
     current = {e["name"] for e in found.get("events", ()) if "renamed_to" not in str(e)}
     assert logged - current == set()
-    assert set(by_name(found.get("spans", []), "type")) == set(any_document.spans)
-    assert set(by_name(found.get("metrics", []))) == set(any_document.metrics)
+    assert set(by_name(found.get("spans", []), "type")) == set(any_catalog.spans)
+    assert set(by_name(found.get("metrics", []))) == set(any_catalog.metrics)
 
 
 @pytest.mark.thorough
-def test_registry_omits_sensitive_fields(any_document: Document) -> None:
+def test_registry_omits_sensitive_fields(any_catalog: Document) -> None:
     secret = {
         field.attribute
-        for field in any_document.fields.values()
+        for field in any_catalog.fields.values()
         if field.sensitive and field.attribute
     }
 
-    assert not secret & set(references(registry(any_document)))
+    assert not secret & set(references(registry(any_catalog)))
 
 
 @pytest.mark.slow
@@ -208,15 +212,15 @@ def test_registry_omits_sensitive_fields(any_document: Document) -> None:
     ],
 )
 def test_an_attribute_is_defined_once_for_all_its_fields(
-    everything: Document, key: str, expected: dict[str, Any]
+    full_catalog: Document, key: str, expected: dict[str, Any]
 ) -> None:
-    entry = by_name(registry(everything)["attributes"], "key")[key]
+    entry = by_name(registry(full_catalog)["attributes"], "key")[key]
 
     assert {name: entry.get(name) for name in expected} == expected
 
 
-def test_settings_outside_the_format_become_annotations(everything: Document) -> None:
-    found = registry(everything)
+def test_settings_outside_the_format_become_annotations(full_catalog: Document) -> None:
+    found = registry(full_catalog)
     attributes, metrics = by_name(found["attributes"], "key"), by_name(found["metrics"])
 
     assert attributes["all.number"]["annotations"] == {
@@ -245,8 +249,8 @@ def test_settings_outside_the_format_become_annotations(everything: Document) ->
     }
 
 
-def test_a_span_says_when_its_attributes_are_there(everything: Document) -> None:
-    span = by_name(registry(everything)["spans"], "type")["all.work"]
+def test_a_span_says_when_its_attributes_are_there(full_catalog: Document) -> None:
+    span = by_name(registry(full_catalog)["spans"], "type")["all.work"]
     refs = by_name(span["attributes"], "ref")
 
     assert span["kind"] == "client"
@@ -265,9 +269,9 @@ def test_a_span_says_when_its_attributes_are_there(everything: Document) -> None
 
 
 def test_a_field_that_says_more_than_the_definition_says_it_at_the_reference(
-    everything: Document,
+    full_catalog: Document,
 ) -> None:
-    events = by_name(registry(everything)["events"])
+    events = by_name(registry(full_catalog)["events"])
 
     assert by_name(events["all.everything"]["attributes"], "ref")["all.colour"] == {
         "ref": "all.colour",
@@ -279,8 +283,8 @@ def test_a_field_that_says_more_than_the_definition_says_it_at_the_reference(
     )
 
 
-def test_old_names_lead_to_new_ones(everything: Document) -> None:
-    found = registry(everything)
+def test_old_names_lead_to_new_ones(full_catalog: Document) -> None:
+    found = registry(full_catalog)
     events, metrics = by_name(found["events"]), by_name(found["metrics"])
 
     assert events["all.older"]["deprecated"] == {
@@ -310,8 +314,8 @@ def test_old_names_lead_to_new_ones(everything: Document) -> None:
     ],
 )
 def test_a_metric_has_its_instrument_and_unit(
-    everything: Document, metric: str, instrument: str, unit: str
+    full_catalog: Document, metric: str, instrument: str, unit: str
 ) -> None:
-    entry = by_name(registry(everything)["metrics"])[metric]
+    entry = by_name(registry(full_catalog)["metrics"])[metric]
 
     assert (entry["instrument"], entry["unit"]) == (instrument, unit)

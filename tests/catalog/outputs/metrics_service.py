@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service that executes the events it is sent, and answers `/metrics`.
+"""A service that emits the events that are posted to it as JSON, and serves `/metrics`.
 
-python -m tests.catalog.outputs.emitter CATALOG...   prints its port, which PORT may choose
+Run it as `python -m tests.catalog.outputs.metrics_service CATALOG...`. It prints its port, which
+the environment variable `PORT` can specify.
 """
 
 from __future__ import annotations
@@ -16,21 +17,24 @@ from wsgiref.simple_server import WSGIRequestHandler, make_server
 import heliograph
 from heliograph import catalog, metrics, web
 
-page = web.wsgi()
+live_page = web.wsgi()
 
 
-def answer(environ: dict[str, Any], start: Any) -> Iterable[bytes]:
+def application(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
+    """Serve the live page for GET requests, and emit the events in any other request's body."""
     if environ["REQUEST_METHOD"] == "GET":
-        return page(environ, start)
+        return live_page(environ, start_response)
     for event in json.loads(environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))):
         heliograph.execute(*event)
-    start("204 No Content", [])
+    start_response("204 No Content", [])
     return []
 
 
-class Quiet(WSGIRequestHandler):
+class SilentRequestHandler(WSGIRequestHandler):
+    """A request handler without an access log."""
+
     def log_message(self, *_: object) -> None:
-        """Log no requests."""
+        """Discard the message."""
 
 
 if __name__ == "__main__":
@@ -38,7 +42,10 @@ if __name__ == "__main__":
     with (
         metrics.Aggregate(definitions),
         make_server(
-            "127.0.0.1", int(os.environ.get("PORT", "0")), answer, handler_class=Quiet
+            "127.0.0.1",
+            int(os.environ.get("PORT", "0")),
+            application,
+            handler_class=SilentRequestHandler,
         ) as server,
     ):
         print(server.server_port, flush=True)
