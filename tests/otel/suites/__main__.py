@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the tests of OpenTelemetry's instrumentations with heliograph's providers.
 
-    make suites ARGS="flask wsgi"       those two; without ARGS, all that are listed here
+    make suites ARGS="flask wsgi"       only those two; without ARGS, all that are listed here
 
-The tests come with the source packages, at the installed versions. What fails is run again, alone:
-a busy machine must not decide. What fails always is run with the SDK's providers. If it fails there
-as well, heliograph is not the reason.
+The tests come from the source distributions of the installed versions. Failed tests are rerun
+separately, because some depend on the machine's speed. A test that keeps failing is run with the
+SDK's providers, and only counts as a failure if it passes with those.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final
 
-PROJECT: Final = Path(__file__).parents[3]
-FOLDER: Final = PROJECT / "build" / "suites"
+REPOSITORY: Final = Path(__file__).parents[3]
+BUILD_DIRECTORY: Final = REPOSITORY / "build" / "suites"
 SUITES: Final = (
     "asgi",
     "asyncio",
@@ -36,105 +36,116 @@ SUITES: Final = (
     "threading",
     "wsgi",
 )
-"""Instrumentations whose tests need no server and no minute."""
-LEFT_OUT: Final = (
+"""The instrumentations whose tests need no external server and take less than a minute."""
+DESELECTED_TESTS: Final = (
     # Replaces a method of the SDK's own class, and counts its calls.
     "tests/test_client_interceptor.py::TestClientProto::test_client_interceptor_falsy_response",
-    # Take a request to last no longer than it took to send it, to 10 ms.
+    # Expects a request's recorded duration to be within 10 ms of its own measurement.
     "tests/test_asgi_middleware.py::TestAsgiApplication::test_basic_metric_success",
 )
-AT_ONCE: Final = 2
-AGAIN: Final = 4
-"""How often a test may fail by itself: some of these wait for a hundredth of a second only."""
-SECONDS: Final = 150
-FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (\S+)", re.MULTILINE)
+MAX_CONCURRENT_SUITES: Final = 2
+MAX_RERUNS: Final = 4
+"""How often a failed test is rerun. Some of these tests have timeouts of only 10 ms."""
+SUITE_TIMEOUT_S: Final = 150
+FAILED_TEST_PATTERN: Final = re.compile(r"^(?:FAILED|ERROR) (\S+)", re.MULTILINE)
 
 
-class Unfinished(Exception):
-    """A suite says nothing of heliograph: it was not run to its end."""
+class IncompleteRunError(Exception):
+    """pytest timed out or crashed, so the suite has no result."""
 
 
-def fetch(names: list[str]) -> dict[str, Path]:
-    """Unpack the source packages, as far as they are not there yet; return their folders."""
+def download_suites(names: list[str]) -> dict[str, Path]:
+    """Download and unpack the missing source distributions, and return all their directories."""
     packages = {name: f"opentelemetry-instrumentation-{name}" for name in names}
-    found = {
-        name: FOLDER / f"{package.replace('-', '_')}-{version(package)}"
+    directories = {
+        name: BUILD_DIRECTORY / f"{package.replace('-', '_')}-{version(package)}"
         for name, package in packages.items()
     }
-    missing = [name for name in names if not found[name].exists()]
+    missing = [name for name in names if not directories[name].exists()]
     if missing:
-        wanted = [f"{packages[name]}=={version(packages[name])}" for name in missing]
-        options = ["--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest", FOLDER]
-        command = [sys.executable, "-m", "pip", "-qq", "download", *options, *wanted]
+        requirements = [f"{packages[name]}=={version(packages[name])}" for name in missing]
+        options = ["--no-deps", "--no-binary", ":all:", "--no-build-isolation"]
+        options += ["--dest", str(BUILD_DIRECTORY)]
+        command = [sys.executable, "-m", "pip", "-qq", "download", *options, *requirements]
         subprocess.run(command, check=True)
     for name in missing:
-        with tarfile.open(f"{found[name]}.tar.gz") as package:
+        with tarfile.open(f"{directories[name]}.tar.gz") as package:
             # Python has the filter from 3.11.4 on, and Debian 12 has 3.11.2.
             package.extraction_filter = getattr(tarfile, "data_filter", None)
-            package.extractall(FOLDER)
-    return found
+            package.extractall(BUILD_DIRECTORY)
+    return directories
 
 
-def test(folder: Path, *arguments: str) -> str:
-    """Run tests of a suite; return what pytest says."""
-    # The messages of the tests for gRPC were generated long ago.
-    old = "_grpc-" in folder.name
-    variables = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"} if old else {}
-    nothing = FOLDER / "pytest.ini"
-    nothing.write_text("[pytest]\n", "utf-8")
-    plugins = ("stand_ins", "no:cacheprovider", "no:randomly", "no:heliograph")
-    command = [sys.executable, "-m", "pytest", f"-c{nothing}", f"--rootdir={folder}", "-q"]
-    command += [f"-p{each}" for each in (*plugins, "no:heliograph-modbus", "no:timeout")]
+def run_pytest(directory: Path, *arguments: str) -> str:
+    """Run pytest in a suite's directory, and return its output."""
+    # The gRPC tests' generated code is too old for the native protobuf implementation.
+    is_grpc = "_grpc-" in directory.name
+    variables = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"} if is_grpc else {}
+    empty_config = BUILD_DIRECTORY / "pytest.ini"
+    empty_config.write_text("[pytest]\n", "utf-8")
+    plugins = ("provider_plugin", "no:cacheprovider", "no:randomly", "no:heliograph")
+    command = [sys.executable, "-m", "pytest", f"-c{empty_config}", f"--rootdir={directory}", "-q"]
+    command += [f"-p{plugin}" for plugin in (*plugins, "no:heliograph-modbus", "no:timeout")]
     command += ["--tb=short", "-rfE", "-Wignore", *arguments]
     try:
-        ended = subprocess.run(
+        completed = subprocess.run(
             command,
-            cwd=folder,
+            cwd=directory,
             env={"PATH": "/usr/bin:/bin", "PYTHONPATH": str(Path(__file__).parent), **variables},
             capture_output=True,
             text=True,
-            timeout=SECONDS,
+            timeout=SUITE_TIMEOUT_S,
             check=False,
         )
-    except subprocess.TimeoutExpired as late:
-        raise Unfinished(f"{(late.stdout or b'').decode()}\nIt took over {SECONDS} s") from None
-    if ended.returncode not in {0, 1}:
-        raise Unfinished(ended.stdout + ended.stderr)
-    return ended.stdout
+    except subprocess.TimeoutExpired as error:
+        raise IncompleteRunError(
+            f"{(error.stdout or b'').decode()}\nTimed out after {SUITE_TIMEOUT_S} s"
+        ) from None
+    if completed.returncode not in {0, 1}:
+        raise IncompleteRunError(completed.stdout + completed.stderr)
+    return completed.stdout
 
 
-def judge(name: str, folder: Path) -> tuple[str, bool]:
-    """Run a suite; return a line on it, with what failed, and whether heliograph is well."""
+def run_suite(name: str, directory: Path) -> tuple[str, bool]:
+    """Run a suite, and return its report and whether heliograph has passed."""
     try:
-        said = test(folder, "tests", *(f"--deselect={each}" for each in LEFT_OUT))
-        total = said.strip().rpartition("\n")[2].strip("= ")
-        failed = FAILED.findall(said)
+        output = run_pytest(
+            directory, "tests", *(f"--deselect={test_id}" for test_id in DESELECTED_TESTS)
+        )
+        total = output.strip().rpartition("\n")[2].strip("= ")
+        failed = FAILED_TEST_PATTERN.findall(output)
         remark = "; not when run again" if failed else ""
-        for _ in range(AGAIN):
-            failed = failed and FAILED.findall(said := test(folder, *failed))
-        with_sdk = set(FAILED.findall(test(folder, "--sdk", *failed))) if failed else set()
-    except Unfinished as problem:
-        return f"{problem}\nFAILED {name}, which was not run to its end", False
-    ours = [each for each in failed if each not in with_sdk]
-    if not ours:
+        for _ in range(MAX_RERUNS):
+            if failed:
+                output = run_pytest(directory, *failed)
+                failed = FAILED_TEST_PATTERN.findall(output)
+        sdk_output = run_pytest(directory, "--sdk", *failed) if failed else ""
+    except IncompleteRunError as error:
+        return f"{error}\nFAILED {name}, which did not finish", False
+    sdk_failures = FAILED_TEST_PATTERN.findall(sdk_output)
+    our_failures = [test_id for test_id in failed if test_id not in sdk_failures]
+    if not our_failures:
         return f"{name}: {total}{'; with the SDK as well' if failed else remark}", True
-    names = "\n".join(f"FAILED {name} {each}" for each in ours)
-    return f"{said}\n{name}: {total}\n{names}", False
+    names = "\n".join(f"FAILED {name} {test_id}" for test_id in our_failures)
+    return f"{output}\n{name}: {total}\n{names}", False
 
 
 def main(names: list[str]) -> int:
-    FOLDER.mkdir(parents=True, exist_ok=True)
-    folders = fetch(names or list(SUITES))
-    wrong = []
-    with ThreadPoolExecutor(AT_ONCE) as runners:
-        judged = runners.map(judge, folders.keys(), folders.values())
-        for name, (said, well) in zip(folders, judged, strict=True):
-            print(said, flush=True)
-            if not well:
-                wrong.append(name)
-    if wrong:
-        print(f"Tests of {', '.join(wrong)} pass with the SDK's providers, and fail with ours")
-    return bool(wrong)
+    """Run the named suites, or all of them, and return the exit code."""
+    BUILD_DIRECTORY.mkdir(parents=True, exist_ok=True)
+    directories = download_suites(names or list(SUITES))
+    failed_suites = []
+    with ThreadPoolExecutor(MAX_CONCURRENT_SUITES) as executor:
+        results = executor.map(run_suite, directories.keys(), directories.values())
+        for name, (report, has_passed) in zip(directories, results, strict=True):
+            print(report, flush=True)
+            if not has_passed:
+                failed_suites.append(name)
+    if failed_suites:
+        print(
+            f"Tests of {', '.join(failed_suites)} pass with the SDK's providers, and fail with ours"
+        )
+    return bool(failed_suites)
 
 
 if __name__ == "__main__":

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A plugin of pytest: tests that make OpenTelemetry's providers get heliograph's instead.
+"""A pytest plugin that replaces the SDK's tracer and meter providers with heliograph's.
 
-`python -m tests.otel.suites` runs the tests of OpenTelemetry's instrumentations with it. What they
-read is what heliograph exports: each span has to be encoded as OpenTelemetry's own encoder does it.
+`python -m tests.otel.suites` runs the tests of OpenTelemetry's instrumentations with it, so they
+assert on what heliograph exports. It also checks that each span is encoded as the SDK would do it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import opentelemetry.sdk.metrics as sdk_metrics
 import opentelemetry.sdk.trace as sdk_trace
-from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans as encode_as_the_sdk
+from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans as sdk_encode_spans
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader, MetricsData
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import ReadableSpan
@@ -33,20 +33,21 @@ from heliograph.otel.settings.configuration import Options, resolve_settings
 SETTINGS: Final = resolve_settings(Options(), {})
 
 
-ENDED: Final[list[tuple[Any, ReadableSpan]]] = []
-"""The spans of a test. They are encoded after it, since tests compare times."""
+FINISHED_SPANS: Final[list[tuple[Any, ReadableSpan]]] = []
+"""The current test's spans. They are encoded afterward, because some tests measure durations."""
 
 
 def pytest_runtest_teardown() -> None:
-    spans, ENDED[:] = ENDED.copy(), []
+    spans = FINISHED_SPANS.copy()
+    FINISHED_SPANS.clear()
     for span, exported in spans:
         sent = REQUESTS["traces"].FromString(encode_spans(readable([span])))
-        expected = encode_as_the_sdk(readable([exported]))  # `readable` redacts URLs
-        assert sent == expected, "heliograph encodes the span otherwise"
+        expected = sdk_encode_spans(readable([exported]))  # `readable` redacts URLs
+        assert sent == expected, "heliograph encodes the span differently from the SDK"
 
 
-class Tracers(_Tracers):
-    """heliograph's provider, made as the SDK's is."""
+class SubstituteTracerProvider(_Tracers):
+    """heliograph's tracer provider, with the constructor of the SDK's."""
 
     def __init__(
         self,
@@ -66,27 +67,29 @@ class Tracers(_Tracers):
 
     def add_span_processor(self, span_processor: Any) -> None:
         if type(span_processor) is SimpleSpanProcessor:
-            # With a processor of the application, tracers would make the SDK's own spans.
+            # Adding the processor would make the tracers fall back to the SDK's spans.
             self.exporters.append(span_processor.span_exporter)
         else:
             super().add_span_processor(span_processor)
 
     def export(self, span: Any) -> None:
         exported = span.readable() if isinstance(span, OwnSpan) else span
-        ENDED.append((span, exported))
+        FINISHED_SPANS.append((span, exported))
         for exporter in self.exporters:
             exporter.export([exported])
 
 
-class SharedMeters(Meters):
-    """heliograph's provider, made as the SDK's is. Readers in memory get what it exports."""
+class SubstituteMeterProvider(Meters):
+    """heliograph's meter provider, with the SDK's constructor. In-memory readers get its export."""
 
     def __init__(self, metric_readers: Any = (), resource: Any = None, **_: Any) -> None:
         self.resource = resource or Resource.create({})
         super().__init__(self.resource)
-        self.others = LibraryMetrics(SETTINGS)
-        self.others.aggregate = self.numbers = Aggregate([], exemplar=sampled_span())
-        self.others.connect(self)
+        self.library_metrics = LibraryMetrics(SETTINGS)
+        self.library_metrics.aggregate = self._test_aggregate = Aggregate(
+            [], exemplar=sampled_span()
+        )
+        self.library_metrics.connect(self)
         for reader in metric_readers:
             if isinstance(reader, InMemoryMetricReader):
                 reader.get_metrics_data = self.collect
@@ -94,22 +97,22 @@ class SharedMeters(Meters):
                 self.add_metric_reader(reader)
 
     def collect(self) -> MetricsData | None:
-        found = [
-            *to_metrics_data(self.numbers.collect(), self.resource).resource_metrics,
-            *scoped_metrics_data(self.others.collect(), self.resource).resource_metrics,
+        resources = [
+            *to_metrics_data(self._test_aggregate.collect(), self.resource).resource_metrics,
+            *scoped_metrics_data(self.library_metrics.collect(), self.resource).resource_metrics,
         ]
-        found = [each for each in found if each.scope_metrics]
-        return MetricsData(resource_metrics=found) if found else None
+        resources = [resource for resource in resources if resource.scope_metrics]
+        return MetricsData(resource_metrics=resources) if resources else None
 
 
-def refuse_the_network(event: str, arguments: tuple[Any, ...]) -> None:
-    """Let the tests speak to this machine alone."""
+def block_external_network(event: str, arguments: tuple[Any, ...]) -> None:
+    """Audit hook that rejects connections and DNS lookups other than for localhost."""
     if event == "socket.connect" and isinstance(arguments[1], tuple):
         host = str(arguments[1][0])
         if host != "localhost" and not ipaddress.ip_address(host.partition("%")[0]).is_loopback:
-            raise ConnectionRefusedError(f"{host} is not this machine")
+            raise ConnectionRefusedError(f"{host} is not localhost")
     elif event == "socket.getaddrinfo" and arguments[0] not in {"localhost", "127.0.0.1", "::1"}:
-        raise ConnectionRefusedError(f"{arguments[0]!r} is not this machine")
+        raise ConnectionRefusedError(f"{arguments[0]!r} is not localhost")
 
 
 def pytest_addoption(parser: Any) -> None:
@@ -117,9 +120,9 @@ def pytest_addoption(parser: Any) -> None:
 
 
 def pytest_configure(config: Any) -> None:
-    sys.addaudithook(refuse_the_network)
+    sys.addaudithook(block_external_network)
     if not config.getoption("--sdk"):
         for module in (sdk_trace, test_base):
-            module.TracerProvider = Tracers
+            module.TracerProvider = SubstituteTracerProvider
         for module in (sdk_metrics, test_base):
-            module.MeterProvider = SharedMeters
+            module.MeterProvider = SubstituteMeterProvider
