@@ -7,7 +7,6 @@ import csv
 import io
 import json
 import re
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,32 +14,39 @@ import pytest
 from google.protobuf import json_format
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, load_text
 from heliograph.cli import ExitCode
-from heliograph.otel import Bridge, configure
+from heliograph.otel import Bridge
 from heliograph.store import Keep
-from tests.otel.delivery.test_keep import PLANT, SIGNALS, read, taken
 from tests.support.cli import RunCli
+from tests.support.exporting import configure_app, exporting, unreachable_endpoint
+from tests.support.plant import (
+    PLANT_YAML,
+    SIGNALS,
+    accepted_numbers,
+    emit_numbered,
+)
 from tests.support.ports import free_port
-from tests.support.scripted_collector import REQUESTS, Response, ScriptedCollector, serve_otlp_http
+from tests.support.scripted_collector import (
+    REQUEST_TYPES,
+    Response,
+    ScriptedCollector,
+    serve_otlp_http,
+)
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 def begin(workdir: Path, port: int, **settings: Any) -> tuple[Bridge, Telemetry]:
-    telemetry = Telemetry()
-    catalogs = Catalog([load_text(PLANT)])
     keep = Keep(workdir / "kept", journal=workdir / "memory", batch=0.05, **settings)
-    url = f"http://localhost:{port}"
-    return configure(url, catalogs=catalogs, telemetry=telemetry, keep=keep), telemetry
+    app = configure_app(f"http://localhost:{port}", PLANT_YAML, keep=keep)
+    return app.bridge, app.telemetry
 
 
 @pytest.fixture
-def left(workdir: Path) -> Iterator[None]:
+def left(workdir: Path) -> None:
     """Three readings, three log events and three spans of a process that is no more."""
     bridge, telemetry = begin(workdir, free_port())
-    read(telemetry, 1, 2, 3)
-    bridge.shutdown(5)
-    return
+    emit_numbered(telemetry, 1, 2, 3)
+    bridge.shutdown(WAIT_TIMEOUT_S)
 
 
 @pytest.mark.usefixtures("left")
@@ -59,7 +65,7 @@ def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) ->
     port = free_port()
     bridge, telemetry = begin(workdir, port)
     with bridge:
-        read(telemetry, 1)
+        emit_numbered(telemetry, 1)
         bridge.flush(WAIT_TIMEOUT_S)
         result = run_cli("buffer", "show", "kept", "--journal", "memory", "--json")
         (store,) = json.loads(result.stdout)["stores"]
@@ -78,9 +84,9 @@ def test_show_lists_data_of_a_running_process(run_cli: RunCli, workdir: Path) ->
 def test_send_skips_stores_in_use(run_cli: RunCli, workdir: Path) -> None:
     bridge, telemetry = begin(workdir, free_port())
     with bridge, serve_otlp_http() as receiver:
-        read(telemetry, 1)
-        bridge.flush(5)
-        url = f"http://localhost:{receiver.port}"
+        emit_numbered(telemetry, 1)
+        bridge.flush(WAIT_TIMEOUT_S)
+        url = receiver.endpoint()
         result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 0 left\n"
     assert "a running process also uses this directory" in result.stderr
@@ -96,10 +102,10 @@ def test_show_estimates_the_drain_time(
     bridge, telemetry = begin(workdir, port, rate=10)
     with bridge:
         for number in range(60):
-            read(telemetry, number)
+            emit_numbered(telemetry, number)
             bridge.flush(WAIT_TIMEOUT_S)
         with serve_otlp_http(port) as receiver:
-            receiver.wait_until(lambda: len(taken(receiver, "metrics")) > 1)
+            receiver.wait_until(lambda: len(accepted_numbers(receiver, "metrics")) > 1)
             result = run_cli("buffer", "kept", "--journal", "memory")
 
     (line,) = [each for each in result.stdout.splitlines() if "metrics" in each]
@@ -146,7 +152,7 @@ def test_export_writes_otlp_json(run_cli: RunCli) -> None:
     for span in spans:
         del span["traceId"], span["spanId"]
     found: Any = json_format.ParseDict(
-        {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}, REQUESTS["traces"]()
+        {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}, REQUEST_TYPES["traces"]()
     )
     assert len(found.resource_spans[0].scope_spans[0].spans) == 3
 
@@ -154,15 +160,13 @@ def test_export_writes_otlp_json(run_cli: RunCli) -> None:
 @pytest.mark.medium
 @pytest.mark.usefixtures("left")
 def test_send_delivers_data_of_an_exited_process(run_cli: RunCli) -> None:
-    refused = run_cli(
-        "buffer", "send", "kept", f"http://localhost:{free_port()}", "--journal", "memory"
-    )
+    refused = run_cli("buffer", "send", "kept", unreachable_endpoint(), "--journal", "memory")
     assert refused.exit_code == ExitCode.UNREACHABLE
     assert refused.stdout == "0 items sent, 9 left\n"
     assert "connection refused" in refused.stderr
 
     with serve_otlp_http() as receiver:
-        url = f"http://localhost:{receiver.port}"
+        url = receiver.endpoint()
         arguments = ["kept", url, "--journal", "memory", "--header", "x-token=abc", "--json"]
         result = run_cli("buffer", "send", *arguments)
 
@@ -171,7 +175,7 @@ def test_send_delivers_data_of_an_exited_process(run_cli: RunCli) -> None:
     assert document["sent"] == dict.fromkeys(SIGNALS, 3)
     assert document["left"] == dict.fromkeys(SIGNALS, 0)
     for signal in SIGNALS:
-        assert sorted(taken(receiver, signal)) == [1, 2, 3]
+        assert sorted(accepted_numbers(receiver, signal)) == [1, 2, 3]
     assert {each.headers["x-token"] for each in receiver.received} == {"abc"}
 
 
@@ -186,13 +190,13 @@ def test_a_busy_collector_gets_all_of_it(replies: list[Response], run_cli: RunCl
     receiver = ScriptedCollector()
     receiver.enqueue(*replies)
     with serve_otlp_http(receiver=receiver):
-        url = f"http://localhost:{receiver.port}"
+        url = receiver.endpoint()
         result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.exit_code, result.stdout) == (0, "9 items sent, 0 left\n")
     # On a busy machine, the store has a signal's items in two batches, which are two requests.
     assert [each.response for each in receiver.received[: len(replies)]] == replies
     for signal in SIGNALS:
-        assert sorted(taken(receiver, signal)) == [1, 2, 3]
+        assert sorted(accepted_numbers(receiver, signal)) == [1, 2, 3]
 
 
 @pytest.mark.medium
@@ -202,11 +206,10 @@ def test_send_does_not_join_the_service_of_its_container(
 ) -> None:
     monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "true")
     monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))
-    telemetry = Telemetry()
-    with configure("none", catalogs=Catalog([load_text(PLANT)]), telemetry=telemetry):
-        read(telemetry, 1)
+    with exporting("none", PLANT_YAML) as app:
+        emit_numbered(app.telemetry, 1)
     with serve_otlp_http() as receiver:
-        url = f"http://localhost:{receiver.port}"
+        url = receiver.endpoint()
         result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert (result.stdout, result.stderr) == ("9 items sent, 0 left\n", "")
 
@@ -217,7 +220,7 @@ def test_a_wrong_token_deletes_nothing(run_cli: RunCli) -> None:
     receiver = ScriptedCollector()
     receiver.enqueue(*[Response(401)] * 9)
     with serve_otlp_http(receiver=receiver):
-        url = f"http://localhost:{receiver.port}"
+        url = receiver.endpoint()
         result = run_cli("buffer", "send", "kept", url, "--journal", "memory")
     assert result.stdout == "0 items sent, 9 left\n"
     assert "HTTP status 401" in result.stderr

@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
 
@@ -13,8 +14,9 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry, otel
-from tests.support.bakery import bakery
+from tests.support.bakery import bakery_catalog
 from tests.support.scripted_collector import serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SOURCE = Path(heliograph.__file__).parent
 PAGE = SOURCE.parents[1] / "docs" / "contributing" / "architecture.md"
@@ -22,14 +24,16 @@ PAGE = SOURCE.parents[1] / "docs" / "contributing" / "architecture.md"
 
 @pytest.mark.medium
 @pytest.mark.parametrize("keeps", [False, True])
-def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> None:
+def test_an_event_passes_these_modules_in_order(
+    keeps: bool, telemetry: Telemetry, start_export: Callable[..., otel.Bridge], tmp_path: Path
+) -> None:
     sections = dict(part.split("\n", 1) for part in PAGE.read_text("utf-8").split("\n## "))
     way, with_keep = sections["Export path"], sections["Disk buffer path"]
     listed = re.findall(r"^\| `(heliograph/.*?)`", way, re.MULTILINE)
     if keeps:
         listed[-2:-2] = re.findall(r"^\| `(heliograph/.*?)`", with_keep, re.MULTILINE)
     passed: dict[str, None] = {}
-    telemetry, emitting = Telemetry(), threading.current_thread()
+    emitting = threading.current_thread()
 
     def note(frame: FrameType, event: str, _: object) -> None:
         file = Path(frame.f_code.co_filename)
@@ -42,22 +46,21 @@ def test_an_event_passes_these_modules_in_order(keeps: bool, tmp_path: Path) -> 
 
     with serve_otlp_http() as receiver:
         threading.setprofile(note)
-        bridge = otel.configure(
-            f"http://127.0.0.1:{receiver.port}",
-            catalogs=bakery(),
-            telemetry=telemetry,
+        bridge = start_export(
+            receiver,
+            bakery_catalog(),
             signals=["traces"],
             batch_size=1,
             keep=tmp_path if keeps else None,
         )
         threading.setprofile(None)  # type: ignore[arg-type] # of the threads that begin from now on
-        bridge.flush(60)
+        bridge.flush(WAIT_TIMEOUT_S)
         passed.clear()
         sys.setprofile(note)
         with telemetry.span("bakery.bake", {"oven": "stone"}):
             pass
         sys.setprofile(None)
         receiver.wait_until(lambda: bool(receiver.accepted("traces")))
-        bridge.shutdown(60)
+        bridge.shutdown(WAIT_TIMEOUT_S)
 
     assert [each for each in passed if each in listed] == listed

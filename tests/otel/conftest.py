@@ -1,90 +1,57 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every way of making spans passes the same tests."""
+"""Fixtures for the tests of the OpenTelemetry export."""
 
 from __future__ import annotations
 
-import contextvars
-import shutil
-import socket
-import subprocess
-import threading
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 from opentelemetry import context
 
-from heliograph import Telemetry, otel
-from heliograph.catalog import Catalog, load_text
-from tests.support.bakery import Choices, Kitchen, open_kitchen
-from tests.support.collectors import FakeCollector
-from tests.support.ports import free_port
-from tests.support.timeouts import WAIT_TIMEOUT_S
-
-Opener = Callable[..., Kitchen]
+from tests.otel.bridge_harness import BridgeHarness
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.sdk_application import SdkApplication
 
 
 @pytest.fixture(params=["own", "given"])
-def path(request: pytest.FixtureRequest) -> str:
+def pipeline(request: pytest.FixtureRequest) -> str:
+    """Run the test with heliograph's own pipeline, and again with given SDK providers."""
     return str(request.param)
 
 
 @pytest.fixture
-def opener(path: str) -> Iterator[Opener]:
-    """Opens a kitchen with choices, and closes it."""
-    before = context.get_current()
-    opened: list[Kitchen] = []
+def create_harness(pipeline: str) -> Iterator[Callable[..., BridgeHarness]]:
+    """A factory that takes the options of `BridgeHarness`, and detaches it after the test."""
+    initial_context = context.get_current()
+    harnesses: list[BridgeHarness] = []
 
-    def make(choices: Choices | None = None) -> Kitchen:
-        opened.append(open_kitchen(path, choices))
-        return opened[-1]
+    def create(**options: Any) -> BridgeHarness:
+        harnesses.append(BridgeHarness(pipeline, **options))
+        return harnesses[-1]
 
-    yield make
-    for kitchen in opened:
-        kitchen.spans.detach()
-        kitchen.logs.detach()
-        assert kitchen.telemetry.list_handlers() == []
-    context.attach(before)
-
-
-@pytest.fixture
-def kitchen(opener: Opener) -> Kitchen:
-    return opener()
+    yield create
+    for harness in harnesses:
+        harness.span_bridge.detach()
+        harness.log_bridge.detach()
+        assert harness.telemetry.list_handlers() == []
+    context.attach(initial_context)
 
 
 @pytest.fixture
-def export(telemetry: Telemetry) -> Iterator[Callable[..., FakeCollector]]:
-    """Exports what a function executes, by a catalog's text, and returns the far side."""
-    far = FakeCollector()
-
-    def run(text: str, function: Callable[[], object], **options: Any) -> FakeCollector:
-        catalog = Catalog([load_text(text)])
-        with otel.configure(far.http, catalogs=catalog, telemetry=telemetry, **options) as bridge:
-            contextvars.copy_context().run(function)
-            assert bridge.flush(WAIT_TIMEOUT_S)
-        return far
-
-    yield run
-    far.close()
+def harness(create_harness: Callable[..., BridgeHarness]) -> BridgeHarness:
+    """The span and log bridges with default options."""
+    return create_harness()
 
 
 @pytest.fixture
-def redis(tmp_path: Path) -> Iterator[str]:
-    """The address of a redis-server."""
-    program = shutil.which("redis-server")
-    if program is None:
-        pytest.skip("needs redis-server, from Debian's package redis-server")
-    port = free_port()
-    command = [program, "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
-    server = subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL)
-    try:
-        pause = threading.Event()
-        with socket.socket() as sock:
-            while sock.connect_ex(("127.0.0.1", port)):
-                assert server.poll() is None, "it ended"
-                pause.wait(0.01)
-        yield f"redis://127.0.0.1:{port}"
-    finally:
-        server.terminate()
-        server.wait(WAIT_TIMEOUT_S)
+def receiver() -> Iterator[ScriptedCollector]:
+    """An OTLP/HTTP collector that records raw requests and can be told how to respond."""
+    with serve_otlp_http() as receiver:
+        yield receiver
+
+
+@pytest.fixture
+def application() -> SdkApplication:
+    """SDK providers that export to memory."""
+    return SdkApplication()

@@ -5,11 +5,7 @@ from __future__ import annotations
 
 import contextvars
 import json
-import os
-import subprocess
-import sys
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +19,7 @@ from heliograph.apps.verdict.expected import of_documents
 from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import load_text
 from tests.support.collectors import FakeCollector, Rotel
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import exporting, run_script
 
 SHOP = """\
 catalog: shop
@@ -48,7 +44,7 @@ metrics:
 """
 
 PROGRAM = """\
-import http.server, logging, os, sys, threading
+import http.server, logging, threading
 import requests
 import heliograph
 from heliograph import otel
@@ -68,7 +64,7 @@ class NextService(http.server.BaseHTTPRequestHandler):
 
 server = http.server.HTTPServer(("127.0.0.1", 0), NextService)
 threading.Thread(target=server.serve_forever, daemon=True).start()
-otel.configure(os.environ["COLLECTOR"], everything=True, catalogs="shop.yaml", exit_timeout=60)
+otel.configure(everything=True, catalogs="shop.yaml", exit_timeout=60)
 logging.basicConfig(format="%(levelname)s trace=%(otelTraceID)s tenant=%(tenant)s %(message)s")
 lines = JsonLines("events.jsonl")
 heliograph.attach_many("lines", ["shop.order.placed", "shop.checkout.stop"], lines)
@@ -85,25 +81,17 @@ with heliograph.bind(tenant="acme", region="north"):
 @pytest.mark.medium
 def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").write_text(SHOP)
-    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
-        done = subprocess.run(
-            [sys.executable, "-c", PROGRAM],
-            cwd=tmp_path,
-            env={
-                **{key: value for key, value in os.environ.items() if "OTEL" not in key},
-                "COLLECTOR": collector.endpoint("http/protobuf"),
-            },
-            capture_output=True,
-            check=False,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
+    with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
+        done = run_script(PROGRAM, export_to=rotel, cwd=tmp_path)
+        request, checkout, call = (
+            collector.span("GET /order"),
+            collector.span("shop.checkout"),
+            collector.span("GET"),
         )
-        assert done.returncode == 0, done.stderr
-        request, checkout, call = far.span("GET /order"), far.span("shop.checkout"), far.span("GET")
-        placed, checked = far.log("shop.order.placed"), far.log("shop.stock.checked")
-        far.wait_until(lambda: any(log.body == "placed" for log in far.logs))
-        (logged,) = [log for log in far.logs if log.body == "placed"]
-        orders, checks = far.metric("shop.orders"), far.metric("shop.checks")
+        placed, checked = collector.log("shop.order.placed"), collector.log("shop.stock.checked")
+        collector.wait_until(lambda: any(log.body == "placed" for log in collector.logs))
+        (logged,) = [log for log in collector.logs if log.body == "placed"]
+        orders, checks = collector.metric("shop.orders"), collector.metric("shop.checks")
 
     for each in (request, checkout, call, placed, logged):
         assert each.attributes["shop.tenant.name"] == "acme"
@@ -128,9 +116,15 @@ def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def export(export: Callable[..., FakeCollector]) -> Callable[..., FakeCollector]:
-    """Exports what a function executes, and returns the far side."""
-    return partial(export, SHOP)
+def export(telemetry: Telemetry, collector: FakeCollector) -> Callable[..., FakeCollector]:
+    """Export the events of a function, which may leave fields bound in its copied context."""
+
+    def run(function: Callable[[], object], **options: Any) -> FakeCollector:
+        with exporting(collector, SHOP, telemetry=telemetry, **options):
+            contextvars.copy_context().run(function)
+        return collector
+
+    return run
 
 
 def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
@@ -145,9 +139,12 @@ def test_a_span_has_what_is_bound_when_it_begins_and_when_it_ends(
             telemetry.execute("shop.order.placed", {})
         checkout.__exit__(None, None, None)
 
-    far = export(work)
+    collector = export(work)
 
-    span, placed = far.span("shop.checkout").attributes, far.log("shop.order.placed").attributes
+    span, placed = (
+        collector.span("shop.checkout").attributes,
+        collector.log("shop.order.placed").attributes,
+    )
     assert span == {"shop.order": "A-17", "shop.tenant.name": "acme", "region": "north"}
     assert placed == {"shop.tenant.name": "acme", "step": "pay"}
 
@@ -205,8 +202,8 @@ def test_a_span_that_never_ends_has_what_was_bound_when_it_began(
         heliograph.bind(tenant="acme")
         telemetry.span("shop.checkout").__enter__()
 
-    far = export(work)
-    attributes = far.span("shop.checkout").attributes
+    collector = export(work)
+    attributes = collector.span("shop.checkout").attributes
     assert attributes == {"heliograph.orphan": True, "shop.tenant.name": "acme"}
 
 
@@ -226,12 +223,12 @@ spans: {shop.checkout: {brief: Another library's}}
         with telemetry.span("shop.checkout"):
             telemetry.execute("shop.stock.checked", {})
 
-    far = export(work)
+    collector = export(work)
     for documents, problems in (((SHOP,), []), ((mail,), ["shop.tenant.name"])):
         judge = Validator(
             of_documents([load_text(each) for each in documents]), only=["shop.checkout"]
         )
-        for batch in far.batches:
+        for batch in collector.batches:
             judge.add(batch)
         assert [each.detail for each in judge.findings.all()] == problems
     both = of_documents([load_text(mail), load_text(SHOP)])

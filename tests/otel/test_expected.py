@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 
 import pytest
 
@@ -13,6 +12,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.outputs import markdown
 from heliograph.testing import capture
 from tests.support.collectors import FakeCollector
+from tests.support.exporting import exporting
 
 
 class NotFoundError(LookupError):
@@ -46,24 +46,22 @@ def find(telemetry: Telemetry, failure: BaseException) -> None:
 
 
 def test_expected_exception_is_not_exported_as_a_failure(
-    telemetry: Telemetry, export: Callable[..., FakeCollector]
+    telemetry: Telemetry, collector: FakeCollector
 ) -> None:
     class GoneError(NotFoundError):
         pass
 
-    def work() -> None:
+    with exporting(collector, SHOP, telemetry=telemetry):
         for failure in (NotFoundError(), GoneError(), StopIteration()):
             find(telemetry, failure)
         find(telemetry, LookupError("no shelf"))
 
-    far = export(SHOP, work)
-
-    assert [span.status for span in far.spans] == ["unset", "unset", "unset", "error"]
-    assert [span.attributes.get("error.type") for span in far.spans][:3] == [None] * 3
-    assert [log.attributes["exception.type"] for log in far.logs] == ["LookupError"]
-    (failures,) = far.metric("shop.failures").points
+    assert [span.status for span in collector.spans] == ["unset", "unset", "unset", "error"]
+    assert [span.attributes.get("error.type") for span in collector.spans][:3] == [None] * 3
+    assert [log.attributes["exception.type"] for log in collector.logs] == ["LookupError"]
+    (failures,) = collector.metric("shop.failures").points
     assert failures.value == 1  # type: ignore[union-attr]  # a counter has numbers
-    finds = {str(each.attributes): each.value for each in far.metric("shop.finds").points}  # type: ignore[union-attr]
+    finds = {str(each.attributes): each.value for each in collector.metric("shop.finds").points}  # type: ignore[union-attr]
     assert finds == {"{}": 3, "{'error.type': 'LookupError'}": 1}
 
 

@@ -11,8 +11,7 @@ import contextvars
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import count
-from typing import Any, ClassVar
+from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -35,14 +34,14 @@ from heliograph.otel.logs import LogBridge, OwnLogging
 from heliograph.otel.metrics import MeterBridge, sampled_span, to_metrics_data
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
 from heliograph.otel.spans import OwnTracing, SpanBridge
-from heliograph.spans import set_sources
-from tests.otel.sdk_logs import (
+from heliograph.testing import FrozenClock, frozen_clock
+from tests.otel.snapshots import snapshot_log, snapshot_metrics, snapshot_spans
+from tests.support.sdk_logs import (
     InMemoryLogRecordExporter,
     LoggerProvider,
     ReadableLogRecord,
     SimpleLogRecordProcessor,
 )
-from tests.otel.test_metrics_differential import comparable
 
 RESOURCE = Resource({"service.name": "test"})
 
@@ -62,13 +61,14 @@ reads = st.builds(
 answered = reads.filter(lambda read: not isinstance(read.result, BaseException))
 
 
+@dataclass(frozen=True)
 class Timed(yardstick.Read):
-    """A read whose request takes 3 ms on a clock of its own."""
+    """A read whose request takes 3 ms on a manual clock."""
 
-    now: ClassVar[int] = 0
+    clock: FrozenClock = field(kw_only=True)
 
     def perform(self) -> object:
-        Timed.now += 3_000_000
+        self.clock.advance(0.003)
         return super().perform()
 
 
@@ -100,13 +100,13 @@ def by_hand() -> Exported:
     return Exported(read, exporter.get_finished_spans)
 
 
-def by_hand_with_metrics() -> Exported:
+def by_hand_with_metrics(clock: FrozenClock) -> Exported:
     provider, exporter = tracing()
     meters, reader = metering()
     hand = yardstick.SpansAndMetricsByHand(
         provider.get_tracer(*yardstick.SCOPE),
         meters.get_meter(*yardstick.SCOPE),
-        lambda: Timed.now,
+        clock.monotonic_ns,
     )
     return Exported(hand.read, exporter.get_finished_spans, reader.get_metrics_data)
 
@@ -140,38 +140,6 @@ def ours(path: str, *, with_metrics: bool = False) -> Exported:
     return exported
 
 
-def told(spans: Sequence[OwnSpan | ReadableSpan]) -> list[dict[str, Any]]:
-    """All that spans say; of ids, what they refer to."""
-    names = {span.context.span_id: span.name for span in spans if span.context is not None}
-    traces: dict[int, int] = {}
-    found = []
-    for span in spans:
-        assert span.context is not None
-        assert span.start_time is not None
-        assert span.end_time is not None
-        found.append(
-            {
-                "name": span.name,
-                "kind": span.kind,
-                "attributes": dict(span.attributes or {}),
-                "types": {key: type(value) for key, value in (span.attributes or {}).items()},
-                "status": (span.status.status_code, span.status.description),
-                "events": [*span.events],
-                "links": [*span.links],
-                "scope": span.instrumentation_scope,
-                "resource": span.resource,
-                "parent": None if span.parent is None else names[span.parent.span_id],
-                "remote": span.parent is not None and span.parent.is_remote,
-                "trace": traces.setdefault(span.context.trace_id, len(traces)),
-                "flags": span.context.trace_flags,
-                "state": dict(span.context.trace_state),
-                "dropped": (span.dropped_attributes, span.dropped_events, span.dropped_links),
-                "ordered": span.start_time <= span.end_time,
-            }
-        )
-    return found
-
-
 @pytest.mark.parametrize("path", ["own", "given"])
 @given(several=st.lists(reads, max_size=4))
 @settings(max_examples=40)
@@ -185,18 +153,17 @@ def test_spans_are_those_by_hand(path: str, several: list[yardstick.Read]) -> No
                     each.read(read)
         for close in mine.close:
             close()
-        assert told(mine.finished()) == told(theirs.finished())
+        assert snapshot_spans(mine.finished()) == snapshot_spans(theirs.finished())
         assert len(mine.finished()) == 2 * len(several)
 
     contextvars.Context().run(run)
 
 
 @pytest.fixture
-def clock() -> Iterator[None]:
-    """The core looks at the same clock as the yardstick: that of `Timed`."""
-    before = set_sources(lambda: Timed.now, lambda: 10**18 + Timed.now, count(1).__next__)
-    yield
-    set_sources(*before)
+def clock() -> Iterator[FrozenClock]:
+    """The clock that both the core and the yardstick read."""
+    with frozen_clock() as clock:
+        yield clock
 
 
 def pointed(exported: Exported) -> list[Any]:
@@ -208,7 +175,7 @@ def pointed(exported: Exported) -> list[Any]:
     }
     data = exported.collect()
     assert data is not None
-    found = comparable(data, exemplars=False)
+    found = snapshot_metrics(data, exemplars=False)
     sampled = sorted(
         (
             metric.name,
@@ -227,20 +194,19 @@ def pointed(exported: Exported) -> list[Any]:
 
 
 @pytest.mark.thorough
-@pytest.mark.usefixtures("clock")
 @pytest.mark.parametrize("path", ["own", "given"])
 @pytest.mark.parametrize("result", [Ok([1]), Error("timeout"), Error(ValueError("wrong"))])
 def test_spans_with_metrics_and_their_exemplars_are_those_by_hand(
-    path: str, result: object
+    path: str, result: object, clock: FrozenClock
 ) -> None:
     # One read: of several observations, which one is kept as an exemplar is up to chance.
-    mine, theirs = ours(path, with_metrics=True), by_hand_with_metrics()
-    read = Timed(result=result)
+    mine, theirs = ours(path, with_metrics=True), by_hand_with_metrics(clock)
+    read = Timed(result=result, clock=clock)
 
     mine.read(read)
     theirs.read(read)
 
-    assert told(mine.finished()) == told(theirs.finished())
+    assert snapshot_spans(mine.finished()) == snapshot_spans(theirs.finished())
     said = [pointed(each) for each in (mine, theirs)]
     assert said[0] == said[1]
     assert len(said[0][1]) == 9
@@ -283,21 +249,5 @@ def test_log_events_are_those_by_hand(path: str, *, in_span: bool) -> None:
 
     mine = records if path == "own" else exporter.get_finished_logs()
     theirs = hand_exporter.get_finished_logs()
-    assert [logged(each) for each in mine] == [logged(each) for each in theirs]
+    assert [snapshot_log(each) for each in mine] == [snapshot_log(each) for each in theirs]
     assert len(mine) == 3
-
-
-def logged(readable: ReadableLogRecord) -> dict[str, Any]:
-    """All that a log record says but its times."""
-    record = readable.log_record
-    return {
-        "name": record.event_name,
-        "severity": (record.severity_number, record.severity_text),
-        "body": record.body,
-        "attributes": dict(record.attributes or {}),
-        "trace": (record.trace_id, record.span_id, record.trace_flags),
-        "scope": readable.instrumentation_scope,
-        "resource": readable.resource,
-        "timed": bool(record.timestamp and record.observed_timestamp),
-        "dropped": readable.dropped_attributes,
-    }

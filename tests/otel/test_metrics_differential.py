@@ -12,8 +12,6 @@ from opentelemetry import trace
 from opentelemetry.sdk.metrics import Counter, Histogram, MeterProvider
 from opentelemetry.sdk.metrics.export import (
     AggregationTemporality,
-    ExponentialHistogramDataPoint,
-    HistogramDataPoint,
     InMemoryMetricReader,
     MetricsData,
 )
@@ -24,6 +22,7 @@ from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import Catalog, load
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.otel.metrics import MeterBridge, sampled_span, to_metrics_data
+from tests.otel.snapshots import snapshot_metrics
 
 RESOURCE = Resource({"service.name": "test"})
 Preferred: TypeAlias = dict[type, AggregationTemporality]
@@ -137,47 +136,6 @@ class ByHand:
         return self.reader.get_metrics_data()
 
 
-def comparable(data: MetricsData | None, *, exemplars: bool = True) -> Any:
-    """All that the data say, but times, and in an order of its own."""
-    assert data is not None
-    found = []
-    for resource in data.resource_metrics:
-        for scope in resource.scope_metrics:
-            for metric in scope.metrics:
-                temporality = getattr(metric.data, "aggregation_temporality", None)
-                monotonic = getattr(metric.data, "is_monotonic", None)
-                identity = (metric.name, metric.unit, metric.description)
-                kind = (type(metric.data).__name__, temporality, monotonic)
-                of = (resource.resource, resource.schema_url, scope.scope, scope.schema_url)
-                points = metric.data.data_points
-                found += [(identity, kind, of, facts(point, exemplars)) for point in points]
-    return sorted(found, key=lambda each: (each[0], sorted(each[3]["attributes"].items())))
-
-
-def facts(point: Any, exemplars: bool) -> dict[str, Any]:
-    said: dict[str, Any] = {"attributes": dict(point.attributes)}
-    said["started"] = point.start_time_unix_nano is not None
-    if isinstance(point, HistogramDataPoint | ExponentialHistogramDataPoint):
-        said |= {"count": point.count, "min": point.min, "max": point.max}
-        # The SDK adds up rounded seconds, we add up nanoseconds.
-        said["sum"] = pytest.approx(point.sum, rel=1e-12)
-    if isinstance(point, HistogramDataPoint):
-        said["buckets"] = list(zip(point.explicit_bounds, point.bucket_counts, strict=False))
-        said["last"] = point.bucket_counts[-1]
-    elif isinstance(point, ExponentialHistogramDataPoint):
-        said["scale"] = point.scale
-        said["zeros"] = point.zero_count
-    else:
-        said["value"] = point.value
-        said["type"] = type(point.value)
-    if exemplars:
-        said["exemplars"] = [
-            (each.value, each.trace_id, each.span_id, each.filtered_attributes)
-            for each in point.exemplars
-        ]
-    return said
-
-
 @pytest.mark.medium
 @pytest.mark.parametrize("temporality", ["cumulative", "delta"])
 def test_our_pipeline_says_what_instruments_by_hand_say(catalog: Catalog, temporality: Any) -> None:
@@ -192,7 +150,7 @@ def test_our_pipeline_says_what_instruments_by_hand_say(catalog: Catalog, tempor
             by_hand.observe(read)
             emit(telemetry, read)
         said = to_metrics_data(ours.collect(temporality), RESOURCE)
-        assert comparable(said) == comparable(by_hand.collect())
+        assert snapshot_metrics(said) == snapshot_metrics(by_hand.collect())
     assert ours.skipped == {}
 
 
@@ -210,8 +168,8 @@ def test_exemplars_are_those_of_instruments_by_hand(catalog: Catalog) -> None:
             read = Read(rng)
             by_hand.observe(read)
             emit(telemetry, read)
-        mine = comparable(to_metrics_data(ours.collect(), RESOURCE))
-        assert mine == comparable(by_hand.collect())
+        mine = snapshot_metrics(to_metrics_data(ours.collect(), RESOURCE))
+        assert mine == snapshot_metrics(by_hand.collect())
         sampled += sum(bool(each[3]["exemplars"]) for each in mine)
     assert sampled > 100
 
@@ -230,9 +188,9 @@ def test_a_given_provider_says_what_instruments_by_hand_say(catalog: Catalog) ->
                 by_hand.observe(read)
                 emit(telemetry, read)
         mine, theirs = reader.get_metrics_data(), by_hand.collect()
-        assert comparable(mine, exemplars=False) == comparable(theirs, exemplars=False)
+        assert snapshot_metrics(mine, exemplars=False) == snapshot_metrics(theirs, exemplars=False)
         histograms = [
-            [each for each in comparable(data) if each[1][0] == "Histogram"]
+            [each for each in snapshot_metrics(data) if each[1][0] == "Histogram"]
             for data in (mine, theirs)
         ]
         assert histograms[0] == histograms[1]
@@ -258,8 +216,8 @@ def test_a_given_provider_makes_deltas_that_add_up_to_those_by_hand(catalog: Cat
             read = Read(rng)
             by_hand.observe(read)
             emit(telemetry, read)
-        mine = comparable(readers[0].get_metrics_data(), exemplars=False)
-        theirs = comparable(by_hand.collect(), exemplars=False)
+        mine = snapshot_metrics(readers[0].get_metrics_data(), exemplars=False)
+        theirs = snapshot_metrics(by_hand.collect(), exemplars=False)
         # A series that stood still is reported as 0 by an observable counter, and not otherwise.
         assert [each for each in mine if each[1][0] != "Sum" or each[3]["value"]] == [
             each for each in theirs if each[1][0] != "Sum" or each[3]["value"]
@@ -268,7 +226,7 @@ def test_a_given_provider_makes_deltas_that_add_up_to_those_by_hand(catalog: Cat
             if kind[0] == "Sum":
                 key = (identity[0], *sorted(said["attributes"].items()))
                 totals[key] = totals.get(key, 0) + said["value"]
-    for identity, kind, _, said in comparable(readers[1].get_metrics_data(), exemplars=False):
+    for identity, kind, _, said in snapshot_metrics(readers[1].get_metrics_data(), exemplars=False):
         if kind[0] == "Sum":
             assert kind[1] is AggregationTemporality.CUMULATIVE
             assert totals[identity[0], *sorted(said["attributes"].items())] == said["value"]
@@ -286,6 +244,6 @@ def test_order_of_exemplars_is_by_bucket(catalog: Catalog) -> None:
             emit(telemetry, read)
 
     def histograms(data: MetricsData | None) -> Sequence[Any]:
-        return [each for each in comparable(data) if each[1][0] == "Histogram"]
+        return [each for each in snapshot_metrics(data) if each[1][0] == "Histogram"]
 
     assert histograms(to_metrics_data(ours.collect(), RESOURCE)) == histograms(by_hand.collect())

@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 from heliograph import Ok, Telemetry
-from heliograph.otel import configure
-from tests.support.scripted_collector import serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import exporting
+from tests.support.scripted_collector import ScriptedCollector
 
 
-def test_exemplars_are_of_the_operation_itself() -> None:
-    telemetry = Telemetry()
+def test_exemplars_are_of_the_operation_itself(
+    telemetry: Telemetry, receiver: ScriptedCollector
+) -> None:
     base = {"schema": "Thermostat", "names": ["a"], "context": {}}
     request = {
         **base,
@@ -20,23 +20,15 @@ def test_exemplars_are_of_the_operation_itself() -> None:
         "attempt": 1,
         "max_attempts": 1,
     }
-    with serve_otlp_http() as receiver:
-        bridge = configure(
-            f"http://127.0.0.1:{receiver.port}",
-            catalogs="modboss",
-            telemetry=telemetry,
-            delay=600,
-            metric_interval=600,
-        )
+    with exporting(receiver, "modboss", telemetry=telemetry) as app:
         with telemetry.span("modboss.read", base) as read:
             with telemetry.span("modboss.read_callback", request) as callback:
                 callback.metadata["result"] = Ok()
                 callback.measurements["largest_gap"] = 0
             read.metadata["result"] = Ok()
             read.measurements["batches"] = 1
-        assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
+        app.flush()
         metrics = {metric.name: metric for metric in receiver.accepted("metrics")}
-        bridge.shutdown(3)
     spans = {span.name: span.span_id for span in receiver.accepted("traces")}
     expected = {
         "modbus.client.requests": "modboss.read_callback",

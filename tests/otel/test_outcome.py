@@ -12,7 +12,7 @@ import pytest
 import heliograph
 from heliograph import Error, Ok, otel
 from heliograph.catalog import Catalog, load_text
-from tests.otel.test_instrument import Application
+from tests.support.sdk_application import SdkApplication
 
 CATALOG = """
 catalog: courier
@@ -55,7 +55,7 @@ def points(application, name):
     ],
 )
 def test_span_metric_and_log_event_have_one_error_type(kind, metadata, raised, expected):
-    application = Application()
+    application = SdkApplication()
     with otel.instrument(Catalog([load_text(CATALOG % kind)]), **application.providers()):
         with suppress(OSError), heliograph.span("courier.get") as request:
             request.metadata.update(metadata)
@@ -73,7 +73,7 @@ def test_span_metric_and_log_event_have_one_error_type(kind, metadata, raised, e
 
 
 def test_status_is_enough_for_an_error_type_tag():
-    application = Application()
+    application = SdkApplication()
     with otel.instrument(Catalog([load_text(CATALOG % "client")]), **application.providers()):
         with heliograph.span("courier.poll") as poll:
             poll.metadata["status"] = 404
@@ -82,7 +82,7 @@ def test_status_is_enough_for_an_error_type_tag():
 
 
 def test_under_way_counts_with_a_cached_catalog():
-    application, loaded = Application(), load_text(CATALOG % "client")
+    application, loaded = SdkApplication(), load_text(CATALOG % "client")
     metric = loaded.metrics["courier.active"]
     copied = replace(metric, measurement=replace(metric.measurement))  # as the cache restores it
     cached = replace(loaded, metrics={metric.name: copied})

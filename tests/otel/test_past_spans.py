@@ -9,11 +9,10 @@ from pathlib import Path
 import pytest
 
 import heliograph
-from heliograph import Telemetry, otel
-from heliograph.catalog import Catalog, load_text
+from heliograph import Telemetry
 from heliograph.testing import capture, frozen_clock
 from tests.support.collectors import FakeCollector, Rotel
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import exporting
 
 SHOP = """\
 catalog: shop
@@ -40,21 +39,16 @@ START = 1_740_826_800 * SECOND  # by `date --date 2025-03-01T11:00Z +%s`
 def test_a_trace_of_the_past_arrives_with_its_own_times(
     telemetry: Telemetry, tmp_path: Path
 ) -> None:
-    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
-        with otel.configure(
-            collector.endpoint("http/protobuf"),
-            catalogs=Catalog([load_text(SHOP)]),
-            telemetry=telemetry,
-        ) as bridge:
+    with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
+        with exporting(rotel, SHOP, telemetry=telemetry):
             job = telemetry.span("shop.import", {"job": "A-17"})
             with job.at(BEGAN, BEGAN + timedelta(minutes=5)) as importing:
                 importing.measurements["rows"] = 7
                 telemetry.execute("shop.row.read", {"system_time": START + 2 * SECOND})
                 with telemetry.spanning("shop.step")().at(START + SECOND, START + 3 * SECOND):
                     pass
-            assert bridge.flush(WAIT_TIMEOUT_S)
-        job_span, step = far.span("shop.import"), far.span("shop.step")
-        read, duration = far.log("shop.row.read"), far.metric("shop.import.duration")
+        job_span, step = collector.span("shop.import"), collector.span("shop.step")
+        read, duration = collector.log("shop.row.read"), collector.metric("shop.import.duration")
 
     assert (job_span.start, job_span.end) == (START, START + 300 * SECOND)
     assert job_span.attributes == {"shop.job": "A-17", "shop.rows": 7}

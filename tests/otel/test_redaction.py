@@ -1,14 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Secrets in URLs and sensitive fields, from a running application to the collector."""
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from heliograph.catalog import load_text
 from heliograph.catalog.outputs import standalone
+from tests.support.exporting import run_script
 from tests.support.scripted_collector import serve_otlp_http
 
 pytestmark = pytest.mark.slow
@@ -95,10 +92,8 @@ Client().get("/reset/17/hunter2?password=hunter2&n=1")
 def exported(program, directory, signals=("traces", "logs")):
     """Run a program, and return what it exports for each signal, as text."""
     (directory / "generated.py").write_text(standalone.render(load_text(CATALOG)))
-    environment = {name: value for name, value in os.environ.items() if "OTEL" not in name}
     with serve_otlp_http() as receiver:
-        environment["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{receiver.port}"
-        subprocess.run([sys.executable, "-c", program], cwd=directory, env=environment, check=True)
+        run_script(program, export_to=receiver, cwd=directory)
         return [str(receiver.accepted(signal)) for signal in signals]
 
 

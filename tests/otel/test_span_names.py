@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 
 import pytest
@@ -18,6 +17,7 @@ from heliograph.apps.verdict.validator import Validator
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.checks.lint import lint
 from tests.support.collectors import FakeCollector
+from tests.support.exporting import exporting
 
 SHOP = """\
 catalog: shop
@@ -38,8 +38,8 @@ spans:
 """
 
 
-def names(far: FakeCollector) -> list[str]:
-    return [span.name for span in far.spans]
+def names(collector: FakeCollector) -> list[str]:
+    return [span.name for span in collector.spans]
 
 
 def requests(telemetry: Telemetry) -> None:
@@ -59,10 +59,11 @@ def requests(telemetry: Telemetry) -> None:
 NAMED = ["GET /orders/{id}", "PUT", "GET /orders", "shop.request", "the program's own"]
 
 
-def test_a_span_is_called_after_its_fields(
-    telemetry: Telemetry, export: Callable[..., FakeCollector]
-) -> None:
-    assert names(export(SHOP, lambda: requests(telemetry))) == NAMED
+def test_a_span_is_called_after_its_fields(collector: FakeCollector) -> None:
+    with exporting(collector, SHOP) as app:
+        requests(app.telemetry)
+
+    assert names(collector) == NAMED
 
 
 @pytest.mark.parametrize("touched", [False, True])
@@ -84,12 +85,11 @@ def test_so_it_is_by_the_applications_own_provider(telemetry: Telemetry, touched
     assert [span.name for span in exporter.get_finished_spans()] == NAMED
 
 
-def test_strict_checks_know_such_spans(
-    telemetry: Telemetry, export: Callable[..., FakeCollector]
-) -> None:
+def test_strict_checks_know_such_spans(collector: FakeCollector) -> None:
     judge = Validator(of_documents([load_text(SHOP)]))
-    far = export(SHOP, lambda: requests(telemetry))
-    for batch in far.batches:
+    with exporting(collector, SHOP) as app:
+        requests(app.telemetry)
+    for batch in collector.batches:
         judge.add(batch)
 
     assert judge.findings.all() == []
@@ -112,9 +112,9 @@ def test_the_check_names_fields_that_do_not_belong_there(name: str, problem: str
     assert [each.rule for each in found if problem in each.message] == ["span-name"] * bool(problem)
 
 
-def test_span_name_without_a_field_is_exported_verbatim(
-    telemetry: Telemetry, export: Callable[..., FakeCollector]
-) -> None:
+def test_span_name_without_a_field_is_exported_verbatim(collector: FakeCollector) -> None:
     text = SHOP.replace("{method} {route}", "{operation} {method}")
+    with exporting(collector, text) as app:
+        requests(app.telemetry)
 
-    assert names(export(text, lambda: requests(telemetry)))[0] == "{operation} GET"
+    assert names(collector)[0] == "{operation} GET"

@@ -15,9 +15,8 @@ from fractions import Fraction
 import numpy
 import pytest
 
-from heliograph import Error, Telemetry
-from heliograph.catalog import Catalog, load_text
-from heliograph.otel import configure
+from heliograph import Error
+from tests.support.exporting import exporting
 from tests.support.scripted_collector import serve_otlp_http
 
 CATALOG = """
@@ -86,13 +85,10 @@ NUMBERS = [
 
 def sell(*events, **options):
     """What arrives of these events: attributes of log events, and points of metrics."""
-    telemetry = Telemetry()
-    catalog = Catalog([load_text(CATALOG, "shop.yaml")])
     with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, catalogs=catalog, telemetry=telemetry, exit_timeout=120, **options):
+        with exporting(receiver, CATALOG, **options) as app:
             for measurements, metadata in events:
-                telemetry.execute("shop.sold", measurements, metadata)
+                app.telemetry.execute("shop.sold", measurements, metadata)
         logs = [told(each.attributes) for each in receiver.accepted("logs")]
         points = {
             metric.name: [
@@ -166,16 +162,9 @@ def value_name(value):
     return type(value).__name__
 
 
-def test_the_reason_of_a_failure():
-    telemetry = Telemetry()
-    catalog = Catalog([load_text(CATALOG, "shop.yaml")])
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with (
-            configure(url, catalogs=catalog, telemetry=telemetry, exit_timeout=120),
-            telemetry.span("shop.pay") as paying,
-        ):
-            paying.metadata["result"] = Error(pathlib.PurePosixPath("/a b"))
-        (span,) = receiver.accepted("traces")
+def test_the_reason_of_a_failure(receiver):
+    with exporting(receiver, CATALOG) as app, app.telemetry.span("shop.pay") as paying:
+        paying.metadata["result"] = Error(pathlib.PurePosixPath("/a b"))
+    (span,) = receiver.accepted("traces")
 
     assert span.status.message == "/a b"

@@ -1,36 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A stranger's catalog, and both ways its operations become spans: the bridge knows neither."""
+"""A sample catalog that uses every field type and span option."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import cache
-from typing import Any
 
-from opentelemetry import trace
-from opentelemetry.sdk.resources import Resource
-from opentelemetry.sdk.trace import ReadableSpan, SpanLimits, TracerProvider
-from opentelemetry.sdk.trace.export import SimpleSpanProcessor
-from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
-from opentelemetry.sdk.trace.sampling import DEFAULT_ON, Sampler
-
-from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from heliograph.catalog.model import Document
-from heliograph.otel.logs import LogBridge, OwnLogging
-from heliograph.otel.recording.recorded_span import OwnSpan
-from heliograph.otel.recording.sdk_names import LogRecordLimits, limit_options
-from heliograph.otel.spans import OwnTracing, SpanBridge
-from tests.otel.sdk_logs import (
-    InMemoryLogRecordExporter,
-    LoggerProvider,
-    ReadableLogRecord,
-    SimpleLogRecordProcessor,
-)
 
-BAKERY = """
+BAKERY_YAML = """
 catalog: bakery
 version: 2.1.0
 brief: A bakery
@@ -87,110 +65,10 @@ spans:
 
 
 @cache
-def _document() -> Document:
-    return load_text(BAKERY, "bakery.yaml")
+def _load_document() -> Document:
+    return load_text(BAKERY_YAML, "bakery.yaml")
 
 
-def bakery() -> Catalog:
-    """The catalog."""
-    return Catalog([_document()])
-
-
-@dataclass
-class Kitchen:
-    """A dispatcher with its bridges, and what came out of them."""
-
-    telemetry: Telemetry
-    spans: SpanBridge
-    logs: LogBridge
-    finished: Callable[[], Sequence[ReadableSpan]]
-    records: Callable[[], Sequence[ReadableLogRecord]]
-    tracer: trace.Tracer
-    """Another library's, on the same provider where there is one."""
-    theirs: Callable[[], Sequence[ReadableSpan]]
-    extra: dict[str, Any] = field(default_factory=dict)
-
-    def one(self, name: str) -> ReadableSpan:
-        """The only finished span of a name."""
-        (found,) = [span for span in self.finished() if span.name == name]
-        return found
-
-
-@dataclass
-class Choices:
-    """What a test may want to be otherwise."""
-
-    sampler: Sampler = DEFAULT_ON
-    limits: SpanLimits = field(default_factory=SpanLimits)
-    log_limits: LogRecordLimits = field(default_factory=LogRecordLimits)
-    ids: IdGenerator = field(default_factory=RandomIdGenerator)
-    bridge: dict[str, Any] = field(default_factory=dict)
-
-
-def open_kitchen(path: str, choices: Choices | None = None) -> Kitchen:
-    """Set up the bridges: `path` is "own" or "given"."""
-    choices = choices or Choices()
-    telemetry, catalog = Telemetry(), bakery()
-    exporter = InMemorySpanExporter()
-    provider = TracerProvider(
-        sampler=choices.sampler,
-        span_limits=choices.limits,
-        id_generator=choices.ids,
-        resource=Resource({"service.name": "bakery"}),
-        shutdown_on_exit=False,
-    )
-    provider.add_span_processor(SimpleSpanProcessor(exporter))
-    own_spans: list[OwnSpan] = []
-    own_records: list[ReadableLogRecord] = []
-    log_exporter = InMemoryLogRecordExporter()  # type: ignore[no-untyped-call]  # the SDK's
-    if path == "own":
-        resource = Resource({"service.name": "bakery"})
-        own_logging = OwnLogging(resource, own_records.append, choices.log_limits)
-        logs = LogBridge(catalog, own=own_logging, telemetry=telemetry)
-        spans = SpanBridge(
-            catalog,
-            own=OwnTracing(
-                resource, own_spans.append, choices.sampler, choices.limits, choices.ids
-            ),
-            telemetry=telemetry,
-            logs=logs,
-            **choices.bridge,
-        )
-    else:
-        log_provider = LoggerProvider(
-            Resource({"service.name": "bakery"}),
-            shutdown_on_exit=False,
-            **limit_options(choices.log_limits),
-        )
-        log_provider.add_log_record_processor(SimpleLogRecordProcessor(log_exporter))
-        logs = LogBridge(catalog, logger_provider=log_provider, telemetry=telemetry)
-        spans = SpanBridge(
-            catalog, tracer_provider=provider, telemetry=telemetry, logs=logs, **choices.bridge
-        )
-    logs.attach()
-    spans.attach()
-
-    def ours() -> Sequence[ReadableSpan]:
-        if path == "own":
-            return [span.readable() for span in own_spans]
-        return [
-            span
-            for span in exporter.get_finished_spans()
-            if span.instrumentation_scope is not None
-            and span.instrumentation_scope.name == "bakery"
-        ]
-
-    def theirs() -> Sequence[ReadableSpan]:
-        return [
-            span
-            for span in exporter.get_finished_spans()
-            if span.instrumentation_scope is not None
-            and span.instrumentation_scope.name != "bakery"
-        ]
-
-    def records() -> Sequence[ReadableLogRecord]:
-        return own_records if path == "own" else log_exporter.get_finished_logs()
-
-    return Kitchen(
-        telemetry, spans, logs, ours, records, provider.get_tracer("another.library"), theirs
-    )
+def bakery_catalog() -> Catalog:
+    """Return a new `Catalog` for `BAKERY_YAML`."""
+    return Catalog([_load_document()])

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Collectors on the loopback, good and bad: what an exporter may meet on the other side."""
+"""An OTLP collector with scripted responses, and servers that don't speak OTLP at all."""
 
 from __future__ import annotations
 
@@ -10,12 +10,11 @@ import threading
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
-import grpc
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
     ExportLogsServiceRequest,
     ExportLogsServiceResponse,
@@ -31,45 +30,50 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
-REQUESTS: dict[str, Any] = {
+if TYPE_CHECKING:
+    import grpc
+
+T = TypeVar("T")
+
+REQUEST_TYPES: dict[str, Any] = {
     "traces": ExportTraceServiceRequest,
     "metrics": ExportMetricsServiceRequest,
     "logs": ExportLogsServiceRequest,
 }
-RESPONSES: dict[str, Any] = {
+RESPONSE_TYPES: dict[str, Any] = {
     "traces": ExportTraceServiceResponse,
     "metrics": ExportMetricsServiceResponse,
     "logs": ExportLogsServiceResponse,
 }
-SERVICES = {
+_GRPC_SERVICE_SIGNALS = {
     "opentelemetry.proto.collector.trace.v1.TraceService": "traces",
     "opentelemetry.proto.collector.metrics.v1.MetricsService": "metrics",
     "opentelemetry.proto.collector.logs.v1.LogsService": "logs",
 }
-DECODERS: dict[str, Callable[[bytes], bytes]] = {
+_DECOMPRESSORS: dict[str, Callable[[bytes], bytes]] = {
     "gzip": gzip.decompress,
     "deflate": zlib.decompress,
     "none": bytes,
 }
-PROTOBUF = "application/x-protobuf"
+PROTOBUF_CONTENT_TYPE = "application/x-protobuf"
 
 
 @dataclass
 class Response:
-    """What to answer to a request."""
+    """The response to one export request. Over gRPC, only `body` and `release` apply."""
 
     status: int = 200
-    """0 closes the connection without an answer."""
+    """The HTTP status, or 0 to close the connection without responding."""
     body: bytes = b""
-    kind: str = PROTOBUF
+    content_type: str = PROTOBUF_CONTENT_TYPE
     headers: dict[str, str] = field(default_factory=dict)
     release: threading.Event | None = None
-    """Answer only when this is set."""
+    """If given, the response is delayed until this event is set."""
 
 
 @dataclass
 class ReceivedRequest:
-    """One request."""
+    """An export request's headers and protobuf message, and the response that it got."""
 
     signal: str
     headers: dict[str, str]
@@ -78,82 +82,112 @@ class ReceivedRequest:
 
 
 def spans_of(request: Any) -> list[Any]:
+    """Return the spans of an `ExportTraceServiceRequest`."""
     return [
         span
-        for each in request.resource_spans
-        for scope in each.scope_spans
+        for resource in request.resource_spans
+        for scope in resource.scope_spans
         for span in scope.spans
     ]
 
 
 def records_of(request: Any) -> list[Any]:
+    """Return the log records of an `ExportLogsServiceRequest`."""
     return [
         record
-        for each in request.resource_logs
-        for scope in each.scope_logs
+        for resource in request.resource_logs
+        for scope in resource.scope_logs
         for record in scope.log_records
     ]
 
 
 def metrics_of(request: Any) -> list[Any]:
+    """Return the metrics of an `ExportMetricsServiceRequest`."""
     return [
         metric
-        for each in request.resource_metrics
-        for scope in each.scope_metrics
+        for resource in request.resource_metrics
+        for scope in resource.scope_metrics
         for metric in scope.metrics
     ]
 
 
 class ScriptedCollector:
-    """Takes OTLP, and answers as it is told: the replies given to `then`, and after them ok."""
+    """Records export requests, and sends the enqueued responses. After those, it accepts all.
+
+    `serve_otlp_http` or `serve_otlp_grpc` makes it listen. For responses that depend on the
+    request, override `choose_response`.
+
+    Attributes:
+        port: The port on which it listens, or last listened.
+        received: All requests, in order of arrival. A request is recorded before its response is
+            sent, so the exporter's counters may lag behind.
+    """
 
     port: int
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._replies: list[Response] = []
+        self._responses: list[Response] = []
         self.received: list[ReceivedRequest] = []
 
-    def enqueue(self, *replies: Response) -> None:
-        """Answer the next requests so."""
-        self._replies += replies
+    def endpoint(self, protocol: str = "http/protobuf") -> str:
+        """Return the URL. It only has one port, so `protocol` makes no difference."""
+        return f"http://127.0.0.1:{self.port}"
 
-    def take(self, signal: str, headers: dict[str, str], body: bytes) -> Response:
-        request = REQUESTS[signal].FromString(body)
+    def enqueue(self, *responses: Response) -> None:
+        """Add responses for the next requests, whatever their signal."""
+        self._responses += responses
+
+    def choose_response(self, signal: str, request: Any) -> Response:
+        """Return the response to `request`, which is a protobuf message."""
+        return self._responses.pop(0) if self._responses else Response()
+
+    def handle_request(self, signal: str, headers: dict[str, str], body: bytes) -> Response:
+        """Record a request, and return its response once that is released."""
+        request = REQUEST_TYPES[signal].FromString(body)
         with self._changed:
-            reply = self._replies.pop(0) if self._replies else Response()
-            self.received.append(ReceivedRequest(signal, headers, request, reply))
+            response = self.choose_response(signal, request)
+            self.received.append(ReceivedRequest(signal, headers, request, response))
             self._changed.notify_all()
-        if reply.release is not None:
-            reply.release.wait(WAIT_TIMEOUT_S)
-        return reply
+        if response.release is not None:
+            response.release.wait(WAIT_TIMEOUT_S)
+        return response
 
-    def wait_until(self, condition: Callable[[], bool]) -> None:
+    def wait_until(self, condition: Callable[[], T]) -> T:
+        """Call `condition` after each request until it returns a true value, and return that."""
         with self._changed:
-            assert self._changed.wait_for(condition, WAIT_TIMEOUT_S), self.received
-
-    def accepted(self, signal: str) -> list[Any]:
-        """The items that were answered with success."""
-        items = {"traces": spans_of, "metrics": metrics_of, "logs": records_of}[signal]
-        with self._changed:
-            return [
-                item
-                for each in self.received
-                if each.signal == signal and each.response.status == 200
-                for item in items(each.request)
-            ]
+            result = self._changed.wait_for(condition, WAIT_TIMEOUT_S)
+        assert result, self.received
+        return result
 
     def requests(self, signal: str) -> list[ReceivedRequest]:
+        """Return the requests for `signal`, which is "traces", "metrics" or "logs"."""
         with self._changed:
-            return [each for each in self.received if each.signal == signal]
+            return [received for received in self.received if received.signal == signal]
+
+    def accepted(self, signal: str) -> list[Any]:
+        """Return the spans, metrics or log records of the requests that got status 200."""
+        items_of = {"traces": spans_of, "metrics": metrics_of, "logs": records_of}[signal]
+        return [
+            item
+            for received in self.requests(signal)
+            if received.response.status == 200
+            for item in items_of(received.request)
+        ]
 
 
 @contextmanager
 def serve_otlp_http(
     port: int = 0, tls: ssl.SSLContext | None = None, receiver: ScriptedCollector | None = None
 ) -> Iterator[ScriptedCollector]:
-    """An OTLP/HTTP receiver; over TLS with a context."""
-    taking = receiver or ScriptedCollector()
+    """Serve OTLP/HTTP on the loopback interface, and yield the collector.
+
+    Args:
+        port: The port. By default, a free one is chosen.
+        tls: The server's TLS context, for HTTPS.
+        receiver: The collector that handles the requests. Defaults to a new one.
+    """
+    receiver = receiver or ScriptedCollector()
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -161,26 +195,26 @@ def serve_otlp_http(
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["content-length"]))
             encoding = self.headers.get("content-encoding", "none")
-            body = DECODERS[encoding](body)
+            body = _DECOMPRESSORS[encoding](body)
             headers = {key.lower(): value for key, value in self.headers.items()}
-            reply = taking.take(self.path.rsplit("/", 1)[-1], headers, body)
-            if not reply.status:
+            response = receiver.handle_request(self.path.rsplit("/", 1)[-1], headers, body)
+            if not response.status:
                 self.close_connection = True
                 return
-            with suppress(OSError):  # the other side may have given up
-                self.send_response(reply.status)
-                self.send_header("content-type", reply.kind)
-                self.send_header("content-length", str(len(reply.body)))
-                for name, value in reply.headers.items():
+            with suppress(OSError):  # the client may have disconnected
+                self.send_response(response.status)
+                self.send_header("content-type", response.content_type)
+                self.send_header("content-length", str(len(response.body)))
+                for name, value in response.headers.items():
                     self.send_header(name, value)
                 self.end_headers()
-                self.wfile.write(reply.body)
+                self.wfile.write(response.body)
 
         def log_message(self, *args: Any) -> None:
             pass
 
     class Server(ThreadingHTTPServer):
-        request_queue_size = 128  # with the default of 5, many processes at once are reset
+        request_queue_size = 128  # the default of 5 resets connections from many processes
         daemon_threads = True
         block_on_close = False
 
@@ -194,17 +228,17 @@ def serve_otlp_http(
             return connection, address
 
         def handle_error(self, request: Any, client_address: Any) -> None:
-            pass  # a client that gives up is what some tests are about
+            pass  # some tests disconnect on purpose
 
     open_connections: list[socket.socket] = []
     server = Server(("127.0.0.1", port), Handler)
-    taking.port = server.server_port
+    receiver.port = server.server_port
     thread = threading.Thread(
         target=server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True
     )
     thread.start()
     try:
-        yield taking
+        yield receiver
     finally:
         server.shutdown()
         server.server_close()
@@ -220,26 +254,36 @@ def serve_otlp_grpc(
     port: int = 0,
     credentials: grpc.ServerCredentials | None = None,
     receiver: ScriptedCollector | None = None,
-    codes: Sequence[tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]] = (),
+    errors: Sequence[tuple[grpc.StatusCode, str, tuple[tuple[str, bytes], ...]]] = (),
 ) -> Iterator[ScriptedCollector]:
-    """An OTLP/gRPC receiver; it fails the first calls with the given codes."""
-    receiver = receiver or ScriptedCollector()
-    failures = list(codes)
+    """Serve OTLP/gRPC on the loopback interface, and yield the collector.
 
-    def export(signal: str) -> Callable[[bytes, Any], bytes]:
+    Args:
+        port: The port. By default, a free one is chosen.
+        credentials: The server's credentials, for TLS.
+        receiver: The collector that handles the requests. Defaults to a new one.
+        errors: The status code, details and trailing metadata with which the first calls fail.
+            The collector doesn't record these calls.
+    """
+    import grpc  # not installed on every platform that uses this module
+
+    receiver = receiver or ScriptedCollector()
+    pending_errors = list(errors)
+
+    def create_handler(signal: str) -> Callable[[bytes, Any], bytes]:
         def handle(body: bytes, context: Any) -> bytes:
             headers = dict(context.invocation_metadata())
-            if failures:
-                code, details, trailing = failures.pop(0)
-                context.set_trailing_metadata(trailing)
+            if pending_errors:
+                code, details, trailing_metadata = pending_errors.pop(0)
+                context.set_trailing_metadata(trailing_metadata)
                 context.abort(code, details)
-            return receiver.take(signal, headers, body).body
+            return receiver.handle_request(signal, headers, body).body
 
         return handle
 
     server = grpc.server(ThreadPoolExecutor(4))
-    for service, signal in SERVICES.items():
-        method: Any = grpc.unary_unary_rpc_method_handler(export(signal))
+    for service, signal in _GRPC_SERVICE_SIGNALS.items():
+        method: Any = grpc.unary_unary_rpc_method_handler(create_handler(signal))
         server.add_generic_rpc_handlers(
             (grpc.method_handlers_generic_handler(service, {"Export": method}),)
         )
@@ -256,50 +300,50 @@ def serve_otlp_grpc(
 
 
 @contextmanager
-def raw_server(speak: Callable[[socket.socket], None]) -> Iterator[int]:
-    """A server that does with each connection whatever `speak` does."""
-    listening = socket.create_server(("127.0.0.1", 0))
+def raw_server(handle: Callable[[socket.socket], None]) -> Iterator[int]:
+    """Run a TCP server that calls `handle` with each connection in turn, and yield its port."""
+    listener = socket.create_server(("127.0.0.1", 0))
     connections: list[socket.socket] = []
 
     def serve() -> None:
         while True:
             try:
-                connection, _ = listening.accept()
+                connection, _ = listener.accept()
             except OSError:
                 return
             connections.append(connection)
             with suppress(OSError):
-                speak(connection)
+                handle(connection)
 
     thread = threading.Thread(target=serve, daemon=True)
     thread.start()
     try:
-        yield int(listening.getsockname()[1])
+        yield int(listener.getsockname()[1])
     finally:
         with suppress(OSError):
-            listening.shutdown(socket.SHUT_RDWR)
-        listening.close()
+            listener.shutdown(socket.SHUT_RDWR)
+        listener.close()
         thread.join()
         for connection in connections:
             connection.close()
 
 
-def unresponsive_server() -> Any:
-    """Accepts, and never answers."""
+def unresponsive_server() -> AbstractContextManager[int]:
+    """Run a server that accepts connections but never responds, and yield its port."""
     return raw_server(lambda connection: None)
 
 
-def garbage_server() -> Any:
-    """Answers in a language of its own."""
+def garbage_server() -> AbstractContextManager[int]:
+    """Run a server that responds in another protocol, and yield its port."""
 
-    def speak(connection: socket.socket) -> None:
+    def handle(connection: socket.socket) -> None:
         connection.recv(65536)
         connection.sendall(b"SSH-2.0-OpenSSH_9.9\r\nwhatever\r\n")
         connection.shutdown(socket.SHUT_WR)
 
-    return raw_server(speak)
+    return raw_server(handle)
 
 
-def disconnecting_server() -> Any:
-    """Closes each connection without a word."""
+def disconnecting_server() -> AbstractContextManager[int]:
+    """Run a server that closes each connection immediately, and yield its port."""
     return raw_server(lambda connection: connection.close())

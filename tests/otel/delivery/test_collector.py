@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real collector between bridge and far side: all signals, both protocols, and outages."""
+"""A real collector between the bridge and the backend: all signals, both protocols, and outages."""
 
 from __future__ import annotations
 
@@ -15,13 +15,14 @@ from heliograph.apps.collect import HistogramPoint, NumberPoint
 from heliograph.catalog import Catalog, load, load_text
 from heliograph.otel import Backoff
 from heliograph.otel.settings.configuration import Protocol, Signal
-from tests.otel.libraries.everything import Registry, execute_everything
-from tests.support.bakery import BAKERY
+from tests.otel.delivery.weaver_conformance import RegistryChecker, execute_everything
+from tests.support.bakery import BAKERY_YAML
 from tests.support.collectors import FakeCollector, Rotel
+from tests.support.exporting import exporting
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 CATALOG = (
-    BAKERY
+    BAKERY_YAML
     + """
 metrics:
   bakery.customers:
@@ -63,27 +64,27 @@ def test_signals_pass_through_a_real_collector(
     protocol: Protocol, onward: str, tmp_path: Path
 ) -> None:
     telemetry = Telemetry()
-    with FakeCollector() as far, Rotel(getattr(far, onward), onward, tmp_path) as collector:
-        with heliograph.otel.configure(
-            collector.endpoint(protocol),
+    with FakeCollector() as collector, Rotel(getattr(collector, onward), onward, tmp_path) as rotel:
+        with exporting(
+            rotel,
             protocol=protocol,
             compression="gzip",
             catalogs=bakery(),
             service_name="bakery-1",
             resource_attributes={"deployment.environment.name": "test"},
             telemetry=telemetry,
-        ) as bridge:
+        ) as app:
             with telemetry.span("bakery.bake", {"oven": "large"}) as baking:
                 telemetry.execute("bakery.door.opened", {"count": 2}, {"oven": "large"})
                 with telemetry.span("bakery.knead"):
                     pass
                 baking.measurements["loaves"] = 40
                 baking.metadata["result"] = Error("burnt")
-            assert bridge.flush(timeout=WAIT_TIMEOUT_S)
-        bake, knead = far.span("bake bread"), far.span("bakery.knead")
-        opened, loaves = far.log("bakery.door.opened"), far.metric("bakery.loaves")
-        duration = far.metric("bakery.bake.duration")
-        exponential = far.metric("bakery.knead.duration")
+            app.flush()
+        bake, knead = collector.span("bake bread"), collector.span("bakery.knead")
+        opened, loaves = collector.log("bakery.door.opened"), collector.metric("bakery.loaves")
+        duration = collector.metric("bakery.bake.duration")
+        exponential = collector.metric("bakery.knead.duration")
 
     assert (bake.parent_id, bake.kind, bake.status) == (None, "producer", "error")
     assert bake.attributes == {"bakery.oven": "large", "bakery.loaves": 40, "error.type": "burnt"}
@@ -120,22 +121,22 @@ def test_signals_pass_through_a_real_collector(
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_differences_of_metrics_arrive_as_such(protocol: Protocol, tmp_path: Path) -> None:
     telemetry = Telemetry()
-    with FakeCollector() as far, Rotel(far.grpc, "grpc", tmp_path) as collector:
-        with heliograph.otel.configure(
-            collector.endpoint(protocol),
+    with FakeCollector() as collector, Rotel(collector.grpc, "grpc", tmp_path) as rotel:
+        with exporting(
+            rotel,
             protocol=protocol,
             catalogs=bakery(),
             telemetry=telemetry,
             temporality="delta",
-        ) as bridge:
+        ) as app:
             for count in (1, 2):
                 for _ in range(count):
                     telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "large"})
-                assert bridge.flush(timeout=WAIT_TIMEOUT_S)
-        far.wait_until(
-            lambda: len([each for each in far.metrics if each.name == "bakery.customers"]) > 1
+                app.flush()
+        collector.wait_until(
+            lambda: len([each for each in collector.metrics if each.name == "bakery.customers"]) > 1
         )
-        customers = [each for each in far.metrics if each.name == "bakery.customers"]
+        customers = [each for each in collector.metrics if each.name == "bakery.customers"]
 
     assert {each.temporality for each in customers} == {"delta"}
     points = [point for each in customers for point in each.points]
@@ -149,10 +150,10 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
 ) -> None:
     telemetry, queue_size = Telemetry(), 100
     with (
-        FakeCollector() as far,
-        Rotel(far.http, "http", tmp_path) as collector,
+        FakeCollector() as collector,
+        Rotel(collector.http, "http", tmp_path) as rotel,
         heliograph.otel.configure(
-            collector.endpoint(protocol),
+            rotel.endpoint(protocol),
             protocol=protocol,
             catalogs=bakery(),
             queue_size=queue_size,
@@ -174,21 +175,21 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             return orders
 
         def arrived() -> list[object]:
-            return [span.attributes["order.id"] for span in far.spans]
+            return [span.attributes["order.id"] for span in collector.spans]
 
         def arrived_logs() -> list[object]:
-            return [log.attributes["order.id"] for log in far.logs]
+            return [log.attributes["order.id"] for log in collector.logs]
 
         def customers() -> list[float]:
-            metrics = [each for each in far.metrics if each.name == "bakery.customers"]
+            metrics = [each for each in collector.metrics if each.name == "bakery.customers"]
             points = [point for each in metrics for point in each.points]
             return [p.value or 0 for p in points if isinstance(p, NumberPoint)]
 
         before = open_doors(10)
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
-        far.wait_until(lambda: len(far.spans) == len(far.logs) == 10)
+        collector.wait_until(lambda: len(collector.spans) == len(collector.logs) == 10)
 
-        collector.kill()
+        rotel.kill()
         during = open_doors(5 * queue_size)
         failed = bridge.flush(timeout=WAIT_TIMEOUT_S)  # at once, since connections are refused
         health = bridge.health()
@@ -200,16 +201,16 @@ def test_export_resumes_after_an_outage_and_drops_are_counted(
             assert state.dropped["queue_full"] + state.queued == len(during)
             assert queue_size <= state.queued <= queue_size + 20  # a batch may be on its way
 
-        collector.start()
+        rotel.start()
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         after = open_doors(50)
         assert bridge.flush(timeout=WAIT_TIMEOUT_S)
         health = bridge.health()
         dropped = {signal: health.signals[signal].dropped["queue_full"] for signal in QUEUED}
-        far.wait_until(lambda: len(far.spans) == sent - dropped["traces"])
-        far.wait_until(lambda: len(far.logs) == sent - dropped["logs"])
+        collector.wait_until(lambda: len(collector.spans) == sent - dropped["traces"])
+        collector.wait_until(lambda: len(collector.logs) == sent - dropped["logs"])
         # Metrics are kept as sums, so an outage loses none of them.
-        far.wait_until(lambda: max(customers(), default=0) == sent)
+        collector.wait_until(lambda: max(customers(), default=0) == sent)
         spans, logs = arrived(), arrived_logs()
 
     for found, signal in zip((spans, logs), QUEUED, strict=True):
@@ -238,14 +239,11 @@ def test_the_registry_describes_exactly_what_is_received(
     catalog = bakery() if name == "bakery" else load(name)
     (document,) = catalog.documents
     telemetry = Telemetry() if handles is None else default()
-    registry = Registry(document)
-    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
-        bridge = heliograph.otel.configure(
-            collector.endpoint("http/protobuf"), catalogs=catalog, telemetry=telemetry
-        )
-        execute_everything(document, telemetry, handles)
-        assert bridge.shutdown(timeout=WAIT_TIMEOUT_S)
-        collector.stop()
-        differences = registry.check(far.spans, far.metrics, far.logs)
+    registry = RegistryChecker(document)
+    with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
+        with exporting(rotel, catalog, telemetry=telemetry):
+            execute_everything(document, telemetry, handles)
+        rotel.stop()
+        differences = registry.check(collector.spans, collector.metrics, collector.logs)
 
     assert differences == []

@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-import os
 import signal
-import subprocess
 import sys
 import textwrap
 from collections import Counter
@@ -14,12 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from heliograph import Telemetry
-from heliograph.catalog import Catalog, load_text
-from heliograph.otel import configure
 from heliograph.store import Keep
-from tests.otel.delivery.test_keep import PLANT
 from tests.support.collectors import FakeCollector, Rotel
+from tests.support.exporting import exporting, running_app
+from tests.support.plant import (
+    PLANT_YAML,
+)
+from tests.support.waiting import wait_until
 
 PROGRAM = """
     import itertools, os, sys, time
@@ -27,12 +26,11 @@ PROGRAM = """
     from heliograph.catalog import Catalog, load_text
     from heliograph.otel import Backoff, configure
     from heliograph.store import Keep
-    from tests.otel.delivery.test_keep import PLANT
 
-    folder, notes, url, first = sys.argv[1:]
+    catalog, folder, notes, url, first = sys.argv[1:]
     configure(
         url,
-        catalogs=Catalog([load_text(PLANT)]),
+        catalogs=Catalog([load_text(catalog)]),
         keep=Keep(folder + "/kept", batch=0.05, again=30, journal=folder),
         backoff=Backoff(0.02, 0.1),
     )
@@ -49,52 +47,43 @@ def run_and_kill(folder: Path, notes: Path, url: str, meanwhile: Callable[[], ob
     noted = notes.read_text().split()
     first = int(noted[-1]) + 2 if noted else 1  # one may have been taken, and not noted
     program = textwrap.dedent(PROGRAM)
-    process = subprocess.Popen(
-        [sys.executable, "-c", program, folder, notes, url, str(first)],
-        cwd=Path(__file__).parents[3],
-    )
+    command = [sys.executable, "-c", program, PLANT_YAML, str(folder), str(notes), url, str(first)]
+    with running_app(command, cwd=folder) as app:
 
-    def go_on() -> None:
-        size = notes.stat().st_size
-        while notes.stat().st_size < size + 1500 and process.poll() is None:
-            os.sched_yield()
+        def wait_for_more_readings() -> None:
+            size = notes.stat().st_size
+            wait_until(lambda: notes.stat().st_size >= size + 1500, process=app.process)
 
-    go_on()
-    meanwhile()
-    go_on()
-    process.send_signal(signal.SIGKILL)
-    assert process.wait() == -signal.SIGKILL
+        wait_for_more_readings()
+        meanwhile()
+        wait_for_more_readings()
+        assert app.stop(signal.SIGKILL) == -signal.SIGKILL
 
 
 @pytest.mark.slow
 def test_every_reading_arrives_whoever_is_killed(tmp_path: Path) -> None:
     notes = tmp_path / "notes"
     notes.touch()
-    with FakeCollector() as far, Rotel(far.http, "http", tmp_path) as collector:
-        url = collector.endpoint("http/protobuf")
+    with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
+        url = rotel.endpoint("http/protobuf")
         run_and_kill(tmp_path, notes, url, lambda: None)
-        run_and_kill(tmp_path, notes, url, collector.kill)
+        run_and_kill(tmp_path, notes, url, rotel.kill)
         run_and_kill(tmp_path, notes, url, lambda: None)  # the collector is away all the time
-        run_and_kill(tmp_path, notes, url, collector.start)
-        with configure(
-            url,
-            catalogs=Catalog([load_text(PLANT)]),
-            telemetry=Telemetry(),
-            keep=Keep(tmp_path / "kept", journal=tmp_path),
-        ) as bridge:
-            assert bridge.flush(60)
-            health = bridge.health().signals["metrics"]
+        run_and_kill(tmp_path, notes, url, rotel.start)
+        with exporting(url, PLANT_YAML, keep=Keep(tmp_path / "kept", journal=tmp_path)) as app:
+            app.flush()
+            health = app.bridge.health().signals["metrics"]
         noted = {int(each) for each in notes.read_text().split()}
 
         def found() -> Counter[tuple[int, float]]:
             return Counter(
                 (point.time, point.value)
-                for metric in far.metrics
+                for metric in collector.metrics
                 if metric.name == "plant.level"
                 for point in metric.points
             )
 
-        far.wait_until(lambda: noted <= {time for time, _ in found()})
+        collector.wait_until(lambda: noted <= {time for time, _ in found()})
 
     assert all(value == time / 10 for time, value in found())
     assert {time for time, _ in found()} - noted <= {max(noted) + 1} | {

@@ -6,11 +6,9 @@ from __future__ import annotations
 import gc
 import logging
 import ssl
-import subprocess
-import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any
@@ -22,9 +20,10 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # has no types
 
 from heliograph import Telemetry
-from heliograph.otel import Backoff, Bridge, configure
+from heliograph.otel import Backoff, Bridge
 from heliograph.otel.delivery import health_reports
-from tests.support.bakery import bakery
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import NEVER_S, run_script, unreachable_endpoint
 from tests.support.ports import free_port
 from tests.support.scripted_collector import (
     Response,
@@ -44,25 +43,14 @@ LATE = 30
 
 
 @pytest.fixture
-def start(telemetry: Telemetry) -> Iterator[Start]:
-    started: list[Bridge] = []
+def start(start_export: Start) -> Start:
+    """Export the bakery's spans to a local port, and only retry when the test flushes."""
 
-    def make(port: int, scheme: str = "http", **options: Any) -> Bridge:
-        settings: dict[str, Any] = {
-            "catalogs": bakery(),
-            "telemetry": telemetry,
-            "signals": ["traces"],
-            "delay": 600,
-            "backoff": Backoff(600, 600),
-            "timeout": 60,
-            **options,
-        }
-        started.append(configure(f"{scheme}://localhost:{port}", **settings))
-        return started[-1]
+    def start(port: int, scheme: str = "http", **options: Any) -> Bridge:
+        defaults = {"signals": ["traces"], "backoff": Backoff(NEVER_S, NEVER_S), "timeout": 60}
+        return start_export(f"{scheme}://localhost:{port}", bakery_catalog(), **defaults | options)
 
-    yield make
-    for bridge in started:
-        bridge.shutdown(0)
+    return start
 
 
 def bake(telemetry: Telemetry, times: int = 1) -> None:
@@ -85,14 +73,14 @@ class TestDeadline:
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
-        "other_side",
+        "server",
         [unresponsive_server, garbage_server, disconnecting_server],
         ids=lambda each: each.__name__,
     )
     def test_flush_and_shutdown_keep_it(
-        self, other_side: Any, protocol: str, start: Start, telemetry: Telemetry
+        self, server: Any, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
-        with other_side() as port:
+        with server() as port:
             bridge = start(port, protocol=protocol)
             bake(telemetry, 3)
 
@@ -145,18 +133,17 @@ class TestDeadline:
 
 
 def test_a_slow_collector_is_waited_for_within_the_deadline(
-    start: Start, telemetry: Telemetry
+    start: Start, telemetry: Telemetry, receiver: ScriptedCollector
 ) -> None:
-    with serve_otlp_http() as receiver:
-        bridge = start(receiver.port)
-        release = threading.Event()
-        receiver.enqueue(Response(release=release))
-        bake(telemetry)
-        assert bridge.flush(0.05).status == "timed out"
-        release.set()
+    bridge = start(receiver.port)
+    release = threading.Event()
+    receiver.enqueue(Response(release=release))
+    bake(telemetry)
+    assert bridge.flush(0.05).status == "timed out"
+    release.set()
 
-        assert bridge.flush(WAIT_TIMEOUT_S)
-        assert len(receiver.accepted("traces")) == 1
+    assert bridge.flush(WAIT_TIMEOUT_S)
+    assert len(receiver.accepted("traces")) == 1
 
 
 class TestAnswers:
@@ -165,69 +152,67 @@ class TestAnswers:
     @pytest.mark.medium
     @pytest.mark.parametrize("status", [429, 502, 503, 504])
     def test_retryable_failure_keeps_the_batch(
-        self, status: int, start: Start, telemetry: Telemetry
+        self, status: int, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(status))
-            bake(telemetry, 2)
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(status))
+        bake(telemetry, 2)
 
-            result = bridge.flush(WAIT_TIMEOUT_S)
+        result = bridge.flush(WAIT_TIMEOUT_S)
 
-            assert (result.status, result.queued["traces"]) == ("failed", 2)
-            assert f"HTTP status {status}" in result.errors["traces"]
-            assert bridge.flush(WAIT_TIMEOUT_S)
-            assert len(receiver.accepted("traces")) == 2
+        assert (result.status, result.queued["traces"]) == ("failed", 2)
+        assert f"HTTP status {status}" in result.errors["traces"]
+        assert bridge.flush(WAIT_TIMEOUT_S)
+        assert len(receiver.accepted("traces")) == 2
 
     @pytest.mark.medium
     @pytest.mark.parametrize("status", [301, 400, 401, 404, 500])
     def test_non_retryable_failure_drops_and_counts_the_batch(
-        self, status: int, start: Start, telemetry: Telemetry
+        self, status: int, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(status, headers={"location": "/elsewhere"}))
-            bake(telemetry, 2)
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(status, headers={"location": "/elsewhere"}))
+        bake(telemetry, 2)
 
-            result = bridge.flush(WAIT_TIMEOUT_S)
+        result = bridge.flush(WAIT_TIMEOUT_S)
 
-            assert (result.status, result.dropped["traces"]) == ("failed", 2)
-            assert bridge.health().signals["traces"].dropped == {"refused": 2}
-            assert len(receiver.received) == 1
+        assert (result.status, result.dropped["traces"]) == ("failed", 2)
+        assert bridge.health().signals["traces"].dropped == {"refused": 2}
+        assert len(receiver.received) == 1
 
     def test_a_second_refusal_in_a_row_spares_what_waits(
-        self, start: Start, telemetry: Telemetry
+        self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port, batch_size=2)
-            release = threading.Event()
-            receiver.enqueue(Response(401, release=release), Response(401), Response(401))
-            bake(telemetry, 2)
-            receiver.wait_until(lambda: len(receiver.received) == 1)
-            bake(telemetry, 8)
-            release.set()
+        bridge = start(receiver.port, batch_size=2)
+        release = threading.Event()
+        receiver.enqueue(Response(401, release=release), Response(401), Response(401))
+        bake(telemetry, 2)
+        receiver.wait_until(lambda: len(receiver.received) == 1)
+        bake(telemetry, 8)
+        release.set()
 
-            bridge.flush(WAIT_TIMEOUT_S)
+        bridge.flush(WAIT_TIMEOUT_S)
 
-            health = bridge.health().signals["traces"]
-            assert health.dropped["refused"] + health.queued == 10
-            assert health.queued >= 4
+        health = bridge.health().signals["traces"]
+        assert health.dropped["refused"] + health.queued == 10
+        assert health.queued >= 4
 
-    def test_a_batch_that_is_too_large_is_halved(self, start: Start, telemetry: Telemetry) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(413), Response(413))
-            bake(telemetry, 8)
+    def test_a_batch_that_is_too_large_is_halved(
+        self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
+    ) -> None:
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(413), Response(413))
+        bake(telemetry, 8)
 
-            result = bridge.flush(WAIT_TIMEOUT_S)
+        result = bridge.flush(WAIT_TIMEOUT_S)
 
-            assert result.status == "ok"
-            assert len(receiver.accepted("traces")) == 8
-            sizes = [
-                len(each.request.resource_spans[0].scope_spans[0].spans)
-                for each in receiver.requests("traces")
-            ]
-            assert sizes[:3] == [8, 4, 2]
+        assert result.status == "ok"
+        assert len(receiver.accepted("traces")) == 8
+        sizes = [
+            len(each.request.resource_spans[0].scope_spans[0].spans)
+            for each in receiver.requests("traces")
+        ]
+        assert sizes[:3] == [8, 4, 2]
 
     @pytest.mark.medium
     @pytest.mark.parametrize("keeps", [False, True])
@@ -238,7 +223,7 @@ class TestAnswers:
         info = ("google.rpc.retryinfo-bin", RetryInfo().SerializeToString())
         busy = (grpc.StatusCode.UNAVAILABLE, "busy", (info,))
         over_grpc = when == "empty"
-        with serve_otlp_grpc(codes=[busy] * 3) if over_grpc else serve_otlp_http() as receiver:
+        with serve_otlp_grpc(errors=[busy] * 3) if over_grpc else serve_otlp_http() as receiver:
             options: dict[str, Any] = {"keep": tmp_path} if keeps else {}
             bridge = start(
                 receiver.port,
@@ -256,32 +241,30 @@ class TestAnswers:
             assert time.monotonic() - began > 3 * 0.08
 
     def test_a_flush_asks_no_earlier_than_the_collector_wants(
-        self, start: Start, telemetry: Telemetry
+        self, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(503, headers={"Retry-After": "3600"}))
-            bake(telemetry)
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(503, headers={"Retry-After": "3600"}))
+        bake(telemetry)
 
-            assert [bridge.flush(1).status for _ in range(3)] == ["failed"] * 3
-            assert len(receiver.received) == 1
-            assert bridge.health().signals["traces"].retry_after > 100
+        assert [bridge.flush(WAIT_TIMEOUT_S).status for _ in range(3)] == ["failed"] * 3
+        assert len(receiver.received) == 1
+        assert bridge.health().signals["traces"].retry_after > 100
 
-            assert bridge.shutdown(120).exported == {"traces": 1}  # there is no later time
+        assert bridge.shutdown(120).exported == {"traces": 1}  # there is no later time
 
     @pytest.mark.medium
     @pytest.mark.parametrize("when", ["3600", "Wed, 21 Oct 2099 07:28:00 GMT", "soon", "-1"])
     def test_a_flush_does_not_wait_beyond_its_deadline_for_that(
-        self, when: str, start: Start, telemetry: Telemetry
+        self, when: str, start: Start, telemetry: Telemetry, receiver: ScriptedCollector
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(503, headers={"Retry-After": when}))
-            bake(telemetry)
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(503, headers={"Retry-After": when}))
+        bake(telemetry)
 
-            began = time.monotonic()
-            assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
-            assert time.monotonic() - began < 60
+        began = time.monotonic()
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
+        assert time.monotonic() - began < 60
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
@@ -294,16 +277,21 @@ class TestAnswers:
         ],
     )
     def test_a_page_is_no_answer_of_a_collector(
-        self, kind: str, body: bytes, status: str, start: Start, telemetry: Telemetry
+        self,
+        kind: str,
+        body: bytes,
+        status: str,
+        start: Start,
+        telemetry: Telemetry,
+        receiver: ScriptedCollector,
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port)
-            receiver.enqueue(Response(body=body, kind=kind))
-            bake(telemetry)
+        bridge = start(receiver.port)
+        receiver.enqueue(Response(body=body, content_type=kind))
+        bake(telemetry)
 
-            assert bridge.flush(WAIT_TIMEOUT_S).status == status
-            dropped = bridge.health().signals["traces"].dropped
-            assert dropped == ({} if status == "ok" else {"refused": 1})
+        assert bridge.flush(WAIT_TIMEOUT_S).status == status
+        dropped = bridge.health().signals["traces"].dropped
+        assert dropped == ({} if status == "ok" else {"refused": 1})
 
     def test_an_answer_without_end_is_not_read_for_ever(
         self, start: Start, telemetry: Telemetry
@@ -332,15 +320,19 @@ class TestAnswers:
         ids=["too long", "broken", "busy"],
     )
     def test_the_status_counts_where_the_answer_cannot_be_read(
-        self, reply: Response, sent: int, start: Start, telemetry: Telemetry
+        self,
+        reply: Response,
+        sent: int,
+        start: Start,
+        telemetry: Telemetry,
+        receiver: ScriptedCollector,
     ) -> None:
-        with serve_otlp_http() as receiver:
-            bridge = start(receiver.port, backoff=Backoff(0.01, 0.01))
-            receiver.enqueue(reply)
-            bake(telemetry)
+        bridge = start(receiver.port, backoff=Backoff(0.01, 0.01))
+        receiver.enqueue(reply)
+        bake(telemetry)
 
-            assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 1}
-            assert len(receiver.received) == sent
+        assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 1}
+        assert len(receiver.received) == sent
 
     def test_batch_with_an_oversized_grpc_response_is_not_resent(
         self, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
@@ -369,7 +361,7 @@ class TestAnswers:
     def test_grpc_statuses_mean_the_same(
         self, code: grpc.StatusCode, kept: bool, start: Start, telemetry: Telemetry
     ) -> None:
-        with serve_otlp_grpc(codes=[(code, "no", ())]) as receiver:
+        with serve_otlp_grpc(errors=[(code, "no", ())]) as receiver:
             bridge = start(receiver.port, protocol="grpc")
             bake(telemetry)
 
@@ -383,7 +375,7 @@ class TestAnswers:
         self, start: Start, telemetry: Telemetry
     ) -> None:
         quota = (grpc.StatusCode.RESOURCE_EXHAUSTED, "quota exceeded for today", ())
-        with serve_otlp_grpc(codes=[quota] * 1000) as receiver:
+        with serve_otlp_grpc(errors=[quota] * 1000) as receiver:
             bridge = start(receiver.port, protocol="grpc", batch_size=10)
             bake(telemetry, 100)
             bridge.flush(WAIT_TIMEOUT_S)
@@ -399,7 +391,7 @@ class TestAnswers:
         self, protocol: str, start: Start, telemetry: Telemetry
     ) -> None:
         size = (grpc.StatusCode.RESOURCE_EXHAUSTED, "Received message larger than max", ())
-        with serve_otlp_http() as http, serve_otlp_grpc(codes=[size] * 1000) as other:
+        with serve_otlp_http() as http, serve_otlp_grpc(errors=[size] * 1000) as other:
             http.enqueue(*[Response(413)] * 1000)
             bridge = start((other if protocol == "grpc" else http).port, protocol=protocol)
             bake(telemetry, 64)
@@ -438,7 +430,7 @@ class TestAnswers:
             "broken": ("google.rpc.retryinfo-bin", b"\xff"),
         }[form]
         codes = [(grpc.StatusCode.UNAVAILABLE, "busy", (trailing,))]
-        with serve_otlp_grpc(codes=codes) as receiver:
+        with serve_otlp_grpc(errors=codes) as receiver:
             pause = Backoff(600, 600) if form == "broken" else Backoff(0.001, 0.001)
             bridge = start(receiver.port, protocol="grpc", backoff=pause)
             bake(telemetry)
@@ -579,9 +571,8 @@ def test_memory_is_bounded_while_the_collector_is_away(start: Start, telemetry: 
     with raw_server(lambda _: connected.set()) as port:
         bridge = start(port, queue_size=500, batch_size=100)
         bake(telemetry, 2000)
-        assert connected.wait(
-            WAIT_TIMEOUT_S
-        )  # the library that sends is loaded with the first request
+        # The HTTP library is only imported for the first request.
+        assert connected.wait(WAIT_TIMEOUT_S)
         gc.collect()
         tracemalloc.start()
         before, _ = tracemalloc.get_traced_memory()
@@ -614,26 +605,28 @@ def test_drops_become_few_events_however_many_they_are(
 
     assert len(told) == 1
     assert 0 < told[0] <= 50  # the worker may have told it while there came more
-    bridge.shutdown(1)
+    bridge.shutdown(WAIT_TIMEOUT_S)
     assert sum(told) == sum(bridge.health().signals["traces"].dropped.values()) - 10  # at shutdown
 
 
 def test_an_observer_that_raises_does_not_end_the_worker(
-    start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+    start: Start,
+    telemetry: Telemetry,
+    caplog: pytest.LogCaptureFixture,
+    receiver: ScriptedCollector,
 ) -> None:
     def refuse(event: str, *_: Any) -> None:
         if event == "heliograph.otel.export":
             raise RuntimeError("not in my test")
 
-    with serve_otlp_http() as receiver:
-        bridge = start(receiver.port)
-        with telemetry.observe(refuse, on_failure="raise"):
-            bake(telemetry)
-            bridge.flush(WAIT_TIMEOUT_S)
+    bridge = start(receiver.port)
+    with telemetry.observe(refuse, on_failure="raise"):
         bake(telemetry)
+        bridge.flush(WAIT_TIMEOUT_S)
+    bake(telemetry)
 
-        assert bridge.flush(WAIT_TIMEOUT_S)
-        assert len(receiver.accepted("traces")) == 2
+    assert bridge.flush(WAIT_TIMEOUT_S)
+    assert len(receiver.accepted("traces")) == 2
     assert "failed unexpectedly" in caplog.text
 
 
@@ -658,23 +651,17 @@ EXITED = 60.0
 @pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
 @pytest.mark.parametrize(
-    "other_side", [unresponsive_server, garbage_server, disconnecting_server, lambda: nullcontext(free_port())],
+    "server",
+    [unresponsive_server, garbage_server, disconnecting_server, lambda: nullcontext(free_port())],
     ids=["hanging", "garbage", "closing", "refusing"],
-)  # fmt: skip
+)
 def test_the_process_exits_within_seconds(
-    other_side: Callable[[], AbstractContextManager[int]], protocol: str
+    server: Callable[[], AbstractContextManager[int]], protocol: str
 ) -> None:
-    with other_side() as port:
-        child = subprocess.run(
-            [sys.executable, "-c", EXIT, f"http://127.0.0.1:{port}", protocol],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-        )
+    with server() as port:
+        child = run_script(EXIT, f"http://127.0.0.1:{port}", protocol)
         ended = time.monotonic()
 
-    assert child.returncode == 0, child.stderr
     assert "Traceback" not in child.stderr
     assert ended - float(child.stdout) < EXITED
 
@@ -684,12 +671,7 @@ def test_the_process_exits_within_seconds(
 def test_pending_data_is_exported_at_exit(protocol: str) -> None:
     script = EXIT.replace("catalogs=", "exit_timeout=120, catalogs=")
     with (serve_otlp_http if protocol == "http/protobuf" else serve_otlp_grpc)() as receiver:
-        subprocess.run(
-            [sys.executable, "-c", script, f"http://127.0.0.1:{receiver.port}", protocol],
-            check=True,
-            timeout=WAIT_TIMEOUT_S,
-            stdout=subprocess.DEVNULL,
-        )
+        run_script(script, receiver.endpoint(), protocol)
 
         assert len(receiver.accepted("traces")) == 100
         assert receiver.accepted("metrics")
@@ -703,23 +685,16 @@ def test_two_bridges_exit_no_slower_than_one() -> None:
     urls = 'urls = [sys.argv[1], sys.argv[1].replace("127.0.0.1", "localhost")]'
     script = script.replace("for url", f"{urls}\nfor url")
     with unresponsive_server() as port:
-        child = subprocess.run(
-            [sys.executable, "-c", script, f"http://127.0.0.1:{port}", "http/protobuf"],
-            check=True,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-        )
+        child = run_script(script, f"http://127.0.0.1:{port}", "http/protobuf")
         ended = time.monotonic()
 
     assert ended - float(child.stdout) < EXITED
 
 
 def test_the_last_message_says_how_much_was_lost(
-    telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+    telemetry: Telemetry, caplog: pytest.LogCaptureFixture, start_export: Start
 ) -> None:
-    url = f"http://127.0.0.1:{free_port()}"
-    with configure(url, catalogs=bakery(), telemetry=telemetry, queue_size=5, exit_timeout=1):
+    with start_export(unreachable_endpoint(), bakery_catalog(), queue_size=5):
         for _ in range(7):
             with telemetry.span("bakery.bake", {"oven": "stone"}):
                 pass
@@ -731,15 +706,17 @@ def test_the_last_message_says_how_much_was_lost(
 
 
 def test_a_busy_collector_is_reported_once(
-    start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+    start: Start,
+    telemetry: Telemetry,
+    caplog: pytest.LogCaptureFixture,
+    receiver: ScriptedCollector,
 ) -> None:
-    with serve_otlp_http() as receiver:
-        bridge = start(receiver.port)
-        for _ in range(3):
-            receiver.enqueue(Response(503))
-            bake(telemetry)
-            assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
-            assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
+    bridge = start(receiver.port)
+    for _ in range(3):
+        receiver.enqueue(Response(503))
+        bake(telemetry)
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "failed"
+        assert bridge.flush(WAIT_TIMEOUT_S).status == "ok"
 
     (warning,) = lines(caplog, logging.WARNING)
     assert "503" in warning

@@ -35,8 +35,8 @@ from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.delivery.export_queues import MetricBatch
 from heliograph.otel.metrics import to_metrics_data
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord, SeverityNumber
-from tests.otel.sdk_logs import encode_logs
-from tests.support.scripted_collector import REQUESTS
+from tests.support.scripted_collector import REQUEST_TYPES
+from tests.support.sdk_logs import encode_logs
 
 REMOTE = SpanContext(2**127 + 5, 7, True, TraceFlags(1), TraceState([("a", "b"), ("c", "d")]))
 VALUES: dict[str, Any] = {
@@ -78,7 +78,7 @@ def test_spans(spans: Any) -> None:
     request = encode("traces", spans)
 
     assert isinstance(request, bytes)
-    assert REQUESTS["traces"].FromString(request) == encode_spans(spans)
+    assert REQUEST_TYPES["traces"].FromString(request) == encode_spans(spans)
 
 
 def test_log_records() -> None:
@@ -103,7 +103,7 @@ def test_log_records() -> None:
     request = encode("logs", records)
 
     assert isinstance(request, bytes)
-    assert REQUESTS["logs"].FromString(request) == encode_logs(records)
+    assert REQUEST_TYPES["logs"].FromString(request) == encode_logs(records)
 
 
 @pytest.mark.parametrize("temporality", ["cumulative", "delta"])
@@ -137,4 +137,4 @@ def test_metrics(temporality, tags):
     ours = encode("metrics", MetricBatch(collected, resource))
     theirs = encode("metrics", to_metrics_data(collected, resource))
 
-    assert REQUESTS["metrics"].FromString(ours) == REQUESTS["metrics"].FromString(theirs)
+    assert REQUEST_TYPES["metrics"].FromString(ours) == REQUEST_TYPES["metrics"].FromString(theirs)

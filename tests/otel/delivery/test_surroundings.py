@@ -8,7 +8,7 @@ import socket
 import ssl
 import threading
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -17,9 +17,10 @@ import pytest
 import trustme
 
 from heliograph import Telemetry
-from heliograph.otel import Backoff, FlushResult, configure
+from heliograph.otel import Backoff, Bridge, FlushResult
 from heliograph.otel.delivery.http_settings import find_proxy
-from tests.support.bakery import bakery
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import NEVER_S
 from tests.support.scripted_collector import (
     Response,
     ScriptedCollector,
@@ -30,23 +31,13 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
-def receiver() -> Iterator[ScriptedCollector]:
-    with serve_otlp_http() as receiver:
-        yield receiver
-
-
-@pytest.fixture
-def export() -> Callable[..., FlushResult]:
-    """Exports one span to an endpoint."""
+def export(start_export: Callable[..., Bridge]) -> Callable[..., FlushResult]:
+    """Try once to export one span to an endpoint."""
 
     def export(endpoint: str, **options: Any) -> FlushResult:
         telemetry = Telemetry()
-        settings: dict[str, Any] = {
-            "catalogs": bakery(),
-            "signals": ["traces"],
-            "backoff": Backoff(600, 600),
-        }
-        bridge = configure(endpoint, telemetry=telemetry, **settings, **options)
+        options |= {"signals": ["traces"], "backoff": Backoff(NEVER_S, NEVER_S)}
+        bridge = start_export(endpoint, bakery_catalog(), telemetry=telemetry, **options)
         with telemetry.span("bakery.knead"):
             pass
         result = bridge.flush(WAIT_TIMEOUT_S)
@@ -92,7 +83,7 @@ def test_netrc_does_not_replace_a_header(
     file.write_text("default login me password secret\n", encoding="utf-8")
     monkeypatch.setenv("NETRC", str(file))
 
-    assert export(f"http://127.0.0.1:{receiver.port}", headers={"Authorization": "Bearer key"})
+    assert export(receiver.endpoint(), headers={"Authorization": "Bearer key"})
 
     (request,) = receiver.received
     assert request.headers["authorization"] == "Bearer key"

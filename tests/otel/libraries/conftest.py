@@ -1,32 +1,50 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs programs of their own: instrumentations stay in the process that has turned them on."""
+"""Fixtures for the tests of the prometheus_client bridge."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
 
 import pytest
 
-from heliograph.apps.collect import Receiver
+from heliograph.metrics import Aggregate
+from heliograph.metrics.shared.workers import Workers
+from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
+from tests.otel.libraries.support import ORDER_COUNTER
 
 
 @pytest.fixture
-def run():
-    """Runs a program; returns its spans and its log records."""
+def register() -> Iterator[Callable[[Any], Any]]:
+    """A function that keeps a collector in prometheus_client's registry until the test ends."""
+    from prometheus_client import REGISTRY
 
-    def run(program, **variables):
-        batches = []
-        with Receiver(batches.append) as receiver:
-            env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
-            env |= {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{receiver.http}", **variables}
-            command = [sys.executable, "-c", program]
-            done = subprocess.run(
-                command, check=False, env=env, capture_output=True, text=True, timeout=250
-            )
-            assert done.returncode == 0, done.stderr
-        spans = [span for batch in batches for span in batch.spans]
-        return spans, [log for batch in batches for log in batch.logs]
+    collectors = []
 
-    return run
+    def register_collector(collector: Any) -> Any:
+        collectors.append(collector)
+        if collector not in REGISTRY._collector_to_names:
+            REGISTRY.register(collector)
+        return collector
+
+    yield register_collector
+    for collector in collectors:
+        REGISTRY.unregister(collector)
+
+
+@pytest.fixture
+def start_prometheus_bridge() -> Iterator[Callable[..., PrometheusMetrics]]:
+    """A function that starts reading prometheus_client's metrics until the test ends."""
+    bridges = []
+
+    def start(temporality: str = "cumulative", directory: Path | None = None) -> PrometheusMetrics:
+        bridge = PrometheusMetrics(temporality)
+        bridges.append(bridge)
+        workers = None if directory is None else Workers(directory)
+        bridge.begin(Aggregate([ORDER_COUNTER], workers=workers))
+        return bridge
+
+    yield start
+    for bridge in bridges:
+        bridge.end()

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service that counts with prometheus_client; it does what the lines of its input say.
+"""A service that uses prometheus_client, and runs the commands that it reads from stdin.
 
-It prints its own /metrics beside what prometheus_client itself would answer.
+Each line is a function's name and its integer arguments. The result is printed as a line of JSON.
 """
 
 import json
@@ -28,18 +28,31 @@ from prometheus_client import (  # noqa: E402 - as usual in Django, where wsgi.p
     openmetrics,
 )
 
-MODES = ("all", "liveall", "min", "livemin", "max", "livemax", "sum", "livesum", "mostrecent")
+MULTIPROCESS_MODES = (
+    "all",
+    "liveall",
+    "min",
+    "livemin",
+    "max",
+    "livemax",
+    "sum",
+    "livesum",
+    "mostrecent",
+)
 ORDERS = Counter("shop_orders", "Orders\nplaced", ["country"])
 IDLE = Counter("shop_idle", "Never used")
 RATE = Gauge("shop:sales:rate5m", "A name of a recording rule", multiprocess_mode="livesum")
-GAUGES = [Gauge(f"shop_{mode}", mode, ["kind"], multiprocess_mode=mode) for mode in MODES]
-TIME = Histogram("shop_seconds", "Time", ["country"], buckets=(0.1, 1, 2.5))
+GAUGES = [
+    Gauge(f"shop_{mode}", mode, ["kind"], multiprocess_mode=mode) for mode in MULTIPROCESS_MODES
+]
+DURATION = Histogram("shop_seconds", "Time", ["country"], buckets=(0.1, 1, 2.5))
 UNUSED = Histogram("shop_unused_seconds", "Never used")
 SIZE = Summary("shop_size_bytes", "Size")
-PRIVATE = Counter("shop_orders", "Of another registry", ["country"], registry=None)
+PRIVATE_ORDERS = Counter("shop_orders", "Of another registry", ["country"], registry=None)
 
 
 def work(number):
+    """Update each type of metric, with values that depend on `number`."""
     ORDERS.labels("de").inc()
     ORDERS.labels(country='a "b"\\').inc(0.5 * number)
     ORDERS.labels("fr")
@@ -48,18 +61,19 @@ def work(number):
     for gauge in GAUGES:
         gauge.labels("x").set(number)
     for amount in (-2, 0.05, number, 7):
-        TIME.labels("de").observe(amount)
+        DURATION.labels("de").observe(amount)
     with SIZE.time():
         pass
     SIZE.observe(number)
 
 
-def private():
-    PRIVATE.labels("de").inc(100)
+def count_in_private_registry():
+    """Increment a counter that has the name of `ORDERS` but must not be exported."""
+    PRIVATE_ORDERS.labels("de").inc(100)
 
 
-def alone():
-    """What does not work with prometheus_client's files of several processes."""
+def use_single_process_features():
+    """Use the features that prometheus_client's multiprocess mode doesn't support."""
     Info("shop_build", "Build").info({"version": "4.2"})
     Enum("shop_state", "State", states=["open", "closed"]).state("closed")
     Gauge("shop_asked", "Asked").set_function(lambda: 12)
@@ -67,27 +81,32 @@ def alone():
     ORDERS.remove("fr")
 
 
-def text(accept):
+def scrape_heliograph(accept):
+    """Return the body of heliograph's /metrics for this Accept header."""
     return show_metrics(WebRequest("GET", "", headers={"accept": accept})).body.decode()
 
 
-def show():
+def scrape():
+    """Return heliograph's and prometheus_client's output, as plain text and as OpenMetrics."""
     registry = REGISTRY
     if "PROMETHEUS_MULTIPROC_DIR" in os.environ:
         registry = CollectorRegistry()
         multiprocess.MultiProcessCollector(registry)
     return [
-        text("text/plain"),
+        scrape_heliograph("text/plain"),
         exposition.generate_latest(registry).decode(),
-        text("application/openmetrics-text"),
-        # As Prometheus 3 gets it. To Prometheus 2, only the series of `a:b` would be called `a_b`.
+        scrape_heliograph("application/openmetrics-text"),
+        # As for Prometheus 3. For Prometheus 2, only the series of `a:b` would be renamed `a_b`.
         openmetrics.exposition.generate_latest(registry, "allow-utf-8").decode(),
     ]
 
 
+COMMANDS = {
+    function.__name__: function
+    for function in (work, count_in_private_registry, use_single_process_features, scrape)
+}
+
 for line in sys.stdin:
     command, *numbers = line.split()
-    said = {each.__name__: each for each in (work, private, alone, show)}[command](
-        *map(int, numbers)
-    )
-    print(json.dumps(said), flush=True)
+    result = COMMANDS[command](*map(int, numbers))
+    print(json.dumps(result), flush=True)

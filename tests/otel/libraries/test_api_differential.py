@@ -34,7 +34,7 @@ from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
 from heliograph.otel.recording.sdk_names import LogRecord, SdkLoggerProvider
 from heliograph.otel.settings.configuration import Options, resolve_settings
-from tests.otel.sdk_logs import SimpleLogRecordProcessor, encode_logs
+from tests.support.sdk_logs import SimpleLogRecordProcessor, encode_logs
 
 
 class Berth(str, enum.Enum):  # noqa: UP042 - unlike with StrEnum, `str` includes the class name

@@ -3,61 +3,37 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-import urllib.request
 from pathlib import Path
 
 import pytest
 
 from heliograph.apps.collect import NumberPoint
-from tests.otel.process.test_servers import HERE, PATIENCE
+from tests.otel.process.servers import running_shop
 from tests.support.collectors import FakeCollector, Rotel
-from tests.support.ports import free_port, is_listening
+from tests.support.exporting import run_script, unreachable_endpoint
 from tests.support.processes import BIN
-from tests.support.scripted_collector import serve_otlp_http
-from tests.support.waiting import wait_until
+from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
 
 
 @pytest.mark.thorough
 def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Path) -> None:
-    port = free_port()
+    command = "uvicorn service:app --port {port}"
     with (
-        FakeCollector() as far,
-        Rotel(far.http, "http", tmp_path) as collector,
-        (tmp_path / "log").open("wb") as output,
+        FakeCollector() as collector,
+        Rotel(collector.http, "http", tmp_path) as rotel,
+        running_shop(command, rotel, tmp_path) as server,
     ):
-        server = subprocess.Popen(
-            [BIN / "uvicorn", "service:app", "--port", str(port)],
-            cwd=tmp_path,
-            env={
-                **{key: value for key, value in os.environ.items() if "OTEL" not in key},
-                "COLLECTOR": collector.endpoint("http/protobuf"),
-                "SHOP": f"http://127.0.0.1:{port}",
-                "PYTHONPATH": str(HERE),
-            },
-            stdout=output,
-            stderr=output,
-        )
-        try:
-            wait_until(lambda: is_listening(port), process=server)
-            url = f"http://127.0.0.1:{port}/order/A-17"
-            with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
-                assert answer.read() == b'"sold"'
-            # Nothing is exported before the end, so all of it is the last data of the process.
-            assert far.spans == []
-            server.terminate()
-            server.wait(PATIENCE)
-        finally:
-            server.kill()
-        place, sell = far.span("GET /order/{order}"), far.span("GET /stock/{order}")
-        checkout, placed = far.span("shop.checkout"), far.log("shop.order.placed")
-        far.wait_until(lambda: any(log.body == "Only 3 left" for log in far.logs))
-        (left,) = [log for log in far.logs if log.body == "Only 3 left"]
-        counted, ours = far.metric("shop.page.orders"), far.metric("shop.orders")
-        spans = {span.span_id: span for span in far.spans}
-        said = (tmp_path / "log").read_text()
+        assert server.request("/order/A-17") == '"sold"'
+        # Nothing is exported before the end, so all of it is the last data of the process.
+        assert collector.spans == []
+        server.stop()
+        place, sell = collector.span("GET /order/{order}"), collector.span("GET /stock/{order}")
+        checkout, placed = collector.span("shop.checkout"), collector.log("shop.order.placed")
+        collector.wait_until(lambda: any(log.body == "Only 3 left" for log in collector.logs))
+        (left,) = [log for log in collector.logs if log.body == "Only 3 left"]
+        counted, ours = collector.metric("shop.page.orders"), collector.metric("shop.orders")
+        spans = {span.span_id: span for span in collector.spans}
+        said = server.output()
 
     def ancestors(span_id: str | None) -> list[str]:
         names = []
@@ -86,27 +62,6 @@ def test_auto_instrumentation_exports_a_whole_service_in_one_trace(tmp_path: Pat
     assert "Only 3 left" in said  # it still reaches the terminal
 
 
-def run(program: str, tmp_path: Path, *command: object, **variables: str) -> str:
-    """Run a program to its end; return what it says."""
-    script = tmp_path / "program.py"
-    script.write_text(program, encoding="utf-8")
-    ended = subprocess.run(
-        [*(command or [sys.executable]), script],
-        cwd=tmp_path,
-        check=False,
-        capture_output=True,
-        text=True,
-        timeout=PATIENCE,
-        env={
-            **{key: value for key, value in os.environ.items() if "OTEL" not in key},
-            "PYTHONPATH": str(HERE),
-            **variables,
-        },
-    )
-    assert ended.returncode == 0, ended.stderr
-    return ended.stderr
-
-
 OWN_PROVIDERS = """
 import logging, os
 from opentelemetry import metrics, trace
@@ -115,7 +70,7 @@ from heliograph import otel
 from heliograph.otel.recording.sdk_names import get_logger_provider
 
 trace.set_tracer_provider(theirs := TracerProvider())
-otel.configure(os.environ["COLLECTOR"], everything=True, catalogs="heliograph", exit_timeout=120)
+otel.configure(everything=True, catalogs="heliograph", exit_timeout=120)
 assert trace.get_tracer_provider() is theirs
 trace.get_tracer("library").start_span("theirs").end()
 get_logger_provider().get_logger("library").emit(body="by the API")
@@ -125,15 +80,16 @@ logging.getLogger("library").warning("logged")
 
 
 @pytest.mark.thorough
-def test_a_provider_of_the_application_stays_and_is_named(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        said = run(OWN_PROVIDERS, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
+def test_a_provider_of_the_application_stays_and_is_named(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    said = run_script(OWN_PROVIDERS, export_to=receiver, cwd=tmp_path).stderr
 
-        assert "its own tracer provider, opentelemetry.sdk.trace.TracerProvider" in said
-        assert receiver.accepted("traces") == []
-        assert "counted" in {each.name for each in receiver.accepted("metrics")}
-        bodies = [each.body.string_value for each in receiver.accepted("logs")]
-        assert bodies[-2:] == ["by the API", "logged"]
+    assert "its own tracer provider, opentelemetry.sdk.trace.TracerProvider" in said
+    assert receiver.accepted("traces") == []
+    assert "counted" in {each.name for each in receiver.accepted("metrics")}
+    bodies = [each.body.string_value for each in receiver.accepted("logs")]
+    assert bodies[-2:] == ["by the API", "logged"]
 
 
 KILLED = """
@@ -142,7 +98,7 @@ from opentelemetry import metrics, trace
 from heliograph import otel
 from heliograph.otel.recording.sdk_names import get_logger_provider
 
-otel.configure(os.environ["COLLECTOR"], everything=True)
+otel.configure(everything=True)
 metrics.get_meter("quay").create_counter("boxes").add(12)
 assert metrics.get_meter_provider().force_flush() is True
 trace.get_tracer("quay").start_span("unload").end()
@@ -154,12 +110,11 @@ os._exit(0)
 
 
 @pytest.mark.thorough
-def test_flushed_data_survives_the_process(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        run(KILLED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        assert "boxes" in {each.name for each in receiver.accepted("metrics")}
-        assert [each.name for each in receiver.accepted("traces")] == ["unload"]
-        assert "cold" in [each.body.string_value for each in receiver.accepted("logs")]
+def test_flushed_data_survives_the_process(tmp_path: Path, receiver: ScriptedCollector) -> None:
+    run_script(KILLED, export_to=receiver, cwd=tmp_path)
+    assert "boxes" in {each.name for each in receiver.accepted("metrics")}
+    assert [each.name for each in receiver.accepted("traces")] == ["unload"]
+    assert "cold" in [each.body.string_value for each in receiver.accepted("logs")]
 
 
 AGAIN = """
@@ -172,7 +127,7 @@ tracer = trace.get_tracer("library")  # as libraries do when they are imported
 
 def span(name, **settings):
     settings |= {"everything": True, "catalogs": "heliograph", "exit_timeout": 120}
-    with otel.configure(os.environ["COLLECTOR"], **settings) as bridge:
+    with otel.configure(**settings) as bridge:
         # OpenTelemetry's own launcher does this: all is exported already.
         assert otel.instrument("heliograph") is bridge
         try:
@@ -191,11 +146,12 @@ span("unwanted", sampler="always_off")
 
 
 @pytest.mark.slow
-def test_a_later_bridge_takes_the_providers_over(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        run(AGAIN, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
+def test_a_later_bridge_takes_the_providers_over(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    run_script(AGAIN, export_to=receiver, cwd=tmp_path)
 
-        assert [span.name for span in receiver.accepted("traces")] == ["first", "second"]
+    assert [span.name for span in receiver.accepted("traces")] == ["first", "second"]
 
 
 LOGGING = """
@@ -206,7 +162,7 @@ from heliograph import otel
 from heliograph.handlers import LogLine
 
 bridge = otel.configure(
-    os.environ["COLLECTOR"], everything=True, catalogs="heliograph", exit_timeout=120)
+    everything=True, catalogs="heliograph", exit_timeout=120)
 logging.warning("before" * 10)  # calls basicConfig, which has to find no handler
 assert len(logging.getLogger().handlers) == 1
 logging.getLogger().setLevel(logging.DEBUG)  # also urllib3's records of each export
@@ -230,15 +186,13 @@ for _ in range(3):
 
 
 @pytest.mark.thorough
-def test_records_of_logging_arrive_once_and_change_nothing(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        said = run(
-            LOGGING,
-            tmp_path,
-            COLLECTOR=f"http://127.0.0.1:{receiver.port}",
-            OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT="30",
-        )
-        before, odd, failed, event = receiver.accepted("logs")
+def test_records_of_logging_arrive_once_and_change_nothing(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    said = run_script(
+        LOGGING, export_to=receiver, cwd=tmp_path, OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT="30"
+    ).stderr
+    before, odd, failed, event = receiver.accepted("logs")
 
     assert "WARNING:root:before" in said
     assert (before.body.string_value, before.severity_number) == ("before" * 10, 13)
@@ -259,7 +213,7 @@ import os
 from opentelemetry import metrics, trace
 from heliograph import otel
 
-bridge = otel.configure(os.environ["COLLECTOR"], everything=True, catalogs="heliograph",
+bridge = otel.configure(everything=True, catalogs="heliograph",
                         delay=600, metric_interval=600, exit_timeout=120)
 counter = metrics.get_meter("library").create_counter("counted")
 tracer = trace.get_tracer("library")
@@ -279,17 +233,18 @@ assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.thorough
-def test_a_forked_child_counts_from_zero_and_has_an_instance_of_its_own(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        run(FORKED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
+def test_a_forked_child_counts_from_zero_and_has_an_instance_of_its_own(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    run_script(FORKED, export_to=receiver, cwd=tmp_path)
 
-        counted = [
-            each.sum.data_points[0].as_int
-            for each in receiver.accepted("metrics")
-            if each.name == "counted"
-        ]
-        assert counted == [1, 5]
-        assert [span.name for span in receiver.accepted("traces")] == ["child", "parent"]
+    counted = [
+        each.sum.data_points[0].as_int
+        for each in receiver.accepted("metrics")
+        if each.name == "counted"
+    ]
+    assert counted == [1, 5]
+    assert [span.name for span in receiver.accepted("traces")] == ["child", "parent"]
 
 
 FORKED_MEANWHILE = """
@@ -317,7 +272,7 @@ os._exit(0)
 
 @pytest.mark.thorough
 def test_a_forked_child_makes_instruments_while_its_parent_did(tmp_path: Path) -> None:
-    run(FORKED_MEANWHILE, tmp_path)
+    run_script(FORKED_MEANWHILE, cwd=tmp_path)
 
 
 KEPT = """
@@ -325,7 +280,7 @@ import logging, os
 from opentelemetry import metrics, trace
 from heliograph import otel
 
-otel.configure(os.environ["COLLECTOR"], everything=True, catalogs="heliograph",
+otel.configure(everything=True, catalogs="heliograph",
                keep=os.environ["FOLDER"], exit_timeout=float(os.environ["SECONDS"]))
 name = os.environ["NAME"]
 trace.get_tracer("library").start_span(name).end()
@@ -335,20 +290,20 @@ logging.warning(name)
 
 
 @pytest.mark.slow
-def test_other_libraries_data_are_kept_through_an_outage(tmp_path: Path) -> None:
+def test_other_libraries_data_are_kept_through_an_outage(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
     folder = {"FOLDER": str(tmp_path / "kept")}
-    nowhere = f"http://127.0.0.1:{free_port()}"
-    run(KEPT, tmp_path, COLLECTOR=nowhere, NAME="during", SECONDS="2", **folder)
-    with serve_otlp_http() as receiver:
-        there = f"http://127.0.0.1:{receiver.port}"
-        run(KEPT, tmp_path, COLLECTOR=there, NAME="after", SECONDS="30", **folder)
+    run_script(KEPT, export_to=unreachable_endpoint(), NAME="during", SECONDS="2", **folder)
+    run_script(KEPT, export_to=receiver, NAME="after", SECONDS="30", **folder)
 
-        names = {"during", "after"}
-        assert {span.name for span in receiver.accepted("traces")} == names
-        assert {each.name for each in receiver.accepted("metrics")} >= names
-        assert {each.body.string_value for each in receiver.accepted("logs")} >= names
+    names = {"during", "after"}
+    assert {span.name for span in receiver.accepted("traces")} == names
+    assert {each.name for each in receiver.accepted("metrics")} >= names
+    assert {each.body.string_value for each in receiver.accepted("logs")} >= names
 
 
+LAUNCHER = [BIN / "opentelemetry-instrument"]
 LAUNCHED = """
 import logging
 import requests
@@ -363,21 +318,18 @@ assert hasattr(requests.Session.send, "__wrapped__")
 
 
 @pytest.mark.slow
-def test_the_launcher_finds_the_distribution(tmp_path: Path) -> None:
-    launcher = BIN / "opentelemetry-instrument"
-    with serve_otlp_http() as receiver:
-        said = run(
-            LAUNCHED,
-            tmp_path,
-            launcher,
-            sys.executable,
-            OTEL_PYTHON_DISTRO="heliograph",
-            OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{receiver.port}",
-        )
-        ours, theirs = receiver.accepted("traces")
-        logs = receiver.accepted("logs")
-        assert [each.body.string_value for each in logs] == ["logged"]
-        (logged,) = logs
+def test_the_launcher_finds_the_distribution(tmp_path: Path, receiver: ScriptedCollector) -> None:
+    said = run_script(
+        LAUNCHED,
+        launcher=LAUNCHER,
+        export_to=receiver,
+        cwd=tmp_path,
+        OTEL_PYTHON_DISTRO="heliograph",
+    ).stderr
+    ours, theirs = receiver.accepted("traces")
+    logs = receiver.accepted("logs")
+    assert [each.body.string_value for each in logs] == ["logged"]
+    (logged,) = logs
 
     assert (ours.name, theirs.name) == ("modboss.read", "theirs")
     assert ours.parent_span_id == theirs.span_id
@@ -407,17 +359,16 @@ assert bridge.shutdown(60)
 @pytest.mark.parametrize("distribution", ["heliograph", "distro"])
 def test_the_code_has_the_last_word_under_the_launcher(distribution: str, tmp_path: Path) -> None:
     with serve_otlp_http() as platforms, serve_otlp_http() as codes:
-        said = run(
+        said = run_script(
             TAKEN_OVER,
-            tmp_path,
-            BIN / "opentelemetry-instrument",
-            sys.executable,
+            launcher=LAUNCHER,
+            export_to=platforms,
+            cwd=tmp_path,
             OTEL_PYTHON_DISTRO=distribution,
-            OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{platforms.port}",
             OTEL_EXPORTER_OTLP_PROTOCOL="http/protobuf",
             OTEL_SERVICE_NAME="platform",
-            COLLECTOR=f"http://127.0.0.1:{codes.port}",
-        )
+            COLLECTOR=codes.endpoint(),
+        ).stderr
         ours, theirs = codes.accepted("traces")
         assert (ours.name, theirs.name) == ("modboss.read", "theirs")
         assert platforms.accepted("traces") == []
@@ -447,7 +398,7 @@ from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
 options = {"everything": True, "catalogs": "heliograph", "exit_timeout": 30}
-bridge = otel.configure(os.environ["COLLECTOR"], **options)
+bridge = otel.configure(**options)
 meter = metrics.get_meter("shop", "1.0")
 with trace.get_tracer("shop").start_as_current_span("order"):
     meter.create_counter("shop.orders", "{order}", "Orders placed").add(2, {"to": ["de", "fr"]})
@@ -463,10 +414,11 @@ for _ in range(2):
 
 
 @pytest.mark.thorough
-def test_prometheus_scrape_does_not_consume_exported_data(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        said = run(SCRAPED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        exported = {each.name: each for each in receiver.accepted("metrics")}
+def test_prometheus_scrape_does_not_consume_exported_data(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    said = run_script(SCRAPED, export_to=receiver, cwd=tmp_path).stderr
+    exported = {each.name: each for each in receiver.accepted("metrics")}
 
     scope = 'otel_scope_name="shop",otel_scope_version="1.0"'
     orders = f'shop_orders_total{{to="[\\"de\\", \\"fr\\"]",{scope}}} 2'
@@ -487,7 +439,7 @@ from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 
 options = {"everything": True, "catalogs": "heliograph", "signals": ["traces"]}
-bridge = otel.configure(os.environ["COLLECTOR"], workers="metrics", **options)
+bridge = otel.configure(workers="metrics", **options)
 metrics.get_meter("shop").create_counter("shop.orders").add(2)
 metrics.get_meter("shop").create_observable_gauge("shop.queue", [lambda _: [Observation(7)]])
 bridge.report()
@@ -496,10 +448,11 @@ print(show_metrics(WebRequest("GET", "/metrics")).body.decode(), file=sys.stderr
 
 
 @pytest.mark.thorough
-def test_metrics_that_are_not_exported_are_there_for_prometheus(tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        said = run(UNEXPORTED, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}")
-        assert receiver.accepted("metrics") == []
+def test_metrics_that_are_not_exported_are_there_for_prometheus(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    said = run_script(UNEXPORTED, export_to=receiver, cwd=tmp_path).stderr
+    assert receiver.accepted("metrics") == []
 
     assert '\nshop_orders_total{otel_scope_name="shop"} 2\n' in said
     assert '\nshop_queue{worker="0",otel_scope_name="shop"} 7\n' in said
@@ -518,7 +471,7 @@ def scrape():
 if os.environ["FIRST"] == "web":
     app = web.wsgi()
 bridge = otel.configure(
-    os.environ["COLLECTOR"], everything=True, catalogs="heliograph", temporality="delta")
+    everything=True, catalogs="heliograph", temporality="delta")
 if os.environ["FIRST"] == "otel":
     app = web.wsgi()
 counter = metrics.get_meter("shop").create_counter("shop.orders")
@@ -532,14 +485,15 @@ for _ in range(2):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("first", ["web", "otel"])
-def test_prometheus_gets_totals_while_differences_are_exported(first: str, tmp_path: Path) -> None:
-    with serve_otlp_http() as receiver:
-        said = run(DELTAS, tmp_path, COLLECTOR=f"http://127.0.0.1:{receiver.port}", FIRST=first)
-        exported = [
-            (each.name, point.as_int)
-            for each in receiver.accepted("metrics")
-            for point in each.sum.data_points
-        ]
+def test_prometheus_gets_totals_while_differences_are_exported(
+    first: str, tmp_path: Path, receiver: ScriptedCollector
+) -> None:
+    said = run_script(DELTAS, export_to=receiver, cwd=tmp_path, FIRST=first).stderr
+    exported = [
+        (each.name, point.as_int)
+        for each in receiver.accepted("metrics")
+        for point in each.sum.data_points
+    ]
 
     for name, totals in {"shop_orders": (2, 4), "heliograph_catalog_violations": (1, 2)}.items():
         lines = [line for line in said.splitlines() if line.startswith(f"{name}_total")]

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.exporting import run_script
+
 SERVICE = """
 import asyncio
 import logging
@@ -46,13 +48,17 @@ except LookupError as failure:
 
 
 @pytest.mark.medium
-def test_a_late_record_of_an_exception_is_in_its_trace(run):
-    spans, logs = run(SERVICE)
+def test_a_late_record_of_an_exception_is_in_its_trace(collector):
+    run_script(SERVICE, export_to=collector)
 
-    failed = {each.name: (each.trace_id, each.span_id) for each in spans if each.status == "error"}
+    failed = {
+        each.name: (each.trace_id, each.span_id)
+        for each in collector.spans
+        if each.status == "error"
+    }
     late = {
         each.attributes["exception.message"]: (each.trace_id, each.span_id)
-        for each in logs
+        for each in collector.logs
         if "exception.stacktrace" in each.attributes
     }
     assert late == {"taken": failed["GET /berth"], "no rope": failed["quay.moor"]}

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.exporting import run_script
+
 pytestmark = pytest.mark.thorough
 
 CONFIGURE = """
@@ -28,10 +30,10 @@ app.test_client().get("/orders")
 """
 
 
-def test_libraries_are_instrumented_on_import(run):
-    spans, _ = run(CONFIGURE + IMPORTED_LATER)
+def test_libraries_are_instrumented_on_import(collector):
+    run_script(CONFIGURE + IMPORTED_LATER, export_to=collector)
 
-    assert sorted(span.name for span in spans) == ["GET /orders", "SELECT"]
+    assert sorted(span.name for span in collector.spans) == ["GET /orders", "SELECT"]
 
 
 SETTINGS = """
@@ -57,19 +59,20 @@ get_wsgi_application()(request, lambda *_: None).close()
 """
 
 
-def test_django_may_get_its_settings_after_configure(run, tmp_path):
+def test_django_may_get_its_settings_after_configure(collector, tmp_path):
     (tmp_path / "shop_settings.py").write_text(SETTINGS, encoding="utf-8")
 
-    spans, _ = run(f"{CONFIGURE}sys.path.append({str(tmp_path)!r}){DJANGO}")
+    run_script(f"{CONFIGURE}sys.path.append({str(tmp_path)!r}){DJANGO}", export_to=collector)
 
-    names = [span.name for span in spans]
+    names = [span.name for span in collector.spans]
     assert (names.count("VACUUM"), names.count("GET orders")) == (1, 1), names
 
 
-def test_disabled_import_hook_instruments_immediately(run):
+def test_disabled_import_hook_instruments_immediately(collector):
     check = "assert hasattr(sys.modules['sqlite3'].connect, '__wrapped__')"
-    run(
+    run_script(
         CONFIGURE + check,
+        export_to=collector,
         HELIOGRAPH_DISABLED_HOOKS="import_hook",
         OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="django,fastapi,flask,sqlalchemy",
     )
@@ -86,17 +89,20 @@ assert any("DJANGO_SETTINGS_MODULE" in each.getMessage() for each in log.buffer)
 
 
 @pytest.mark.parametrize(("settings", "requests"), [("", 0), ("shop_settings", 1)])
-def test_django_keeps_its_settings_without_the_import_hook(run, tmp_path, settings, requests):
+def test_django_keeps_its_settings_without_the_import_hook(collector, tmp_path, settings, requests):
     (tmp_path / "shop_settings.py").write_text(SETTINGS, encoding="utf-8")
     script = WITHOUT_IMPORT_HOOK.format(
         directory=str(tmp_path), configure=CONFIGURE, warns=not settings
     )
 
-    spans, _ = run(
-        script + DJANGO, HELIOGRAPH_DISABLED_HOOKS="import_hook", DJANGO_SETTINGS_MODULE=settings
+    run_script(
+        script + DJANGO,
+        export_to=collector,
+        HELIOGRAPH_DISABLED_HOOKS="import_hook",
+        DJANGO_SETTINGS_MODULE=settings,
     )
 
-    names = [span.name for span in spans]
+    names = [span.name for span in collector.spans]
     assert (names.count("VACUUM"), names.count("GET orders")) == (1, requests), names
 
 
@@ -111,9 +117,11 @@ spec.loader.exec_module(lazy)
 
 
 @pytest.mark.parametrize(("disabled", "expected"), [("", ["SELECT"]), ("existing_objects", [])])
-def test_imported_functions_are_rebound_without_loading_lazy_modules(run, disabled, expected):
+def test_imported_functions_are_rebound_without_loading_lazy_modules(collector, disabled, expected):
     check = "assert type(lazy) is not type(sys); connect(':memory:').execute('SELECT 1')"
 
-    spans, _ = run(EXISTING + CONFIGURE + check, HELIOGRAPH_DISABLED_HOOKS=disabled)
+    run_script(
+        EXISTING + CONFIGURE + check, export_to=collector, HELIOGRAPH_DISABLED_HOOKS=disabled
+    )
 
-    assert [span.name for span in spans] == expected
+    assert [span.name for span in collector.spans] == expected

@@ -3,12 +3,11 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.exporting import run_script
 
 PROGRAM = """
 import io, logging, logging.handlers, queue, sys, threading
@@ -80,23 +79,10 @@ assert "Formatting field not found" in sys.stderr.getvalue() and taken() == []
 """
 
 
-def run(program: str, folder: Path, **variables: str) -> str:
-    done = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=folder,
-        capture_output=True,
-        check=False,
-        text=True,
-        env={**{k: v for k, v in os.environ.items() if "OTEL" not in k}, **variables},
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stderr
-
-
 @pytest.mark.medium
 @pytest.mark.parametrize("everything", [True, False])
 def test_formats_with_the_trace_never_break_a_line(everything: bool, tmp_path: Path) -> None:
-    said = run(PROGRAM.replace("EVERYTHING", str(everything)), tmp_path)
+    said = run_script(PROGRAM.replace("EVERYTHING", str(everything)), cwd=tmp_path).stderr
 
     assert "Logging error" not in said
 
@@ -111,16 +97,16 @@ logging.getLogger("shop").info("placed")
 
 @pytest.mark.medium
 def test_the_variable_of_log_correlation_sets_a_format(tmp_path: Path) -> None:
-    said = run(CORRELATED, tmp_path, OTEL_PYTHON_LOG_CORRELATION="true")
-    chosen = run(
+    said = run_script(CORRELATED, cwd=tmp_path, OTEL_PYTHON_LOG_CORRELATION="true").stderr
+    chosen = run_script(
         CORRELATED,
-        tmp_path,
+        cwd=tmp_path,
         OTEL_PYTHON_LOG_CORRELATION="true",
         OTEL_PYTHON_LOG_FORMAT="%(otelServiceName)s: %(message)s",
         OTEL_PYTHON_LOG_LEVEL="info",
-    )
+    ).stderr
 
     place = "[trace_id=0 span_id=0 resource.service.name=shop trace_sampled=False]"
     assert f"INFO [shop] [<string>:5] {place} - placed" in said
     assert "shop: placed\n" in chosen
-    assert run(CORRELATED, tmp_path) == ""
+    assert run_script(CORRELATED, cwd=tmp_path).stderr == ""

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.exporting import run_script
+
 SERVICE = """
 import asyncio
 import re
@@ -55,9 +57,9 @@ assert re.findall("^http_server_active_requests.* (.+)$", metrics, re.M) == ["0"
 
 @pytest.mark.medium
 @pytest.mark.parametrize("names", ["", "http"])
-def test_a_request_is_counted_by_the_outermost_application(run, names):
+def test_a_request_is_counted_by_the_outermost_application(collector, names):
     """With today's names, FastAPI observes its requests itself."""
-    run(SERVICE, OTEL_SEMCONV_STABILITY_OPT_IN=names)
+    run_script(SERVICE, export_to=collector, OTEL_SEMCONV_STABILITY_OPT_IN=names)
 
 
 FROZEN = """
@@ -78,5 +80,7 @@ assert any("before gc.freeze() are not instrumented" in each for each in warning
 
 
 @pytest.mark.medium
-def test_application_hidden_by_gc_freeze_is_reported(run):
-    assert run(FROZEN) == ([], [])
+def test_application_hidden_by_gc_freeze_is_reported(collector):
+    run_script(FROZEN, export_to=collector)
+
+    assert (collector.spans, collector.logs) == ([], [])

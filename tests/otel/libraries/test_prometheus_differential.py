@@ -3,9 +3,6 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 import time
 from collections import Counter as Totals
 
@@ -18,11 +15,9 @@ from prometheus_client.samples import Timestamp
 from heliograph.otel.libraries import prometheus_metrics
 from heliograph.otel.libraries.prometheus_families import family_of
 from heliograph.otel.process import hooks
-from tests.otel.libraries.test_prometheus_metrics import Saying, exported, register
-from tests.support.processes import fork_child
-from tests.support.timeouts import WAIT_TIMEOUT_S
-
-__all__ = ["exported", "register"]  # fixtures
+from tests.otel.libraries.support import StubPrometheusCollector
+from tests.support.exporting import run_script
+from tests.support.processes import run_in_child
 
 SAMPLED = NonRecordingSpan(SpanContext(10, 11, False, TraceFlags(TraceFlags.SAMPLED)))
 MODES = pytest.mark.parametrize("mode", ["cumulative", "delta", "workers"])
@@ -77,9 +72,13 @@ def totals_of(families):
 class Backend:
     """Reconstructs the totals from what a bridge exports."""
 
-    def __init__(self, exported, mode, directory):
+    def __init__(self, start_prometheus_bridge, mode, directory):
         self.mode, self.totals = mode, Totals()
-        self.source = exported(folder=directory) if mode == "workers" else exported(mode)
+        self.source = (
+            start_prometheus_bridge(directory=directory)
+            if mode == "workers"
+            else start_prometheus_bridge(mode)
+        )
 
     def metrics(self):
         self.source.observe()
@@ -97,10 +96,10 @@ class Backend:
 
 @MODES
 @METRICS
-def test_totals_match(register, exported, tmp_path, mode, kind, method):
+def test_totals_match(register, start_prometheus_bridge, tmp_path, mode, kind, method):
     metric = register(kind("compared", "Compared", ["shop"]))
     getattr(metric.labels("early"), method)(2)
-    backend = Backend(exported, mode, tmp_path)
+    backend = Backend(start_prometheus_bridge, mode, tmp_path)
     for amount in (250, 0.5, True):
         with use_span(SAMPLED):
             getattr(metric.labels("early"), method)(amount)
@@ -112,10 +111,10 @@ def test_totals_match(register, exported, tmp_path, mode, kind, method):
 @MODES
 @pytest.mark.parametrize("kind", [Counter, Tolerant, Histogram, Milliseconds, Summary])
 def test_forked_child_exports_only_its_increase(
-    register, exported, tmp_path, monkeypatch, mode, kind
+    register, start_prometheus_bridge, tmp_path, monkeypatch, mode, kind
 ):
     metric = register(kind("compared", "Compared", ["shop"]))
-    backend = Backend(exported, mode, tmp_path)
+    backend = Backend(start_prometheus_bridge, mode, tmp_path)
     record = getattr(metric.labels("a"), "inc" if issubclass(kind, Counter) else "observe")
     record(3)
     inherited = totals_of(metric.collect())
@@ -135,14 +134,17 @@ def test_forked_child_exports_only_its_increase(
 
     collections = []
     monkeypatch.setattr(metric, "collect", lambda: collections.append(1) or [])
-    assert os.waitpid(fork_child(child), 0)[1] == 0
+    assert run_in_child(child) == 0
     assert not collections
 
 
 @pytest.mark.parametrize("mode", ["cumulative", "delta"])
 @pytest.mark.parametrize("amount", [2, 7])
-def test_recreated_series_starts_over(register, exported, mode, amount):
-    metric, backend = register(Counter("compared", "", ["shop"])), Backend(exported, mode, None)
+def test_recreated_series_starts_over(register, start_prometheus_bridge, mode, amount):
+    metric, backend = (
+        register(Counter("compared", "", ["shop"])),
+        Backend(start_prometheus_bridge, mode, None),
+    )
     for each in (5, amount):
         time.sleep(0.02)  # longer than the resolution of the system clock
         metric.clear()
@@ -158,15 +160,15 @@ def test_recreated_series_starts_over(register, exported, mode, amount):
 @pytest.mark.parametrize(
     ("unit", "expected"), [("", ""), ("bytes", "By"), ("seconds", "s"), ("loaves", "loaves")]
 )
-def test_units_are_translated(register, exported, tmp_path, mode, unit, expected):
+def test_units_are_translated(register, start_prometheus_bridge, tmp_path, mode, unit, expected):
     register(Counter("compared", "Compared", unit=unit)).inc()
 
-    assert Backend(exported, mode, tmp_path).metrics()[0].unit == expected
+    assert Backend(start_prometheus_bridge, mode, tmp_path).metrics()[0].unit == expected
 
 
 @pytest.mark.parametrize("timestamp", [1000, 1000.0, Timestamp(1000, 0)])
-def test_timestamps_are_kept(register, exported, timestamp):
-    register(Saying()).families = gauge, counter, histogram = [
+def test_timestamps_are_kept(register, start_prometheus_bridge, timestamp):
+    register(StubPrometheusCollector()).families = gauge, counter, histogram = [
         GaugeMetricFamily("compared_gauge", ""),
         CounterMetricFamily("compared_counter", ""),
         HistogramMetricFamily("compared_histogram", ""),
@@ -175,23 +177,25 @@ def test_timestamps_are_kept(register, exported, timestamp):
     counter.add_metric([], 1, 900, timestamp)
     histogram.add_metric([], [("+Inf", 1)], 1, timestamp)
 
-    points = [each.points[0] for each in Backend(exported, "cumulative", None).metrics()]
+    points = [
+        each.points[0] for each in Backend(start_prometheus_bridge, "cumulative", None).metrics()
+    ]
     assert [each.time for each in points] == [10**12] * 3
     assert [each.start_time for each in points] == [None, 9 * 10**11, 10**12]
 
 
 @pytest.mark.parametrize("kind", [Counter, Tolerant])
-def test_next_bridge_continues_the_totals(register, exported, tmp_path, kind):
+def test_next_bridge_continues_the_totals(register, start_prometheus_bridge, tmp_path, kind):
     metric = register(kind("compared", "Compared"))
     for _ in range(3):
         metric.inc(2)
-        backend = Backend(exported, "workers", tmp_path)
+        backend = Backend(start_prometheus_bridge, "workers", tmp_path)
         assert backend.read() == totals_of(metric.collect())
         backend.source.end()
 
 
-def test_polled_gauge_keeps_the_most_recent_value(register, exported, tmp_path):
-    backend = Backend(exported, "workers", tmp_path)
+def test_polled_gauge_keeps_the_most_recent_value(register, start_prometheus_bridge, tmp_path):
+    backend = Backend(start_prometheus_bridge, "workers", tmp_path)
     gauge = register(Percent("compared", "Compared", multiprocess_mode="mostrecent"))
     gauge.set(1)
     assert [*backend.read().values()] == [100]
@@ -203,7 +207,7 @@ def test_polled_gauge_keeps_the_most_recent_value(register, exported, tmp_path):
 
 @pytest.mark.parametrize("early", [True, False])
 def test_renamed_internals_fall_back_to_polling(
-    register, exported, tmp_path, monkeypatch, caplog, early
+    register, start_prometheus_bridge, tmp_path, monkeypatch, caplog, early
 ):
     def renamed(child):
         return child._renamed
@@ -214,7 +218,7 @@ def test_renamed_internals_fall_back_to_polling(
     metric = register(Counter("compared", "Compared", ["shop"]))
     if early:
         metric.labels("a").inc(2)
-    backend = Backend(exported, "workers", tmp_path)
+    backend = Backend(start_prometheus_bridge, "workers", tmp_path)
     metric.labels("a").inc(3)
     metric.labels("b").inc(4)
 
@@ -222,11 +226,11 @@ def test_renamed_internals_fall_back_to_polling(
     assert len(caplog.records) == 1
 
 
-def test_disabled_hook_leaves_metrics_alone(register, exported, monkeypatch):
+def test_disabled_hook_leaves_metrics_alone(register, start_prometheus_bridge, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_DISABLED_HOOKS", "prometheus_client")
     metric = register(Counter("compared", "Compared"))
 
-    assert not exported().collect()
+    assert not start_prometheus_bridge().collect()
     assert type(metric) is Counter
 
 
@@ -243,4 +247,4 @@ import prometheus_client
 assert prometheus_client.Counter("orders", "Orders") in seen
 assert sys.meta_path == finders
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=WAIT_TIMEOUT_S)
+    run_script(program)

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import sys
 import threading
@@ -18,13 +17,12 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, S
 from prometheus_client.openmetrics import parser as openmetrics
 from prometheus_client.parser import text_string_to_metric_families as plain
 
-from heliograph.metrics import Aggregate
 from heliograph.metrics.points import NumberPoint
-from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import prometheus_families, prometheus_metrics
-from heliograph.otel.libraries.prometheus_metrics import PrometheusMetrics
-from tests.metrics.support import ORDER_COUNTER
-from tests.support.processes import fork_child
+from tests.otel.libraries.support import StubPrometheusCollector
+from tests.support.processes import clean_environment, run_in_child
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 SERVICE = Path(__file__).with_name("prometheus_service.py")
 MOVING = ("process_", "python_gc_")
@@ -35,10 +33,9 @@ class Service:
     """One process of the service."""
 
     def __init__(self, **variables):
-        env = {key: value for key, value in os.environ.items() if "OTEL" not in key} | variables
         self.process = subprocess.Popen(
             [sys.executable, SERVICE],
-            env=env,
+            env=clean_environment(**variables),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -50,7 +47,7 @@ class Service:
 
     def texts(self):
         """Yield heliograph's series and prometheus_client's, of both formats."""
-        ours, theirs, *others = self.do("show")
+        ours, theirs, *others = self.do("scrape")
         yield samples(ours, plain), samples(theirs, plain)
         yield tuple(samples(each, openmetrics.text_string_to_metric_families) for each in others)
 
@@ -78,7 +75,7 @@ def test_a_process_alone_has_the_series_of_prometheus_client():
     service = Service()
     try:
         service.do("work", 3)
-        service.do("alone")
+        service.do("use_single_process_features")
         for ours, theirs in service.texts():
             assert ours == theirs
             assert len(ours) > 40
@@ -122,7 +119,7 @@ def test_four_workers_have_the_series_of_prometheus_client(tmp_path):
             lasting = {key: each for key, each in theirs.items() if key[1] in LASTING}
             assert lasting.items() <= ours.items()
 
-        services[0].do("private")
+        services[0].do("count_in_private_registry")
         (ours, _), _ = services[0].texts()
         orders = {key[4:]: value for key, (value, _) in ours.items() if key[0] == "shop_orders"}
         assert orders[("country", "de"),] == 5
@@ -143,7 +140,7 @@ class Rooms:
         return []
 
     def collect(self):
-        assert self.answers.wait(60)
+        assert self.answers.wait(WAIT_TIMEOUT_S)
         for name in self.names:
             yield CounterMetricFamily(name, "", self.total(name))
 
@@ -156,38 +153,6 @@ class Broken(Rooms):
         raise LookupError(name)
 
 
-@pytest.fixture
-def register():
-    made = []
-
-    def add(collector):
-        made.append(collector)
-        if collector not in prometheus_client.REGISTRY._collector_to_names:
-            prometheus_client.REGISTRY.register(collector)
-        return collector
-
-    yield add
-    for each in made:
-        prometheus_client.REGISTRY.unregister(each)
-
-
-@pytest.fixture
-def exported():
-    """Start the export of a bridge, and end it after the test."""
-    begun = []
-
-    def begin(temporality="cumulative", folder=None):
-        programs = PrometheusMetrics(temporality)
-        begun.append(programs)
-        workers = None if folder is None else Workers(folder)
-        programs.begin(Aggregate([ORDER_COUNTER], workers=workers))
-        return programs
-
-    yield begin
-    for each in begun:
-        each.end()
-
-
 def totals(metrics):
     return {
         metric.name: point.value if isinstance(point, NumberPoint) else point.count
@@ -198,13 +163,22 @@ def totals(metrics):
 
 
 def test_a_collector_that_hangs_or_raises_costs_only_itself(
-    register, exported, monkeypatch, caplog
+    register, start_prometheus_bridge, monkeypatch, caplog
 ):
-    monkeypatch.setattr(prometheus_families, "_COLLECT_TIMEOUT_S", 0.05)
     slow, rooms = register(Rooms("slow")), register(Rooms("rooms"))
     register(Broken("broken"))
-    programs = exported()
+    programs = start_prometheus_bridge()
     slow.answers.clear()
+
+    def join_or_time_out(thread, _timeout=None):
+        """Let the time limit expire immediately for the blocked collector, and never for others."""
+
+        def is_blocked():
+            return thread.collector is slow and not slow.answers.is_set()
+
+        wait_until(lambda: is_blocked() or not thread.is_alive(), interval=0.001)
+
+    monkeypatch.setattr(prometheus_families._CollectorThread, "join", join_or_time_out)
 
     assert totals(programs.collect()) == {"rooms": 3}
     rooms.names = ("rooms", "attic")
@@ -217,11 +191,11 @@ def test_a_collector_that_hangs_or_raises_costs_only_itself(
     assert totals(programs.collect()) == {"rooms": 3, "attic": 3, "slow": 3}
 
 
-def test_differences_are_exported_once(register, exported):
+def test_differences_are_exported_once(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     sizes = register(prometheus_client.Histogram("sizes", "Sizes", buckets=[1, 5]))
     orders.inc(2)
-    programs = exported("delta")
+    programs = start_prometheus_bridge("delta")
     sizes.observe(3)
 
     assert totals(programs.collect()) == {"orders": 2, "sizes": 1}
@@ -234,37 +208,32 @@ def test_differences_are_exported_once(register, exported):
     assert found["sizes"].temporality == "delta"
 
 
-class Saying:
-    """A collector that says the families that the test has given it."""
-
-    def __init__(self):
-        self.families = []
-
-    def collect(self):
-        return self.families
-
-
 @pytest.mark.parametrize("number", [int, Decimal, str])
-def test_the_total_of_a_collector_is_added_once(register, exported, tmp_path, number):
+def test_the_total_of_a_collector_is_added_once(
+    register, start_prometheus_bridge, tmp_path, number
+):
     """The driver of a database gives a sum as `Decimal`, and a file gives it as text."""
-    collector, programs = register(Saying()), exported(folder=tmp_path)
+    collector, programs = (
+        register(StubPrometheusCollector()),
+        start_prometheus_bridge(directory=tmp_path),
+    )
     for total in (5, 5, 7):
         collector.families = [CounterMetricFamily("paid", "Paid", number(total))]
         programs.observe()
         assert totals(programs._shared._aggregate.collect()) == {"paid": total}
 
 
-def test_a_sum_may_fall_and_be_negative(register, exported):
+def test_a_sum_may_fall_and_be_negative(register, start_prometheus_bridge):
     balance = register(prometheus_client.Summary("balance", "Balance"))
-    programs = exported("delta")
+    programs = start_prometheus_bridge("delta")
     for amount in (10, -3, -20, 1):
         balance.observe(amount)
         (point,) = next(each.points for each in programs.collect() if each.name == "balance")
         assert (point.count, point.sum) == (1, amount)
 
 
-def test_a_histogram_begins_anew_with_all_of_its_buckets(register, exported):
-    collector, programs = register(Saying()), exported("delta")
+def test_a_histogram_begins_anew_with_all_of_its_buckets(register, start_prometheus_bridge):
+    collector, programs = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
     for small, count, total in ((4, 5, 9), (1, 6, 50)):
         buckets = [("1", small), ("+Inf", count)]
         collector.families = [HistogramMetricFamily("waits", "Waits", buckets, total)]
@@ -272,9 +241,11 @@ def test_a_histogram_begins_anew_with_all_of_its_buckets(register, exported):
         assert (point.counts, point.sum) == ((small, count - small), total)
 
 
-def test_totals_of_vanished_series_are_kept_up_to_a_limit(register, exported, monkeypatch):
+def test_totals_of_vanished_series_are_kept_up_to_a_limit(
+    register, start_prometheus_bridge, monkeypatch
+):
     monkeypatch.setattr(prometheus_metrics, "_MAX_ABSENT_SAMPLES", 1)
-    collector, programs = register(Saying()), exported("delta")
+    collector, programs = register(StubPrometheusCollector()), start_prometheus_bridge("delta")
     for names in (["old"], ["recent"], []):
         collector.families = [CounterMetricFamily(name, "Paid", 5) for name in names]
         programs.collect()
@@ -283,23 +254,29 @@ def test_totals_of_vanished_series_are_kept_up_to_a_limit(register, exported, mo
     assert totals(programs.collect()) == {"old": 7, "recent": 2}
 
 
-def test_quantiles_are_named_and_make_no_series(register, exported, caplog):
+def test_quantiles_are_named_and_make_no_series(register, start_prometheus_bridge, caplog):
     family = SummaryMetricFamily("pauses", "Pauses", labels=["le"])
     family.add_metric(["a label like any other"], 2, 4.0)
     family.add_sample("pauses", {"le": "a label like any other", "quantile": "0.5"}, 1.5)
-    register(Saying()).families = [family]
+    register(StubPrometheusCollector()).families = [family]
 
-    (point,) = next(each.points for each in exported().collect() if each.name == "pauses")
+    (point,) = next(
+        each.points for each in start_prometheus_bridge().collect() if each.name == "pauses"
+    )
     assert (point.attributes, point.count, point.sum) == ({"le": "a label like any other"}, 2, 4)
     assert "quantiles of pauses: only counts" in caplog.text
 
 
-def test_invalid_family_does_not_affect_other_metrics(register, exported, caplog):
+def test_invalid_family_does_not_affect_other_metrics(register, start_prometheus_bridge, caplog):
     odd = CounterMetricFamily("odd", "Odd")
     odd.add_sample("odd_total", None, 1)
-    register(Saying()).families = [None, odd, CounterMetricFamily("paid", "Paid", 5)]
+    register(StubPrometheusCollector()).families = [
+        None,
+        odd,
+        CounterMetricFamily("paid", "Paid", 5),
+    ]
 
-    assert totals(exported("delta").collect()) == {"paid": 5}
+    assert totals(start_prometheus_bridge("delta").collect()) == {"paid": 5}
     assert "metric None: " in caplog.text
     assert "metric odd: " in caplog.text
 
@@ -318,23 +295,23 @@ def test_a_label_that_cannot_be_read_costs_the_scrape_only_its_metric(caplog):
     assert "metric unreadable: AttributeError" in caplog.text
 
 
-def test_a_child_exports_what_it_has_counted_itself(register, exported):
+def test_a_child_exports_what_it_has_counted_itself(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     orders.inc(40)
-    programs = exported()
+    programs = start_prometheus_bridge()
 
     def child():
         programs.restart()
         orders.inc(2)
         assert totals(programs.collect())["orders"] == 2
 
-    assert os.waitpid(fork_child(child), 0)[1] == 0
+    assert run_in_child(child) == 0
 
 
-def test_values_name_the_sampled_span_that_they_are_of(register, exported):
+def test_values_name_the_sampled_span_that_they_are_of(register, start_prometheus_bridge):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     sizes = register(prometheus_client.Histogram("sizes", "Sizes", buckets=[1, 5]))
-    programs = exported()
+    programs = start_prometheus_bridge()
     sampled = SpanContext(10, 11, is_remote=False, trace_flags=TraceFlags(TraceFlags.SAMPLED))
     with use_span(NonRecordingSpan(sampled)):
         orders.inc(2)
@@ -352,14 +329,16 @@ def test_values_name_the_sampled_span_that_they_are_of(register, exported):
     }
 
 
-def test_workers_go_on_where_the_bridge_before_has_ended(register, exported, tmp_path):
+def test_workers_go_on_where_the_bridge_before_has_ended(
+    register, start_prometheus_bridge, tmp_path
+):
     orders = register(prometheus_client.Counter("orders", "Orders"))
     orders.inc(2)
-    first = exported(folder=tmp_path)
+    first = start_prometheus_bridge(directory=tmp_path)
     orders.inc()
     first.end()
     orders.inc()
-    second = exported(folder=tmp_path)
+    second = start_prometheus_bridge(directory=tmp_path)
     orders.inc()
 
     assert totals(second._shared._aggregate.collect())["orders"] == 5
@@ -367,14 +346,16 @@ def test_workers_go_on_where_the_bridge_before_has_ended(register, exported, tmp
     assert not totals(second._shared._aggregate.collect())["orders"]
 
 
-def test_a_new_worker_leaves_the_most_recent_value_as_it_is(register, exported, tmp_path):
+def test_a_new_worker_leaves_the_most_recent_value_as_it_is(
+    register, start_prometheus_bridge, tmp_path
+):
     def worker_before():
-        exported(folder=tmp_path)
+        start_prometheus_bridge(directory=tmp_path)
         prometheus_client.Gauge("succeeded", "Time", multiprocess_mode="mostrecent").set(11)
 
-    assert os.waitpid(fork_child(worker_before), 0)[1] == 0
+    assert run_in_child(worker_before) == 0
 
-    programs = exported(folder=tmp_path)
+    programs = start_prometheus_bridge(directory=tmp_path)
     succeeded = prometheus_client.Gauge("succeeded", "Time", multiprocess_mode="mostrecent")
     register(succeeded)
     assert totals(programs._shared._aggregate.collect())["succeeded"] == 11
@@ -382,19 +363,23 @@ def test_a_new_worker_leaves_the_most_recent_value_as_it_is(register, exported, 
     assert totals(programs._shared._aggregate.collect())["succeeded"] == 0
 
 
-def test_a_gauge_has_no_value_before_its_function_was_asked(register, exported, tmp_path):
-    programs = exported(folder=tmp_path)
+def test_a_gauge_has_no_value_before_its_function_was_asked(
+    register, start_prometheus_bridge, tmp_path
+):
+    programs = start_prometheus_bridge(directory=tmp_path)
     register(prometheus_client.Gauge("depth", "Asked")).set_function(lambda: 12)
     assert "depth" not in totals(programs._shared._aggregate.collect())
     programs.observe()
     assert totals(programs._shared._aggregate.collect())["depth"] == 12
 
 
-def test_a_registry_of_the_program_is_shared_if_it_is_registered(register, exported, tmp_path):
+def test_a_registry_of_the_program_is_shared_if_it_is_registered(
+    register, start_prometheus_bridge, tmp_path
+):
     own = prometheus_client.CollectorRegistry()
     prometheus_client.Counter("before", "Before", registry=own).inc(2)
     register(own)
-    programs = exported(folder=tmp_path)
+    programs = start_prometheus_bridge(directory=tmp_path)
     waiting = prometheus_client.Gauge("after", "After", registry=own, multiprocess_mode="livesum")
     waiting.set(3)
 

@@ -5,10 +5,6 @@ from __future__ import annotations
 
 import contextvars
 import http.client
-import os
-import subprocess
-import sys
-import threading
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
@@ -22,9 +18,8 @@ from heliograph.otel.libraries import request_boundaries
 from heliograph.otel.libraries.streamed_bodies import SyncBody
 from heliograph.otel.process import hooks
 from heliograph.otel.recording.handled_request import HandledRequest
-from tests.support.ports import free_port, is_listening
+from tests.support.exporting import running_app
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.waiting import wait_until
 
 APPS = Path(__file__).with_name("boundary_apps")
 # Only asyncio's own event loop passes a request's context to its connection.
@@ -50,42 +45,40 @@ TRACE_ID, PARENT_ID = "1" * 32, "2" * 16
 class Shop:
     """A client of the application, and the telemetry that has arrived from it."""
 
-    def __init__(self):
-        self.port = free_port()
-        self.connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=WAIT_TIMEOUT_S)
-        self.spans, self.logs, self.active_requests = [], [], None
-        self._changed = threading.Condition()
+    def __init__(self, port, collector):
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_TIMEOUT_S)
+        self.collector = collector
 
-    def take(self, batch):
-        with self._changed:
-            self.spans += batch.spans
-            self.logs += batch.logs
-            for metric in batch.metrics:
-                if metric.name == "http.server.active_requests":
-                    self.active_requests = sum(point.value for point in metric.points)
-            self._changed.notify_all()
+    def wait_until_no_request_is_active(self):
+        def totals():
+            return [
+                sum(point.value for point in metric.points)
+                for metric in self.collector.metrics
+                if metric.name == "http.server.active_requests"
+            ]
 
-    def wait_for(self, find):
-        with self._changed:
-            found = self._changed.wait_for(find, WAIT_TIMEOUT_S)
-        assert found, [(each.name, each.kind) for each in self.spans]
-        return found
+        earlier = len(totals())
+        self.collector.wait_until(lambda: 0 in totals()[earlier:])
 
     def span(self, name):
-        return self.wait_for(lambda: [each for each in self.spans if each.name == name])[-1]
+        return self.collector.wait_until(
+            lambda: [each for each in self.collector.spans if each.name == name]
+        )[-1]
 
     def log(self, body):
-        return self.wait_for(lambda: [each for each in self.logs if each.body == body])[-1]
+        return self.collector.wait_until(
+            lambda: [each for each in self.collector.logs if each.body == body]
+        )[-1]
 
     def requests(self):
-        return [each for each in self.spans if each.kind == "server"]
+        return [each for each in self.collector.spans if each.kind == "server"]
 
     @contextmanager
     def one_request(self):
         """Yield a list that holds the request's span after the block."""
         before, result = len(self.requests()), []
         yield result
-        (span,) = self.wait_for(lambda: self.requests()[before:])
+        (span,) = self.collector.wait_until(lambda: self.requests()[before:])
         result.append(span)
 
     def request(self, path, body=None, **headers):
@@ -117,23 +110,19 @@ def exceptions_of(span):
 
 
 @contextmanager
-def serving(command, variables):
-    shop = Shop()
-    with collect.Receiver(shop.take) as receiver:
-        env = {key: value for key, value in os.environ.items() if "OTEL" not in key} | {
-            "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{receiver.http}",
-            "OTEL_BSP_SCHEDULE_DELAY": "10",
-            "OTEL_BLRP_SCHEDULE_DELAY": "10",
-            "OTEL_METRIC_EXPORT_INTERVAL": "200",
-        }
-        arguments = [sys.executable, "-m", *command.format(port=shop.port).split()]
-        with subprocess.Popen(arguments, cwd=APPS, env=env | variables) as server:
-            try:
-                wait_until(lambda: is_listening(shop.port), process=server)
-                with closing(shop.connection):
-                    yield shop
-            finally:
-                server.terminate()
+def serving(command, variables, collector):
+    with running_app(
+        f"python -m {command}",
+        cwd=APPS,
+        export_to=collector,
+        OTEL_BSP_SCHEDULE_DELAY="10",
+        OTEL_BLRP_SCHEDULE_DELAY="10",
+        OTEL_METRIC_EXPORT_INTERVAL="200",
+        **variables,
+    ) as server:
+        shop = Shop(server.port, collector)
+        with closing(shop.connection):
+            yield shop
 
 
 def check_hooks(shop, framework):
@@ -174,9 +163,9 @@ def check_stream(shop, request, name):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("setup", SETUPS)
-def test_span_covers_exactly_its_request(setup):
+def test_span_covers_exactly_its_request(setup, collector):
     framework = setup.partition("-")[0]
-    with serving(*SETUPS[setup]) as shop:
+    with serving(*SETUPS[setup], collector) as shop:
         check_hooks(shop, framework)
         check_ordinary_requests(shop, framework)
 
@@ -200,8 +189,7 @@ def test_span_covers_exactly_its_request(setup):
             assert (abandoned.status, status_of(abandoned)) == ("unset", 499)
         check_nothing_is_inherited(shop, 206)
 
-        shop.active_requests = None
-        shop.wait_for(lambda: shop.active_requests == 0)
+        shop.wait_until_no_request_is_active()
 
 
 def test_request_does_not_inherit_the_fields_of_one_that_ended_in_another_context():

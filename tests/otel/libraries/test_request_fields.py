@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.exporting import run_script
+
 FASTAPI = """
 import asyncio, logging
 import heliograph
@@ -115,14 +117,15 @@ bridge.shutdown(60)
 """
 
 
-def by_name(spans, logs):
-    return {span.name: span for span in spans}, {log.body: log for log in logs}
+def by_name(collector):
+    return {span.name: span for span in collector.spans}, {log.body: log for log in collector.logs}
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("sampler", ["always_on", "always_off"])
-def test_a_request_to_fastapi_has_what_is_bound_anywhere_within(run, sampler):
-    spans, logs = by_name(*run(FASTAPI, OTEL_TRACES_SAMPLER=sampler))
+def test_a_request_to_fastapi_has_what_is_bound_anywhere_within(collector, sampler):
+    run_script(FASTAPI, export_to=collector, OTEL_TRACES_SAMPLER=sampler)
+    spans, logs = by_name(collector)
 
     handlers = ("coroutine", "function", "dependency")
     assert [logs[each].attributes["guest"] for each in handlers] == ["acme"] * 3
@@ -142,8 +145,9 @@ def test_a_request_to_fastapi_has_what_is_bound_anywhere_within(run, sampler):
 
 
 @pytest.mark.thorough
-def test_a_request_to_django_has_what_its_middleware_binds(run):
-    spans, logs = by_name(*run(DJANGO))
+def test_a_request_to_django_has_what_its_middleware_binds(collector):
+    run_script(DJANGO, export_to=collector)
+    spans, logs = by_name(collector)
 
     assert logs["room"].attributes["room"] == 7
     assert spans["GET room"].attributes["room"] == 7

@@ -8,7 +8,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from heliograph.otel.libraries.request_outcomes import correct_outcome
-from tests.markers import short_timeout
+from tests.support.exporting import run_script
 
 PROGRAM = """
 import sqlite3
@@ -63,8 +63,9 @@ bridge.shutdown(60)
 
 
 @pytest.mark.thorough
-def test_statements_come_once_and_a_handler_that_raises_has_failed(run):
-    spans, _ = run(PROGRAM)
+def test_statements_come_once_and_a_handler_that_raises_has_failed(collector):
+    run_script(PROGRAM, export_to=collector)
+    spans = collector.spans
 
     scopes = [each.source.scope.name.rpartition("instrumentation.")[2] for each in spans]
     outcomes = [(each.name, each.status) for each in spans]
@@ -105,8 +106,9 @@ bridge.shutdown(60)
 
 
 @pytest.mark.thorough
-def test_connect_span_is_only_exported_if_it_fails_and_its_children_get_its_parent(run):
-    failed, child, request = sorted(run(CONNECTS)[0], key=lambda span: span.name)
+def test_connect_span_is_only_exported_if_it_fails_and_its_children_get_its_parent(collector):
+    run_script(CONNECTS, export_to=collector)
+    failed, child, request = sorted(collector.spans, key=lambda span: span.name)
 
     assert (child.name, child.parent_id) == ("log in", request.span_id)
     assert (failed.name, failed.kind, failed.parent_id) == ("connect", "client", request.span_id)
@@ -130,7 +132,7 @@ async def main():
 
     async def slow(request, context):
         asked.set()
-        await asyncio.sleep(60)
+        await asyncio.sleep(3600)
 
     server = grpc.aio.server()
     handlers = {"slow": grpc.unary_unary_rpc_method_handler(slow)}
@@ -147,6 +149,7 @@ async def main():
         task.cancel()
         with suppress(asyncio.CancelledError):
             await task
+        # The handler never responds, so this deadline expires however slow the machine is.
         with suppress(grpc.aio.AioRpcError):
             await channel.unary_unary("/till/slow")(b"", timeout=0.1)
     await server.stop(0)
@@ -157,10 +160,10 @@ bridge.shutdown(60)
 """
 
 
-@short_timeout
 @pytest.mark.thorough
-def test_a_call_that_is_cancelled_has_its_span(run):
-    spans, _ = run(CANCELLED)
+def test_a_call_that_is_cancelled_has_its_span(collector):
+    run_script(CANCELLED, export_to=collector)
+    spans = collector.spans
 
     calls = [each for each in spans if each.kind == "client"]
     assert [each.status for each in calls] == ["error", "error"]
@@ -231,8 +234,9 @@ bridge.shutdown(60)
 
 
 @pytest.mark.thorough
-def test_fastapi_stream_only_fails_if_its_body_raises(run):
-    spans, _ = run(STREAMS)
+def test_fastapi_stream_only_fails_if_its_body_raises(collector):
+    run_script(STREAMS, export_to=collector)
+    spans = collector.spans
 
     outcomes = [(each.name, each.status, each.attributes.get("error.type")) for each in spans]
     closed, broken = ("GET /closed", "unset", None), ("GET /broken", "error", "ConnectionError")

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import logging
 import math
-import os
 import threading
 import time
 from array import array
@@ -27,9 +26,10 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.libraries import library_points
 from heliograph.otel.libraries.shared_instruments import Meters
 from heliograph.otel.metrics import to_metrics_data
-from tests.metrics.support import ORDER_COUNTER
-from tests.support.processes import fork_child
+from tests.otel.libraries.support import ORDER_COUNTER
+from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 NOTHING = Resource({})
 
@@ -41,7 +41,9 @@ class Service:
         self.meters = Meters(NOTHING)
         self.reader = InMemoryMetricReader()
         self.meters.add_own_reader(self.reader)
-        self.aggregate = Aggregate([ORDER_COUNTER], workers=None if folder is None else Workers(folder))
+        self.aggregate = Aggregate(
+            [ORDER_COUNTER], workers=None if folder is None else Workers(folder)
+        )
         if folder is not None:
             self.meters.instruments.share(self.aggregate)
 
@@ -421,7 +423,7 @@ def test_a_child_does_not_count_what_it_inherits(
         service.meters.instruments.observe()
 
     for _ in range(3):
-        assert os.waitpid(fork_child(work), 0)[1] == 0
+        assert run_in_child(work) == 0
 
     assert values(service) == {"a": 100 + 3 * 5, "b": 100 + 3 * 1}
 
@@ -449,7 +451,7 @@ def test_a_callback_may_make_an_instrument() -> None:
     # With the SDK's own lock, this thread would wait for itself for ever.
     reading = threading.Thread(target=service.said, daemon=True)
     reading.start()
-    reading.join(30)
+    reading.join(WAIT_TIMEOUT_S)
 
     assert not reading.is_alive()
     assert {name for _, name, *_ in service.said()} == {"rooms", "attic"}

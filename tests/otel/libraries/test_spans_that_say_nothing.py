@@ -4,13 +4,10 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 
 import pytest
 
-from heliograph.apps.collect import Receiver
+from tests.support.exporting import run_script
 
 SERVICE = """
 import threading
@@ -61,39 +58,22 @@ bridge.shutdown(60)
 """
 
 
-@pytest.fixture
-def spans():
-    """Runs the service, and returns the names of its spans."""
-
-    def run(**variables):
-        batches = []
-        with Receiver(batches.append) as receiver:
-            env = {key: value for key, value in os.environ.items() if "OTEL" not in key}
-            env |= {
-                "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://{receiver.http}",
-                "HELIOGRAPH_EVERYTHING": "true",
-                **variables,
-            }
-            command = [sys.executable, "-c", SERVICE]
-            done = subprocess.run(
-                command, check=False, env=env, capture_output=True, text=True, timeout=250
-            )
-            assert done.returncode == 0, done.stderr
-        return sorted(span.name for batch in batches for span in batch.spans), done.stderr
-
-    return run
+def run_service(collector, **variables):
+    """Run the service, and return the sorted names of its spans, and its stderr."""
+    completed = run_script(SERVICE, export_to=collector, HELIOGRAPH_EVERYTHING="true", **variables)
+    return sorted(span.name for span in collector.spans), completed.stderr
 
 
 @pytest.mark.thorough
-def test_requests_and_statements_arrive_and_no_transport(spans):
-    found, _ = spans(HELIOGRAPH_HEALTH_CHECKS="/healthz, /readyz")
+def test_requests_and_statements_arrive_and_no_transport(collector):
+    found, _ = run_service(collector, HELIOGRAPH_HEALTH_CHECKS="/healthz, /readyz")
 
     assert found == ["GET /healthz", "GET /order", "select", "select"]
 
 
 @pytest.mark.slow
-def test_a_variable_brings_all_spans_back(spans):
-    found, _ = spans(HELIOGRAPH_TRANSPORT_SPANS="true")
+def test_a_variable_brings_all_spans_back(collector):
+    found, _ = run_service(collector, HELIOGRAPH_TRANSPORT_SPANS="true")
 
     assert found.count("connect") == 3
     assert any(name.startswith("GET /telemetry") for name in found), json.dumps(found)
@@ -101,8 +81,8 @@ def test_a_variable_brings_all_spans_back(spans):
 
 
 @pytest.mark.thorough
-def test_an_exporter_that_fastapi_adds_sends_nothing_twice(spans):
-    found, said = spans(FASTAPI_OTEL_AUTO_CONFIGURE="true")
+def test_an_exporter_that_fastapi_adds_sends_nothing_twice(collector):
+    found, said = run_service(collector, FASTAPI_OTEL_AUTO_CONFIGURE="true")
 
     assert found.count("GET /order") == 1
     assert "unset FASTAPI_OTEL_AUTO_CONFIGURE" in said

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A shop that knows OpenTelemetry's API and `logging` alone, apart from one line."""
+"""A shop that only uses OpenTelemetry's API and `logging`, apart from calling `configure`."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ orders = metrics.get_meter("shop").create_counter("shop.orders")
 
 
 def wsgi(environ, start_response):
+    """Emit a span, a measurement and a log record for each request."""
     with tracer.start_as_current_span("order"):
         orders.add(1)
         logging.getLogger("shop").warning("sold")

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service as people write it: FastAPI, SQLAlchemy, requests, `logging`; one line sets it all up.
+"""A typical service with FastAPI, SQLAlchemy, requests and `logging`, instrumented by one call.
 
-Imports come first, as formatters sort them, so FastAPI's class is imported before that line.
+The imports come first, as formatters sort them, so FastAPI's class is imported before that call.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 
 import requests
-from fastapi import FastAPI
+from fastapi import FastAPI, Request
 from opentelemetry import metrics
 from sqlalchemy import create_engine, text
 
@@ -35,16 +35,18 @@ orders = metrics.get_meter("shop.page").create_counter("shop.page.orders")
 
 
 @app.get("/order/{order}")
-def place(order: str) -> str:
+def place(order: str, request: Request) -> str:
+    """Query the database, and request the stock from this same service."""
     with engine.connect() as connection:
         connection.execute(text("SELECT 1"))
     orders.add(1)
-    answer = requests.get(f"{os.environ['SHOP']}/stock/{order}", timeout=120)
-    return str(answer.json())
+    response = requests.get(f"{request.base_url}stock/{order}", timeout=120)
+    return str(response.json())
 
 
 @app.get("/stock/{order}")
 def sell(order: str) -> str:
+    """Emit a span, an event and a log record."""
     with heliograph.span("shop.checkout", {"order": order}):
         heliograph.execute("shop.order.placed", {"count": 1}, {"order": order})
         log.warning("Only %d left", 3, extra={"shelf": "top"})

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A shop as real servers run it: ASGI, WSGI and a task of celery. Each request is one order.
+"""A shop with an ASGI application, a WSGI application and a Celery task, for real servers to run.
 
-It does what any application does, `configure` at the top of its module, and nothing for its end.
+Like a typical application, it calls `configure` on import and has no shutdown code for telemetry.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from heliograph import otel
 
 CATALOG = Path(__file__).with_name("shop.yaml")
 
-# The collector gets nothing before the end, but then has all the time that a busy machine takes.
+# Nothing is exported before shutdown, and the final export has enough time on a busy machine.
 otel.configure(
     os.environ["COLLECTOR"],
     catalogs=CATALOG,
@@ -27,11 +27,13 @@ otel.configure(
 
 
 def sell(order: str) -> None:
+    """Emit one span, one log event and one measurement."""
     with heliograph.span("shop.checkout", {"order": order}):
         heliograph.execute("shop.order.placed", {"count": 1}, {"order": order})
 
 
 async def asgi(scope, receive, send):
+    """Sell one order per request, and one more at shutdown. `/endless` never responds."""
     if scope["type"] == "lifespan":
         await receive()
         await send({"type": "lifespan.startup.complete"})
@@ -41,17 +43,18 @@ async def asgi(scope, receive, send):
         return
     sell(scope["path"])
     if scope["path"] == "/endless":
-        print("it waits", flush=True)
+        print("request is blocked", flush=True)
         await asyncio.Event().wait()
     await send({"type": "http.response.start", "status": 200, "headers": []})
     await send({"type": "http.response.body", "body": b"sold"})
 
 
 def wsgi(environ, start_response):
+    """Sell one order per request. `/endless` never responds."""
     sell(environ["PATH_INFO"])
     if environ["PATH_INFO"] == "/endless":
-        print("it waits", flush=True)
-        while True:  # each sleep lets Python handle signals; gunicorn lets them interrupt no lock
+        print("request is blocked", flush=True)
+        while True:  # under gunicorn, a signal wouldn't interrupt a wait for a lock
             time.sleep(0.1)
     start_response("200 OK", [("content-type", "text/plain")])
     return [b"sold"]
@@ -65,5 +68,6 @@ if "BROKER" in os.environ:
         "data_folder_in": os.environ["BROKER"],
         "data_folder_out": os.environ["BROKER"],
         "control_folder": f"{os.environ['BROKER']}.control",
+        "polling_interval": 0.02,  # the default of a second would dominate the test's duration
     }
     order = app.task(sell, name="order")

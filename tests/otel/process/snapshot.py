@@ -41,8 +41,9 @@ def record_calls(owner, name, kind):
 
 
 def snapshot(modules):
-    state = {each.name: signal.getsignal(each) for each in signal.Signals}
-    state |= {f"thread {each.name}": True for each in threading.enumerate()}
+    """Return the process-wide state, and the functions and methods of `modules`, by name."""
+    state = {signum.name: signal.getsignal(signum) for signum in signal.Signals}
+    state |= {f"thread {thread.name}": True for thread in threading.enumerate()}
     state |= {f"environment {name}": sys.intern(value) for name, value in os.environ.items()}
     if any("heliograph" in name for name in multiprocessing.current_process()._config):
         state["inherited settings"] = True

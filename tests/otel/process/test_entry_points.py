@@ -4,19 +4,17 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
 import pytest
 
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import run_script
+from tests.support.processes import REPOSITORY
 
 pytestmark = pytest.mark.slow
 
-PYPROJECT = Path(__file__).parents[3] / "pyproject.toml"
+PYPROJECT = REPOSITORY / "pyproject.toml"
 ENTRY_POINTS = tomllib.loads(PYPROJECT.read_text("utf-8"))["project"]["entry-points"]
 
 # Tests can't download an older SDK, so this removes from the installed one what heliograph needs.
@@ -65,18 +63,8 @@ def run(code, directory, **variables):
     for group, entries in ENTRY_POINTS.items():
         lines += [f"[{group}]", *(f"{name} = {target}" for name, target in entries.items())]
     (metadata / "entry_points.txt").write_text("\n".join(lines), "utf-8")
-    env = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "HELIOGRAPH_"))}
-    env |= {f"OTEL_{signal}_EXPORTER": "none" for signal in ("TRACES", "METRICS", "LOGS")}
-    result = subprocess.run(
-        [sys.executable, "-c", code],
-        cwd=directory,
-        env=env | variables,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_TIMEOUT_S,
-        check=False,
-    )
-    assert result.returncode == 0, result.stderr
+    exporters = {f"OTEL_{signal}_EXPORTER": "none" for signal in ("TRACES", "METRICS", "LOGS")}
+    result = run_script(code, cwd=directory, **exporters, **variables)
     return json.loads(result.stdout), result.stderr
 
 

@@ -3,19 +3,15 @@
 
 from __future__ import annotations
 
-import os
 import signal
-import subprocess
-import sys
 import threading
 from pathlib import Path
 from textwrap import indent
 
 import pytest
 
-from tests.support.ports import free_port
+from tests.support.exporting import run_script, running_app, unreachable_endpoint
 from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
 
 BEGIN = """
 import atexit, os, sys, threading
@@ -33,9 +29,7 @@ otel.configure(sys.argv[1], catalogs="modboss", delay=600, metric_interval=600, 
 
 def schemas(receiver: ScriptedCollector, program: str, status: int = 0) -> list[str]:
     """The spans that arrive from a program, by a name that it gives them."""
-    url = f"http://127.0.0.1:{receiver.port}"
-    done = subprocess.run([sys.executable, "-c", program, url], check=False, timeout=240)
-    assert done.returncode == status
+    run_script(program, receiver.endpoint(), exit_code=status)
     return sorted(
         attribute.value.string_value
         for span in receiver.accepted("traces")
@@ -45,16 +39,17 @@ def schemas(receiver: ScriptedCollector, program: str, status: int = 0) -> list[
 
 
 @pytest.mark.thorough
-def test_events_that_a_library_emits_at_exit_arrive() -> None:
+def test_events_that_a_library_emits_at_exit_arrive(receiver: ScriptedCollector) -> None:
     closes = 'atexit.register(read, "library")\n'
-    with serve_otlp_http() as receiver:
-        arrived = schemas(receiver, f'{BEGIN}{closes}{CONFIGURE}atexit.register(read, "program")\n')
+    arrived = schemas(receiver, f'{BEGIN}{closes}{CONFIGURE}atexit.register(read, "program")\n')
 
     assert arrived == ["library", "program"]
 
 
 @pytest.mark.medium
-def test_a_child_of_multiprocessing_that_turns_the_export_on_delivers() -> None:
+def test_a_child_of_multiprocessing_that_turns_the_export_on_delivers(
+    receiver: ScriptedCollector,
+) -> None:
     """Python 3.13 and newer forget there what the parent has registered with `atexit`."""
     starts = f"""
 import multiprocessing
@@ -65,12 +60,13 @@ def work():
 
 multiprocessing.get_context("fork").Process(target=work).start()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + starts) == ["child"]
+    assert schemas(receiver, BEGIN + starts) == ["child"]
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_terminated_at_once_ends_and_repeats_nothing() -> None:
+def test_a_child_that_is_terminated_at_once_ends_and_repeats_nothing(
+    receiver: ScriptedCollector,
+) -> None:
     """Python forgets a signal that comes before its hooks, unless that signal is blocked."""
     early = """
 import signal
@@ -92,12 +88,13 @@ if os.fork() == 0:
 assert os.waitstatus_to_exitcode(os.wait()[1]) == -signal.SIGTERM
 assert not is_blocked()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + early + CONFIGURE + forks) == ["parent"]
+    assert schemas(receiver, BEGIN + early + CONFIGURE + forks) == ["parent"]
 
 
 @pytest.mark.thorough
-def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait() -> None:
+def test_a_worker_of_a_pool_ends_although_sigterm_does_not_end_its_wait(
+    receiver: ScriptedCollector,
+) -> None:
     """A signal that another thread catches is missed like one that comes as the wait begins."""
     pool = """
 import multiprocessing, select, signal, time
@@ -123,12 +120,11 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_worker_of_a_pool_goes_on_under_gevent() -> None:
+def test_a_worker_of_a_pool_goes_on_under_gevent(receiver: ScriptedCollector) -> None:
     patches = "from gevent import monkey; monkey.patch_all()"
     starts = """
 import multiprocessing
@@ -139,12 +135,13 @@ worker.start()
 worker.join(30)
 worker.kill()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, patches + BEGIN + CONFIGURE + starts) == ["worker"]
+    assert schemas(receiver, patches + BEGIN + CONFIGURE + starts) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_thread_that_outlives_the_main_thread_turns_the_export_on() -> None:
+def test_a_thread_that_outlives_the_main_thread_turns_the_export_on(
+    receiver: ScriptedCollector,
+) -> None:
     late = f"""
 from heliograph import otel
 
@@ -156,9 +153,8 @@ def work():
 os.environ["OTEL_SERVICE_NAME"] = "shop"
 threading.Thread(target=work).start()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + late) == ["late"]
-        (spans,) = receiver.requests("traces")[0].request.resource_spans
+    assert schemas(receiver, BEGIN + late) == ["late"]
+    (spans,) = receiver.requests("traces")[0].request.resource_spans
 
     resource = {each.key: each.value.string_value for each in spans.resource.attributes}
     assert resource["service.name"] == "shop"
@@ -166,7 +162,9 @@ threading.Thread(target=work).start()
 
 
 @pytest.mark.thorough
-def test_a_child_of_a_fork_server_has_the_catalogs_of_its_parent(tmp_path: Path) -> None:
+def test_a_child_of_a_fork_server_has_the_catalogs_of_its_parent(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
     """The variable is set after the server has begun, and names a file of another directory."""
     (tmp_path / "till.yaml").write_text("""
 catalog: till
@@ -189,16 +187,17 @@ os.chdir("/")
 pays = "import heliograph; heliograph.execute('till.paid', dict(), dict(card='4711'))"
 multiprocessing.get_context("forkserver").Process(target=exec, args=(pays,)).start()
 """
-    with serve_otlp_http() as receiver:
-        schemas(receiver, BEGIN + program)
-        (record,) = receiver.accepted("logs")
+    schemas(receiver, BEGIN + program)
+    (record,) = receiver.accepted("logs")
 
     assert record.event_name == "till.paid"
     assert not record.attributes
 
 
 @pytest.mark.thorough
-def test_a_second_signal_does_not_cost_the_last_data_of_uvicorn() -> None:
+def test_a_second_signal_does_not_cost_the_last_data_of_uvicorn(
+    receiver: ScriptedCollector,
+) -> None:
     """After Ctrl-C, uvicorn's supervisor sends SIGTERM to workers that are ending already."""
     ends = f"""
 import signal, uvicorn
@@ -211,12 +210,11 @@ atexit.register(end)
 with uvicorn.Server(uvicorn.Config(None)).capture_signals():
 {indent(CONFIGURE, "    ")}
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + ends, -signal.SIGTERM) == ["last"]
+    assert schemas(receiver, BEGIN + ends, -signal.SIGTERM) == ["last"]
 
 
 @pytest.mark.thorough
-def test_a_process_that_a_thread_forks_ends_and_delivers() -> None:
+def test_a_process_that_a_thread_forks_ends_and_delivers(receiver: ScriptedCollector) -> None:
     forks = """
 def fork():
     child = os.fork()
@@ -230,12 +228,13 @@ thread = threading.Thread(target=fork)
 thread.start()
 thread.join()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + CONFIGURE + forks) == ["child", "parent"]
+    assert schemas(receiver, BEGIN + CONFIGURE + forks) == ["child", "parent"]
 
 
 @pytest.mark.thorough
-def test_the_first_process_of_a_container_exports_until_it_is_killed() -> None:
+def test_the_first_process_of_a_container_exports_until_it_is_killed(
+    tmp_path: Path, receiver: ScriptedCollector
+) -> None:
     ignores = """
 import signal, time, types
 from heliograph.otel.process import signals
@@ -245,15 +244,10 @@ for number in range(10_000):
     read("after")
     time.sleep(0.1)
 """
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        command = [sys.executable, "-c", BEGIN + CONFIGURE + ignores, url]
-        with subprocess.Popen(command) as process:
-            try:
-                receiver.wait_until(lambda: len(receiver.requests("traces")) >= 2)
-                assert process.poll() is None
-            finally:
-                process.kill()
+    command = ["python", "-c", BEGIN + CONFIGURE + ignores, receiver.endpoint()]
+    with running_app(command, cwd=tmp_path) as app:
+        receiver.wait_until(lambda: len(receiver.requests("traces")) >= 2)
+        assert app.process.poll() is None
 
 
 HANGING = """
@@ -287,20 +281,20 @@ if HOW == "signal":
 @pytest.mark.thorough
 @pytest.mark.parametrize("how", ["return", "signal"])
 @pytest.mark.parametrize("held", ["callback", "changing"])
-def test_a_process_ends_in_time_whatever_its_bridge_waits_for(held: str, how: str) -> None:
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        done = subprocess.run(
-            [sys.executable, "-c", HANGING, url, held, how],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-            env={**os.environ, "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS": "*"},
-        )
-        arrived = [span.name for span in receiver.accepted("traces")]
+def test_a_process_ends_in_time_whatever_its_bridge_waits_for(
+    held: str, how: str, receiver: ScriptedCollector
+) -> None:
+    exit_code = 0 if how == "return" else -signal.SIGTERM
+    run_script(
+        HANGING,
+        receiver.endpoint(),
+        held,
+        how,
+        exit_code=exit_code,
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="*",
+    )
+    arrived = [span.name for span in receiver.accepted("traces")]
 
-    assert done.returncode == (0 if how == "return" else -signal.SIGTERM), done.stderr
     assert arrived == (["unload"] if held == "callback" else [])
 
 
@@ -334,21 +328,19 @@ os.kill = miss_the_first_redelivery
     ids=["at once", "if Python misses it once", "if the program ends meanwhile"],
 )
 def test_a_signal_lets_the_main_thread_finish_what_the_end_waits_for(
-    before: str, after: str
+    before: str, after: str, receiver: ScriptedCollector
 ) -> None:
     program = f"{BEGIN}{before}from heliograph import otel\n{INTERRUPTED}{after}"
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        done = subprocess.run(
-            [sys.executable, "-c", program, url], check=False, timeout=WAIT_TIMEOUT_S
-        )
-        arrived = [span.name for span in receiver.accepted("traces")]
+    run_script(program, receiver.endpoint(), exit_code=-signal.SIGTERM)
+    arrived = [span.name for span in receiver.accepted("traces")]
 
-    assert (done.returncode, arrived) == (-signal.SIGTERM, ["modboss.read"])
+    assert arrived == ["modboss.read"]
 
 
 @pytest.mark.thorough
-def test_a_signal_lets_the_main_thread_finish_what_a_gauge_waits_for() -> None:
+def test_a_signal_lets_the_main_thread_finish_what_a_gauge_waits_for(
+    receiver: ScriptedCollector,
+) -> None:
     program = """
 import signal
 from opentelemetry import metrics
@@ -367,9 +359,8 @@ with lock:
     os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    with serve_otlp_http() as receiver:
-        schemas(receiver, BEGIN + program, -signal.SIGTERM)
-        assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
+    schemas(receiver, BEGIN + program, -signal.SIGTERM)
+    assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
@@ -390,12 +381,8 @@ read("last")
 logging.warning("interrupted")
 threading.Event().wait()
 """
-    command = [sys.executable, "-c", BEGIN + program, f"http://127.0.0.1:{free_port()}"]
-    done = subprocess.run(
-        command, check=False, capture_output=True, text=True, timeout=WAIT_TIMEOUT_S
-    )
+    done = run_script(BEGIN + program, unreachable_endpoint(), exit_code=-signal.SIGTERM)
 
-    assert done.returncode == -signal.SIGTERM
     assert "shut down; dropped 1 span" in done.stderr
 
 
@@ -420,7 +407,7 @@ os.kill(os.getpid(), signal.SIGTERM)
 
 
 @pytest.mark.thorough
-def test_signal_terminates_a_process_whose_exit_handler_hangs() -> None:
+def test_signal_terminates_a_process_whose_exit_handler_hangs(receiver: ScriptedCollector) -> None:
     """Since Python 3.12, the signal handler can't start a thread at that point."""
     hangs = """
 import signal
@@ -432,8 +419,7 @@ def hang():
 
 atexit.register(hang)
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + hangs + CONFIGURE, -signal.SIGTERM) == ["last"]
+    assert schemas(receiver, BEGIN + hangs + CONFIGURE, -signal.SIGTERM) == ["last"]
 
 
 EXITS_AT_SIGTERM = """
@@ -445,7 +431,9 @@ signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
 
 
 @pytest.mark.thorough
-def test_a_handler_that_exits_does_not_cut_the_last_export_short() -> None:
+def test_a_handler_that_exits_does_not_cut_the_last_export_short(
+    receiver: ScriptedCollector,
+) -> None:
     """The gauge is read by that export, so the signal comes while the main thread waits for it."""
     again = """
 from opentelemetry import metrics
@@ -460,14 +448,15 @@ os.environ["OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"] = "*"
 otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=30)
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [terminate])
 """
-    with serve_otlp_http() as receiver:
-        schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
-        assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
+    schemas(receiver, BEGIN + EXITS_AT_SIGTERM + again)
+    assert "quay.depth" in [each.name for each in receiver.accepted("metrics")]
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
-def test_a_worker_that_ends_delivers_although_its_handler_exits(method: str) -> None:
+def test_a_worker_that_ends_delivers_although_its_handler_exits(
+    method: str, receiver: ScriptedCollector
+) -> None:
     """A pool tells its workers to end, and terminates them a moment later."""
     works = f"""{BEGIN}{EXITS_AT_SIGTERM}
 read("worker")
@@ -481,12 +470,11 @@ pool.apply(exec, ({works!r}, dict()))
 pool.close()
 pool.join()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
+    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["worker"]
 
 
 @pytest.mark.thorough
-def test_a_worker_that_waits_for_its_threads_calls_its_handler() -> None:
+def test_a_worker_that_waits_for_its_threads_calls_its_handler(receiver: ScriptedCollector) -> None:
     pool = """
 import multiprocessing, signal
 
@@ -510,12 +498,13 @@ pool.apply(work)
 pool.close()
 pool.join()
 """
-    with serve_otlp_http() as receiver:
-        assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["saved"]
+    assert schemas(receiver, BEGIN + CONFIGURE + pool) == ["saved"]
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_started_during_the_last_export_ends_too() -> None:
+def test_a_child_that_is_started_during_the_last_export_ends_too(
+    receiver: ScriptedCollector,
+) -> None:
     """A pool replaces the workers that a signal to its whole group has ended."""
     starts = """
 import multiprocessing, signal, time
@@ -537,15 +526,15 @@ metrics.get_meter("quay").create_observable_gauge("quay.depth", [replace])
 os.kill(os.getpid(), signal.SIGTERM)
 threading.Event().wait()
 """
-    with serve_otlp_http() as receiver:
-        command = [sys.executable, "-c", BEGIN + starts, f"http://127.0.0.1:{receiver.port}"]
-        done = subprocess.run(command, check=False, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
+    done = run_script(BEGIN + starts, receiver.endpoint(), exit_code=-signal.SIGTERM)
 
-    assert (done.returncode, done.stdout) == (-signal.SIGTERM, b"")
+    assert done.stdout == ""
 
 
 @pytest.mark.thorough
-def test_a_child_that_is_forked_during_the_exit_can_be_terminated() -> None:
+def test_a_child_that_is_forked_during_the_exit_can_be_terminated(
+    receiver: ScriptedCollector,
+) -> None:
     forks = """
 import signal
 from opentelemetry import metrics
@@ -572,8 +561,6 @@ otel.configure(sys.argv[1], everything=True, metric_interval=600, exit_timeout=3
 metrics.get_meter("quay").create_observable_gauge("quay.depth", [observe])
 threading.Thread(target=fork, daemon=True).start()
 """
-    with serve_otlp_http() as receiver:
-        command = [sys.executable, "-c", BEGIN + forks, f"http://127.0.0.1:{receiver.port}"]
-        done = subprocess.run(command, check=True, stdout=subprocess.PIPE, timeout=WAIT_TIMEOUT_S)
+    done = run_script(BEGIN + forks, receiver.endpoint())
 
     assert int(done.stdout) == -signal.SIGTERM

@@ -14,8 +14,13 @@ import pytest
 from opentelemetry.sdk.resources import Resource
 
 from heliograph.otel.process.resource import ProcessResource
-from tests.support.scripted_collector import serve_otlp_grpc, serve_otlp_http, unresponsive_server
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import run_script
+from tests.support.processes import clean_environment
+from tests.support.scripted_collector import (
+    ScriptedCollector,
+    serve_otlp_grpc,
+    unresponsive_server,
+)
 
 # Threads of the parent are in the middle of everything when it forks: spans, exports, collections.
 UNDER_LOAD = """
@@ -69,40 +74,31 @@ sys.exit(3 if failed or not health else 0)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", ["{}", "{'temporality': 'delta'}"], ids=["totals", "deltas"])
-def test_children_forked_under_load_export_their_own_and_nothing_twice(options: str) -> None:
-    with serve_otlp_http() as receiver:
-        child = subprocess.run(
-            [
-                sys.executable, "-W", "ignore", "-c", UNDER_LOAD,
-                f"http://127.0.0.1:{receiver.port}", "http/protobuf", options,
-            ],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-        )  # fmt: skip
+def test_children_forked_under_load_export_their_own_and_nothing_twice(
+    options: str, receiver: ScriptedCollector
+) -> None:
+    run_script(UNDER_LOAD, receiver.endpoint(), "http/protobuf", options)
 
-        assert child.returncode == 0, child.stderr
-        spans = receiver.accepted("traces")
-        assert len({(span.trace_id, span.span_id) for span in spans}) == len(spans)
-        schemas = Counter(
-            attribute.value.string_value
-            for span in spans
-            for attribute in span.attributes
-            if attribute.key == "modboss.schema"
-        )
-        assert {schemas[f"child-{number}"] for number in range(8)} == {25}
-        # Everything a child has sent says which process and which instance it is.
-        senders: dict[str, set[tuple[int, str]]] = {}
-        for arrived in receiver.requests("traces"):
-            (block,) = arrived.request.resource_spans
-            resource = {each.key: each.value for each in block.resource.attributes}
-            who = (resource["process.pid"].int_value, resource["service.instance.id"].string_value)
-            for span in block.scope_spans[0].spans:
-                (schema,) = [a for a in span.attributes if a.key == "modboss.schema"]
-                senders.setdefault(schema.value.string_value, set()).add(who)
-        assert all(len(who) == 1 for who in senders.values())
-        assert len(set.union(*senders.values())) == 9
+    spans = receiver.accepted("traces")
+    assert len({(span.trace_id, span.span_id) for span in spans}) == len(spans)
+    schemas = Counter(
+        attribute.value.string_value
+        for span in spans
+        for attribute in span.attributes
+        if attribute.key == "modboss.schema"
+    )
+    assert {schemas[f"child-{number}"] for number in range(8)} == {25}
+    # Everything a child has sent says which process and which instance it is.
+    senders: dict[str, set[tuple[int, str]]] = {}
+    for arrived in receiver.requests("traces"):
+        (block,) = arrived.request.resource_spans
+        resource = {each.key: each.value for each in block.resource.attributes}
+        who = (resource["process.pid"].int_value, resource["service.instance.id"].string_value)
+        for span in block.scope_spans[0].spans:
+            (schema,) = [a for a in span.attributes if a.key == "modboss.schema"]
+            senders.setdefault(schema.value.string_value, set()).add(who)
+    assert all(len(who) == 1 for who in senders.values())
+    assert len(set.union(*senders.values())) == 9
 
 
 @pytest.mark.slow
@@ -112,19 +108,7 @@ def test_children_forked_under_load_export_their_own_and_nothing_twice(options: 
 def test_a_child_exports_over_grpc_too() -> None:
     script = UNDER_LOAD.replace("range(8)", "range(1)").replace("range(4)", "range(1)")
     with serve_otlp_grpc() as receiver:
-        child = subprocess.run(
-            [
-                sys.executable, "-W", "ignore", "-c", script,
-                f"http://127.0.0.1:{receiver.port}", "grpc", "{}",
-            ],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-            env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
-        )  # fmt: skip
-
-        assert child.returncode == 0, child.stderr
+        run_script(script, receiver.endpoint(), "grpc", "{}", GRPC_ENABLE_FORK_SUPPORT="1")
 
 
 class TestResource:
@@ -163,7 +147,8 @@ import os, sys, threading, time
 import heliograph
 from heliograph import otel
 
-bridge = otel.configure(sys.argv[1], protocol="grpc", catalogs=["modboss"], signals=["traces"])
+bridge = otel.configure(sys.argv[1], protocol="grpc", catalogs=["modboss"], signals=["traces"],
+                        timeout=100, exit_timeout=0)
 with heliograph.span("modboss.read", {"schema": "pump", "names": ["a"]}):
     pass
 assert bridge.flush(0.2).status == "timed out"
@@ -179,16 +164,8 @@ os.waitpid(pid, 0)
 @pytest.mark.slow
 def test_forking_does_not_wait_for_a_collector_that_hangs() -> None:
     with unresponsive_server() as port:
-        child = subprocess.run(
-            [sys.executable, "-W", "ignore", "-c", HANGING, f"http://127.0.0.1:{port}"],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-            env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
-        )
+        child = run_script(HANGING, f"http://127.0.0.1:{port}", GRPC_ENABLE_FORK_SUPPORT="1")
 
-    assert child.returncode == 0, child.stderr
     assert float(child.stdout) < 2.0
 
 
@@ -209,7 +186,7 @@ os._exit(0)
 
 @pytest.mark.thorough
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sockets without files")
-def test_processes_that_share_a_named_instance_differ() -> None:
+def test_processes_that_share_a_named_instance_differ(receiver: ScriptedCollector) -> None:
     """A platform names it after the container, for all workers in it."""
 
     @contextmanager
@@ -219,17 +196,18 @@ def test_processes_that_share_a_named_instance_differ() -> None:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            env={**os.environ, "OTEL_RESOURCE_ATTRIBUTES": "service.instance.id=till.pod-7"},
+            env=clean_environment(
+                OTEL_RESOURCE_ATTRIBUTES="service.instance.id=till.pod-7", PYTHONWARNINGS=""
+            ),
         )
         with program:
             assert program.stdout is not None
             yield [tuple(program.stdout.readline().split()) for _ in range(2)]
 
-    with serve_otlp_http() as receiver:
-        with worker(receiver.port) as one, worker(receiver.port) as two:
-            (_, first), *others = [*one, *two]
-        with worker(receiver.port) as three:
-            pass
+    with worker(receiver.port) as one, worker(receiver.port) as two:
+        (_, first), *others = [*one, *two]
+    with worker(receiver.port) as three:
+        pass
 
     assert first == three[0][1] == "till.pod-7"
     assert [instance for _, instance in others] == [f"till.pod-7.{pid}" for pid, _ in others]
@@ -262,16 +240,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 @pytest.mark.medium
 def test_a_child_exports_only_when_grpc_is_ready_there() -> None:
     with serve_otlp_grpc() as receiver:
-        child = subprocess.run(
-            [sys.executable, "-W", "ignore", "-c", ORDERED, f"http://127.0.0.1:{receiver.port}"],
-            check=False,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_TIMEOUT_S,
-            env={**os.environ, "GRPC_ENABLE_FORK_SUPPORT": "1"},
-        )
-
-    assert child.returncode == 0, child.stderr
+        run_script(ORDERED, receiver.endpoint(), GRPC_ENABLE_FORK_SUPPORT="1")
 
 
 FIRST = """
@@ -293,12 +262,6 @@ with Aggregate([counter("shop.orders", event="shop.order")]) as aggregate:
 
 @pytest.mark.medium
 def test_child_does_not_see_its_parents_totals() -> None:
-    program = subprocess.run(
-        [sys.executable, "-c", FIRST],
-        check=False,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_TIMEOUT_S,
-    )
+    program = run_script(FIRST)
 
     assert program.stdout == "child ()\nparent 1\n", program.stderr

@@ -4,10 +4,8 @@
 from __future__ import annotations
 
 import os
-import signal
 import sys
 import threading
-import traceback
 from itertools import count
 
 import pytest
@@ -19,6 +17,8 @@ from heliograph.metrics import Aggregate, counter, histogram
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.metrics import MeterBridge
 from heliograph.otel.settings.propagation import install_propagator, release_propagator
+from tests.support.processes import run_in_child
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = [
     pytest.mark.skipif(not hasattr(os, "fork"), reason="this system does not fork"),
@@ -26,22 +26,6 @@ pytestmark = [
 ]
 ORDERS = counter("shop.orders", event="shop.order.placed")
 LINES = histogram("shop.order.lines", event="shop.order.placed", measurement="lines")
-
-
-def forked(work):
-    """Fork, and return how the child ended that has done this work."""
-    child = os.fork()
-    if child == 0:  # pragma: no cover - a child reports no coverage
-        status = 1
-        try:
-            signal.alarm(60)  # a lock that is never free ends here, and badly
-            work()
-            status = 0
-        except BaseException:  # noqa: BLE001 - the alarm of pytest, too
-            traceback.print_exc()  # pytest shows it with the failure
-        finally:
-            os._exit(status)
-    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
 
 @pytest.mark.medium
@@ -79,7 +63,7 @@ def test_a_fork_finds_its_turn_while_every_lock_is_in_use(tmp_path, monkeypatch)
     try:
         for thread in threads:
             thread.start()
-        ended = [forked(lambda: [work() for work in works]) for _ in range(6)]
+        ended = [run_in_child(lambda: [work() for work in works]) for _ in range(6)]
     finally:
         sys.setswitchinterval(before)
         stop.set()
@@ -99,13 +83,13 @@ def test_a_fork_goes_on_without_a_lock_that_does_not_come_free(tmp_path, monkeyp
     def hold():
         with workers.lock:
             taken.set()
-            done.wait(60)
+            done.wait()
 
     thread = threading.Thread(target=hold)
     thread.start()
-    taken.wait(60)
+    taken.wait(WAIT_TIMEOUT_S)
     try:
-        assert forked(lambda: telemetry.execute("shop.order.placed", {})) == 0
+        assert run_in_child(lambda: telemetry.execute("shop.order.placed", {})) == 0
     finally:
         done.set()
         thread.join()

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 import gc
 import json
-import os
 import re
-import subprocess
 import sys
 import weakref
 from pathlib import Path
@@ -19,9 +17,10 @@ from heliograph import Telemetry
 from heliograph.otel import ConfigurationError, configure
 from heliograph.otel.process import hooks
 from heliograph.otel.recording.exceptions import span_tagged_on, tag_with_span
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import run_script
+from tests.support.processes import REPOSITORY
 
-PAGE = Path(__file__).parents[3] / "docs/reference/processes.md"
+PAGE = REPOSITORY / "docs/reference/processes.md"
 ALWAYS = "none"
 
 # For the changes that the page doesn't name literally: their hook, and the page's words for them.
@@ -58,13 +57,8 @@ def listed_hooks():
 
 def changed_hooks(*disabled, variable=""):
     """Configure a new process, and return the hooks under which the page lists its changes."""
-    done = subprocess.run(
-        [sys.executable, Path(__file__).with_name("snapshot.py"), *disabled],
-        env={**os.environ, hooks.DISABLED_HOOKS_ENV_VAR: variable},
-        check=True,
-        stdout=subprocess.PIPE,
-        timeout=3 * WAIT_TIMEOUT_S,
-    )
+    script = Path(__file__).with_name("snapshot.py")
+    done = run_script(script, *disabled, **{hooks.DISABLED_HOOKS_ENV_VAR: variable})
     rows, found = listed_hooks(), set()
     for change in json.loads(done.stdout):
         if change in DESCRIBED:

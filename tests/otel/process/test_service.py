@@ -7,9 +7,9 @@ import json
 import os
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,32 +21,25 @@ from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
 from heliograph.otel.process.worker_reports import WorkerUpkeep
-from tests.support.processes import fork_child
-from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
+from tests.support.processes import fork_child, kill_child, wait_for_child
+from tests.support.scripted_collector import ScriptedCollector
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 SHOP = Path(__file__).with_name("shop.yaml")
 Start = Callable[..., Bridge]
 
 
 @pytest.fixture
-def receiver() -> Iterator[ScriptedCollector]:
-    with serve_otlp_http() as receiver:
-        yield receiver
+def frequent_elections(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let workers compete for the export every 20 ms instead of every second."""
+    monkeypatch.setattr("heliograph.otel.assembly._ELECTION_INTERVAL_S", 0.02)
 
 
 @pytest.fixture
-def start(receiver: ScriptedCollector) -> Iterator[Start]:
-    started: list[Bridge] = []
-
-    def make(**options: Any) -> Bridge:
-        options = {"catalogs": SHOP, "telemetry": Telemetry(), "metric_interval": 600, **options}
-        started.append(configure(f"http://127.0.0.1:{receiver.port}", **options))
-        return started[-1]
-
-    yield make
-    for bridge in started:
-        bridge.shutdown(0)
+def start(start_export: Start, receiver: ScriptedCollector) -> Start:
+    """Export the shop's events to `receiver`."""
+    return partial(start_export, receiver, SHOP)
 
 
 def sell(bridge: Bridge) -> None:
@@ -98,16 +91,20 @@ def test_the_instance_that_a_user_has_named_stays(
 def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
     """A process that has done something and then waits; call what it yields to kill it."""
     reading, writing = os.pipe()
-    child = os.fork()
-    if not child:  # pragma: no cover - a child reports no coverage
-        os.write(writing, b"y" if task() else b"n")
+
+    def work_and_wait() -> None:
+        is_ready = False
+        try:
+            is_ready = bool(task())
+        finally:
+            os.write(writing, b"y" if is_ready else b"n")
         signal.pause()
-    living = [child]
+
+    living = [fork_child(work_and_wait)]
 
     def kill() -> None:
         while living:
-            os.kill(living[0], signal.SIGKILL)
-            os.waitpid(living.pop(), 0)
+            kill_child(living.pop())
 
     try:
         assert os.read(reading, 1) == b"y"
@@ -118,6 +115,7 @@ def another_worker(task: Callable[[], object]) -> Iterator[Callable[[], None]]:
         os.close(writing)
 
 
+@pytest.mark.usefixtures("frequent_elections")
 def test_killed_leader_is_replaced_immediately(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
@@ -131,6 +129,7 @@ def test_killed_leader_is_replaced_immediately(
     assert (before, orders(receiver)[0]) == ([], 2)
 
 
+@pytest.mark.usefixtures("frequent_elections")
 def test_only_one_worker_exports_per_interval(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
@@ -148,6 +147,7 @@ def test_only_one_worker_exports_per_interval(
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("frequent_elections")
 def test_worker_takes_over_when_a_preloading_master_dies(
     start: Start, receiver: ScriptedCollector, tmp_path: Path
 ) -> None:
@@ -157,8 +157,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
         bridge = start(service_name="shop", workers=tmp_path)
         sell(bridge)
         ticker: Any = bridge._parts.ticker
-        while not ticker._task._leader_pid:  # it exports once it has become the leader
-            time.sleep(0.01)
+        wait_until(lambda: ticker._task._leader_pid)  # it exports once it has become the leader
         assert bridge.flush(WAIT_TIMEOUT_S)
         worker = os.fork()
         if not worker:
@@ -180,6 +179,7 @@ def test_worker_takes_over_when_a_preloading_master_dies(
     assert set(orders(receiver)) == {2}
 
 
+@pytest.mark.usefixtures("frequent_elections")
 def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
     start: Start, tmp_path: Path
 ) -> None:
@@ -192,10 +192,7 @@ def test_the_workers_make_the_folder_and_not_the_server_that_forks_them(
     assert not folder.exists()
 
     with another_worker(lambda: True):
-        end = time.monotonic() + WAIT_TIMEOUT_S
-        while not (folder / "0.cells").exists():
-            assert time.monotonic() < end
-            time.sleep(0.01)
+        wait_until((folder / "0.cells").exists)
 
 
 def test_a_worker_that_exports_nothing_leaves_it_to_the_others(tmp_path: Path) -> None:
@@ -219,7 +216,7 @@ def test_a_worker_that_does_not_export_for_all_does_so_when_it_is_flushed_and_wh
         assert bridge.flush(WAIT_TIMEOUT_S)
         flushed = orders(receiver)
         sell(bridge)
-        assert bridge.shutdown(120)
+        assert bridge.shutdown(WAIT_TIMEOUT_S)
 
     assert (flushed, orders(receiver)) == ([2], [2, 4])
 
@@ -248,10 +245,10 @@ def test_no_total_goes_back_whichever_workers_export(
         for _ in range(10):
             sell(bridge)
             assert bridge.flush(WAIT_TIMEOUT_S)
-        assert bridge.shutdown(120)
+        assert bridge.shutdown(WAIT_TIMEOUT_S)
 
     children = [fork_child(work) for _ in range(3)]
-    assert [os.waitpid(child, 0)[1] for child in children] == [0, 0, 0]
+    assert [wait_for_child(child) for child in children] == [0, 0, 0]
     found = [
         (point.time_unix_nano, point.as_int)
         for metric in receiver.accepted("metrics")

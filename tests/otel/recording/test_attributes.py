@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from heliograph.catalog.exported import TRUNCATED, span_attributes
 from heliograph.otel.recording.attributes import AttributeLimits, Extractor
 from heliograph.plain import plain
-from tests.support.bakery import bakery
+from tests.support.bakery import bakery_catalog
 
 LIMITS = AttributeLimits(text=12, items=3)
-[DOCUMENT] = bakery().documents
+[DOCUMENT] = bakery_catalog().documents
 SPEC = DOCUMENT.spans["bakery.bake"]
 ATTRIBUTES = span_attributes(SPEC)
 STOP = Extractor(SPEC.stop, ATTRIBUTES, LIMITS)

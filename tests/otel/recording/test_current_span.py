@@ -3,9 +3,6 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from contextvars import copy_context
 from threading import Thread
 
@@ -13,6 +10,7 @@ import pytest
 from opentelemetry.context.context import Context
 
 from heliograph.otel_context import SafeContext
+from tests.support.exporting import run_script
 
 A, B = Context({"is": "a"}), Context({"is": "b"})
 
@@ -151,13 +149,6 @@ asyncio.run(main())
 
 @pytest.mark.thorough
 def test_generators_that_are_left_early_log_nothing_and_leave_no_span_behind():
-    ended = subprocess.run(
-        [sys.executable, "-W", "ignore", "-c", LEFT_EARLY],
-        env={**os.environ, "OTEL_PYTHON_CONTEXT": "heliograph"},
-        check=True,
-        capture_output=True,
-        text=True,
-        timeout=90,
-    )
+    ended = run_script(LEFT_EARLY, OTEL_PYTHON_CONTEXT="heliograph", PYTHONWARNINGS="ignore")
 
     assert ended.stdout == ""

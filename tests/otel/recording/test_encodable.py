@@ -18,7 +18,7 @@ from opentelemetry.trace import Link, StatusCode
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
 from heliograph.otel.settings.configuration import Options, Signal, resolve_settings
-from tests.support.scripted_collector import REQUESTS, metrics_of, records_of, spans_of
+from tests.support.scripted_collector import REQUEST_TYPES, metrics_of, records_of, spans_of
 
 GREAT = 2**64 - 1
 BROKEN = "caf\udce9"
@@ -48,7 +48,7 @@ def attributes(pairs: Any) -> dict[str, Any]:
 def encoded(signal: Signal, batch: Any) -> Any:
     request = encode(signal, batch)
     assert isinstance(request, bytes), request
-    return REQUESTS[signal].FromString(request)
+    return REQUEST_TYPES[signal].FromString(request)
 
 
 @pytest.fixture(autouse=True)

@@ -21,11 +21,11 @@ from opentelemetry.sdk.trace.sampling import (
 )
 from opentelemetry.trace import SpanContext, TraceFlags, TraceState
 
-from heliograph import Telemetry
-from heliograph.otel import TailSampling, configure
+from heliograph.otel import TailSampling
 from heliograph.otel.recording import tail_sampling
-from tests.support.bakery import bakery
-from tests.support.scripted_collector import serve_otlp_http, spans_of
+from tests.support.bakery import bakery_catalog
+from tests.support.exporting import exporting
+from tests.support.scripted_collector import serve_otlp_http
 
 
 @pytest.fixture(autouse=True)
@@ -51,22 +51,12 @@ class Ids(RandomIdGenerator):
 
 @contextmanager
 def bridged(**options):
-    with serve_otlp_http() as receiver:
-        telemetry = Telemetry()
-        bridge = configure(
-            f"http://127.0.0.1:{receiver.port}",
-            telemetry=telemetry,
-            catalogs=bakery(),
-            signals=["traces"],
-            id_generator=Ids(),
-            **options,
-        )
-        found = []
-        try:
-            yield telemetry, found
-        finally:
-            assert bridge.shutdown(60)
-            found += [span for each in receiver.received for span in spans_of(each.request)]
+    """Yield a dispatcher, and a list that holds its exported spans after the block."""
+    spans = []
+    options |= {"signals": ["traces"], "id_generator": Ids()}
+    with serve_otlp_http() as receiver, exporting(receiver, bakery_catalog(), **options) as app:
+        yield app.telemetry, spans
+    spans += receiver.accepted("traces")
 
 
 def bake(telemetry, *, fails=False):

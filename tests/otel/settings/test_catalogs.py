@@ -7,17 +7,14 @@ dropped.
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from heliograph import Telemetry
 from heliograph.otel import configure
+from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
 
 SHOP = Path(__file__).parents[1] / "process" / "shop.yaml"
 SECRET = """
@@ -40,7 +37,7 @@ TABLE = '[[tool.heliograph.catalogs]]\ncatalog = "own.yaml"\n'
 
 
 @pytest.fixture
-def folder(tmp_path, monkeypatch):
+def project(tmp_path, monkeypatch):
     (tmp_path / "pyproject.toml").write_text("[project]\nname = 'shop'\n")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HELIOGRAPH_UNDECLARED", "drop")
@@ -50,8 +47,7 @@ def folder(tmp_path, monkeypatch):
 def sold(**options):
     telemetry = Telemetry()
     with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, telemetry=telemetry, exit_timeout=120, **options):
+        with exporting(receiver, telemetry=telemetry, **options):
             for _ in range(3):
                 telemetry.execute("shop.order.placed", {"count": 1}, {"order": "A-1"})
                 telemetry.execute("mail.sent", {"count": 1})
@@ -60,47 +56,37 @@ def sold(**options):
 
 
 @pytest.mark.medium
-def test_the_projects_own_table_names_it(folder):
-    (folder / "own.yaml").write_text(SHOP.read_text())
-    (folder / "pyproject.toml").write_text(TABLE)
+def test_the_projects_own_table_names_it(project):
+    (project / "own.yaml").write_text(SHOP.read_text())
+    (project / "pyproject.toml").write_text(TABLE)
 
     assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
 
 
 @pytest.mark.medium
-def test_project_catalog_is_found_from_any_working_directory(folder, tmp_path_factory):
-    (folder / "pyproject.toml").write_text(TABLE)
-    (folder / "own.yaml").write_text(SECRET)
-    (folder / "app").mkdir()
-    service = folder / "app" / "service.py"
+def test_project_catalog_is_found_from_any_working_directory(project, tmp_path_factory, receiver):
+    (project / "pyproject.toml").write_text(TABLE)
+    (project / "own.yaml").write_text(SECRET)
+    (project / "app").mkdir()
+    service = project / "app" / "service.py"
     service.write_text(SERVICE)
 
-    with serve_otlp_http() as receiver:
-        subprocess.run(
-            [sys.executable, str(service)],
-            cwd=tmp_path_factory.mktemp("elsewhere"),
-            env={
-                **os.environ,
-                "HELIOGRAPH_UNDECLARED": "export",
-                "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{receiver.port}",
-            },
-            check=True,
-            timeout=WAIT_TIMEOUT_S,
-        )
-        (event,) = receiver.accepted("logs")
+    elsewhere = tmp_path_factory.mktemp("elsewhere")
+    run_script(service, export_to=receiver, cwd=elsewhere, HELIOGRAPH_UNDECLARED="export")
+    (event,) = receiver.accepted("logs")
 
     assert [each.key for each in event.attributes] == ["ferry.port"]
 
 
 @pytest.mark.medium
-def test_a_variable_names_it(folder, monkeypatch):
+def test_a_variable_names_it(project, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", f"{SHOP}, ")
 
     assert sorted(set(sold())) == ["heliograph.catalog.violation", "shop.order.placed"]
 
 
 @pytest.mark.medium
-def test_events_that_no_catalog_declares_are_named_once(folder, caplog):
+def test_events_that_no_catalog_declares_are_named_once(project, caplog):
     assert set(sold()) == {"heliograph.catalog.violation"}
 
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
@@ -108,8 +94,8 @@ def test_events_that_no_catalog_declares_are_named_once(folder, caplog):
 
 
 @pytest.mark.medium
-def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog):
-    (folder / "pyproject.toml").write_text(TABLE)
+def test_a_table_at_fault_does_not_keep_the_program_from_starting(project, caplog):
+    (project / "pyproject.toml").write_text(TABLE)
 
     assert set(sold()) == {"heliograph.catalog.violation"}
     assert "Ignoring the project's own catalogs" in caplog.text
@@ -117,14 +103,14 @@ def test_a_table_at_fault_does_not_keep_the_program_from_starting(folder, caplog
 
 
 @pytest.mark.medium
-def test_explicit_catalogs_exclude_all_others(folder, caplog):
+def test_explicit_catalogs_exclude_all_others(project, caplog):
     assert set(sold(catalogs=SHOP)) == {"shop.order.placed"}
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent. Declare them" in line  # heliograph.catalog is left out
 
 
 @pytest.mark.medium
-def test_undeclared_event_is_logged_on_first_occurrence(folder, caplog):
+def test_undeclared_event_is_logged_on_first_occurrence(project, caplog):
     telemetry = Telemetry()
     returned = telemetry.event("shop.order.returned")
     with configure("none", telemetry=telemetry) as bridge:
@@ -143,7 +129,7 @@ def test_undeclared_event_is_logged_on_first_occurrence(folder, caplog):
 
 
 @pytest.mark.medium
-def test_names_that_a_program_makes_up_are_noticed_up_to_a_limit(folder, caplog):
+def test_names_that_a_program_makes_up_are_noticed_up_to_a_limit(project, caplog):
     telemetry = Telemetry()
     with configure("none", telemetry=telemetry):
         for number in range(1100):
@@ -185,17 +171,15 @@ metrics:
 """
 
 
-def test_renamed_event_is_exported_under_its_current_name(folder, caplog):
-    (folder / "ferry.yaml").write_text(FERRY)
+def test_renamed_event_is_exported_under_its_current_name(project, caplog, receiver):
+    (project / "ferry.yaml").write_text(FERRY)
     telemetry = Telemetry()
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, telemetry=telemetry, exit_timeout=120, catalogs="ferry.yaml"):
-            telemetry.execute("ferry.ticket.sold", {"count": 1})
-            with telemetry.span("ferry.trip"), telemetry.span("ferry.cross"):
-                telemetry.execute("ferry.ticket.bought", {"count": 10})
-        logs, spans = receiver.accepted("logs"), receiver.accepted("traces")
-        (sold,) = [each for each in receiver.accepted("metrics") if each.name == "ferry.sold"]
+    with exporting(receiver, "ferry.yaml", telemetry=telemetry):
+        telemetry.execute("ferry.ticket.sold", {"count": 1})
+        with telemetry.span("ferry.trip"), telemetry.span("ferry.cross"):
+            telemetry.execute("ferry.ticket.bought", {"count": 10})
+    logs, spans = receiver.accepted("logs"), receiver.accepted("traces")
+    (sold,) = [each for each in receiver.accepted("metrics") if each.name == "ferry.sold"]
 
     assert [each.event_name for each in logs] == ["ferry.ticket.sold"] * 2
     assert sold.sum.data_points[0].as_int == 11

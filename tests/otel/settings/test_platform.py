@@ -3,14 +3,10 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
-from tests.support.scripted_collector import serve_otlp_http
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.exporting import run_script
+from tests.support.scripted_collector import ScriptedCollector
 
 SERVICE = """
 import heliograph
@@ -33,33 +29,21 @@ FAULTY = {
 PROVIDERS = {f"OTEL_PYTHON_{kind}_PROVIDER": "none" for kind in ("TRACER", "METER", "LOGGER")}
 
 
-def run(code: str = SERVICE, **variables: str) -> subprocess.CompletedProcess[str]:
-    others = {key: value for key, value in os.environ.items() if "OTEL" not in key}
-    return subprocess.run(
-        [sys.executable, "-c", code],
-        check=False,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_TIMEOUT_S,
-        env={**others, **variables},
-    )
-
-
 @pytest.mark.thorough
-def test_faulty_variables_are_named_in_the_log_and_all_is_exported() -> None:
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        service = run(OTEL_EXPORTER_OTLP_ENDPOINT=url, **FAULTY, **PROVIDERS)
+def test_faulty_variables_are_named_in_the_log_and_all_is_exported(
+    receiver: ScriptedCollector,
+) -> None:
+    service = run_script(SERVICE, export_to=receiver, **FAULTY, **PROVIDERS)
 
-        assert service.stdout == "it runs, and sends traceparent\n", service.stderr
-        assert [span.name for span in receiver.accepted("traces")] == ["modboss.read"]
+    assert service.stdout == "it runs, and sends traceparent\n", service.stderr
+    assert [span.name for span in receiver.accepted("traces")] == ["modboss.read"]
     assert {name for name in FAULTY if f"{name} " in service.stderr} == set(FAULTY)
 
 
 @pytest.mark.thorough
 def test_a_provider_that_is_not_there_gets_nothing() -> None:
     code = "from heliograph import otel; print(otel.instrument().catalog.documents != ())"
-    service = run(code, **PROVIDERS)
+    service = run_script(code, **PROVIDERS)
 
     assert service.stdout == "True\n", service.stderr
     for name, signal in zip(PROVIDERS, ("traces", "metrics", "logs"), strict=True):
@@ -82,7 +66,7 @@ def end():
 
 @pytest.mark.thorough
 def test_an_exit_handler_can_use_and_turn_on_a_bridge() -> None:
-    program = run(ENDING)
+    program = run_script(ENDING)
 
     assert program.stdout == "ok 0 ok\n"
     assert "Traceback" not in program.stderr
@@ -91,12 +75,13 @@ def test_an_exit_handler_can_use_and_turn_on_a_bridge() -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["OTEL_PROPAGATORS", "HELIOGRAPH_CATALOGS"])
 def test_tests_can_make_them_an_error(name: str) -> None:
-    service = run(
-        OTEL_EXPORTER_OTLP_ENDPOINT="none",
+    service = run_script(
+        SERVICE,
+        export_to="none",
+        exit_code=1,
         HELIOGRAPH_STRICT_VARIABLES="true",
         **{name: FAULTY[name]},
     )
 
-    assert service.returncode == 1
     error = service.stderr.splitlines()[-1]
     assert error.startswith(("OTEL_PROPAGATORS is ", "heliograph.catalog.errors.CatalogError"))

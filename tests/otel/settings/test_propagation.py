@@ -14,38 +14,38 @@ from redis import Redis
 
 import heliograph
 from heliograph.otel.settings.propagation import OtelPropagator
-from tests.support.bakery import Kitchen
+from tests.otel.bridge_harness import BridgeHarness
 
 PARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
 
-def test_spans_link_across_a_wire(kitchen: Kitchen) -> None:
+def test_spans_link_across_a_wire(harness: BridgeHarness) -> None:
     propagator = OtelPropagator()
     carrier: dict[str, str] = {}
-    with kitchen.telemetry.span("bakery.bake"):
+    with harness.telemetry.span("bakery.bake"):
         sender = trace.get_current_span().get_span_context()
         propagator.inject(carrier)
 
     def receive() -> None:
-        with propagator.extract(carrier), kitchen.telemetry.span("bakery.knead"):
+        with propagator.extract(carrier), harness.telemetry.span("bakery.knead"):
             pass
 
     contextvars.Context().run(receive)
 
-    parent = kitchen.one("bakery.knead").parent
+    parent = harness.span("bakery.knead").parent
     assert parent is not None
     assert parent.is_remote
     assert (parent.trace_id, parent.span_id) == (sender.trace_id, sender.span_id)
 
 
-def test_a_batch_links_to_the_traces_of_its_messages(kitchen: Kitchen) -> None:
+def test_a_batch_links_to_the_traces_of_its_messages(harness: BridgeHarness) -> None:
     propagator = OtelPropagator()
-    with kitchen.telemetry.span("bakery.bake"):
+    with harness.telemetry.span("bakery.bake"):
         for headers in ({"traceparent": PARENT}, [(b"traceparent", PARENT.encode())], {}, None, 7):
             propagator.link(headers)
         heliograph.Propagator().link({"traceparent": PARENT})
 
-    links = kitchen.one("bake bread").links
+    links = harness.span("bake bread").links
     assert [each.context.span_id for each in links] == [0xB7AD6B7169203331] * 2
 
 
@@ -98,9 +98,9 @@ def test_headers_are_taken_as_message_queues_give_them(headers: Any) -> None:
 
 
 @pytest.mark.thorough
-def test_a_trace_goes_on_over_a_redis_stream(redis: str, kitchen: Kitchen) -> None:
+def test_a_trace_goes_on_over_a_redis_stream(redis: str, harness: BridgeHarness) -> None:
     client, propagator = Redis.from_url(redis), OtelPropagator()
-    with kitchen.telemetry.span("bakery.bake"):
+    with harness.telemetry.span("bakery.bake"):
         headers: dict[str, str] = {}
         propagator.inject(headers)
         client.xadd("loaves", {"kind": "rye", **headers})

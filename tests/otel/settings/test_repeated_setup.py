@@ -15,8 +15,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from heliograph.otel import Bridge, ConfigurationError, configure, instrument
 from heliograph.otel.process import bridge_registry
-from tests.support.bakery import bakery
-from tests.support.scripted_collector import serve_otlp_http
+from tests.support.bakery import bakery_catalog
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
@@ -39,77 +38,71 @@ def counted(receiver):
     return len(receiver.accepted("traces")), len(receiver.accepted("logs"))
 
 
-def test_the_same_settings_give_the_same_bridge(telemetry):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        bridges = [configure(url, catalogs=bakery(), telemetry=telemetry) for _ in range(3)]
-        bake(telemetry)
-        assert bridges[0].flush(WAIT_TIMEOUT_S)
+def test_the_same_settings_give_the_same_bridge(telemetry, receiver):
+    url = receiver.endpoint()
+    bridges = [configure(url, catalogs=bakery_catalog(), telemetry=telemetry) for _ in range(3)]
+    bake(telemetry)
+    assert bridges[0].flush(WAIT_TIMEOUT_S)
 
-        assert bridges[0] is bridges[1] is bridges[2]
-        assert counted(receiver) == (1, 1)
+    assert bridges[0] is bridges[1] is bridges[2]
+    assert counted(receiver) == (1, 1)
 
 
 @pytest.mark.parametrize("more", [{"service_name": "b"}, {"delay": 7}, {"headers": {"a": "b"}}])
-def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        first = configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120)
-        bake(telemetry)
-        second = configure(url, catalogs=bakery(), telemetry=telemetry, **more)
-        bake(telemetry)
-        assert second.flush(WAIT_TIMEOUT_S)
+def test_other_settings_replace_it_and_nothing_is_lost(telemetry, more, receiver):
+    url = receiver.endpoint()
+    first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120)
+    bake(telemetry)
+    second = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, **more)
+    bake(telemetry)
+    assert second.flush(WAIT_TIMEOUT_S)
 
-        assert first is not second
-        assert repr(first).endswith("off>")
-        assert counted(receiver) == (2, 2)
-
-
-def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        first = configure(url, catalogs=bakery(), telemetry=telemetry)
-        monkeypatch.setenv("OTEL_SERVICE_NAME", "other")
-
-        assert configure(url, catalogs=bakery(), telemetry=telemetry) is not first
+    assert first is not second
+    assert repr(first).endswith("off>")
+    assert counted(receiver) == (2, 2)
 
 
-def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        first = configure(url, catalogs=bakery(), telemetry=telemetry)
+def test_a_variable_that_changed_is_another_setting(telemetry, monkeypatch, receiver):
+    url = receiver.endpoint()
+    first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry)
+    monkeypatch.setenv("OTEL_SERVICE_NAME", "other")
 
-        with pytest.raises(ConfigurationError, match=r"traces of bakery a second time.*shutdown"):
-            configure(url, catalogs=bakery(), telemetry=telemetry, signals=["traces"])
-
-        bake(telemetry)
-        assert first.flush(WAIT_TIMEOUT_S)
-        assert counted(receiver) == (1, 1)
+    assert configure(url, catalogs=bakery_catalog(), telemetry=telemetry) is not first
 
 
-def test_bridges_for_different_data_stand_side_by_side(telemetry):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        one = configure(url, catalogs=bakery(), telemetry=telemetry, signals=["traces"])
-        two = configure(url, catalogs=bakery(), telemetry=telemetry, signals=["logs"])
-        other = configure(url, catalogs="modboss", telemetry=telemetry, signals=["traces"])
-        bake(telemetry)
-        assert one.flush(WAIT_TIMEOUT_S)
-        assert two.flush(WAIT_TIMEOUT_S)
-        assert other.flush(WAIT_TIMEOUT_S)
+def test_setup_that_would_lose_data_is_rejected_with_the_reason(telemetry, receiver):
+    url = receiver.endpoint()
+    first = configure(url, catalogs=bakery_catalog(), telemetry=telemetry)
 
-        assert counted(receiver) == (1, 1)
+    with pytest.raises(ConfigurationError, match=r"traces of bakery a second time.*shutdown"):
+        configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["traces"])
+
+    bake(telemetry)
+    assert first.flush(WAIT_TIMEOUT_S)
+    assert counted(receiver) == (1, 1)
 
 
-def test_blocks_may_be_nested(telemetry):
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
-            with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
-                bake(telemetry)
+def test_bridges_for_different_data_stand_side_by_side(telemetry, receiver):
+    url = receiver.endpoint()
+    one = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["traces"])
+    two = configure(url, catalogs=bakery_catalog(), telemetry=telemetry, signals=["logs"])
+    other = configure(url, catalogs="modboss", telemetry=telemetry, signals=["traces"])
+    bake(telemetry)
+    assert one.flush(WAIT_TIMEOUT_S)
+    assert two.flush(WAIT_TIMEOUT_S)
+    assert other.flush(WAIT_TIMEOUT_S)
+
+    assert counted(receiver) == (1, 1)
+
+
+def test_blocks_may_be_nested(telemetry, receiver):
+    url = receiver.endpoint()
+    with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
+        with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
             bake(telemetry)
+        bake(telemetry)
 
-        assert counted(receiver) == (2, 2)
+    assert counted(receiver) == (2, 2)
 
 
 def test_a_cell_that_makes_a_new_provider_each_time(telemetry):
@@ -117,46 +110,45 @@ def test_a_cell_that_makes_a_new_provider_each_time(telemetry):
     for _ in range(2):
         provider = TracerProvider()
         provider.add_span_processor(SimpleSpanProcessor(exporter))
-        instrument(bakery(), tracer_provider=provider, signals=["traces"], telemetry=telemetry)
+        instrument(
+            bakery_catalog(), tracer_provider=provider, signals=["traces"], telemetry=telemetry
+        )
     bake(telemetry)
 
     assert len(exporter.get_finished_spans()) == 1
 
 
-def test_configure_replaces_what_a_launcher_turned_on(telemetry):
-    launched = instrument(bakery(), telemetry=telemetry)
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
-            assert repr(launched).endswith("off>")
+def test_configure_replaces_what_a_launcher_turned_on(telemetry, receiver):
+    launched = instrument(bakery_catalog(), telemetry=telemetry)
+    url = receiver.endpoint()
+    with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
+        assert repr(launched).endswith("off>")
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("signals", [None, ["traces"]])
-def test_code_replaces_all_that_a_launcher_turned_on(telemetry, signals):
+def test_code_replaces_all_that_a_launcher_turned_on(telemetry, signals, receiver):
     launched = instrument(telemetry=telemetry)
     launched.launched = True
-    with serve_otlp_http() as receiver:
-        options = {"catalogs": bakery(), "telemetry": telemetry, "signals": signals}
-        with configure(f"http://127.0.0.1:{receiver.port}", exit_timeout=120, **options):
-            bake(telemetry)
+    options = {"catalogs": bakery_catalog(), "telemetry": telemetry, "signals": signals}
+    with configure(receiver.endpoint(), exit_timeout=120, **options):
+        bake(telemetry)
 
-        assert repr(launched).endswith("off>")
-        assert counted(receiver)[0] == 1
+    assert repr(launched).endswith("off>")
+    assert counted(receiver)[0] == 1
 
 
-def test_a_provider_of_the_applications_own_stands_beside(telemetry):
+def test_a_provider_of_the_applications_own_stands_beside(telemetry, receiver):
     exporter = InMemorySpanExporter()
     provider = TracerProvider()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    instrument(bakery(), tracer_provider=provider, signals=["traces"], telemetry=telemetry)
-    with serve_otlp_http() as receiver:
-        url = f"http://127.0.0.1:{receiver.port}"
-        with configure(url, catalogs=bakery(), telemetry=telemetry, exit_timeout=120):
-            bake(telemetry)
+    instrument(bakery_catalog(), tracer_provider=provider, signals=["traces"], telemetry=telemetry)
+    url = receiver.endpoint()
+    with configure(url, catalogs=bakery_catalog(), telemetry=telemetry, exit_timeout=120):
+        bake(telemetry)
 
-        assert counted(receiver) == (1, 1)
-        assert len(exporter.get_finished_spans()) == 1
+    assert counted(receiver) == (1, 1)
+    assert len(exporter.get_finished_spans()) == 1
 
 
 class _Slots:

@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
+"""The Django application of test_request_boundaries.py."""
+
 from __future__ import annotations
 
 import asyncio
 import gc
 import sys
 
-import situations
+import shop_common
 from django.conf import settings
 from django.core.asgi import get_asgi_application
 from django.core.management import execute_from_command_line
@@ -21,11 +23,13 @@ settings.configure(
     SECRET_KEY="test",
     MIDDLEWARE=[f"{__name__}.hook"],
 )
-situations.configure()
+shop_common.configure()
 gc.disable()  # a span must not wait for the garbage collector to end it
 
 
 def hook(get_response):
+    """Create middleware that raises or responds before the view, depending on the path."""
+
     def respond(request):
         if request.path == "/hook-raises":
             raise LookupError("no such user")
@@ -37,7 +41,7 @@ def hook(get_response):
 
 
 def status(request, code):
-    situations.work(f"status {code}")
+    shop_common.emit_span_and_log(f"status {code}")
     return HttpResponse(status=code)
 
 
@@ -50,16 +54,16 @@ def stream(request, name):
     heliograph.bind(tenant=name)
 
     async def paced():
-        async for row in situations.async_rows(name):
+        async for row in shop_common.async_rows(name):
             yield row
             await asyncio.sleep(0)
 
     is_async = hasattr(request, "scope") and name != "synchronous"
-    return StreamingHttpResponse(paced() if is_async else situations.rows(name))
+    return StreamingHttpResponse(paced() if is_async else shop_common.rows(name))
 
 
 async def wait_forever(request):
-    situations.work("waiting")
+    shop_common.emit_span_and_log("waiting")
     await asyncio.Event().wait()
 
 

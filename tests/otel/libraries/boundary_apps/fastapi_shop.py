@@ -1,19 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
+"""The FastAPI application of test_request_boundaries.py."""
+
 from __future__ import annotations
 
 import asyncio
 
-import situations
+import shop_common
 from fastapi import BackgroundTasks, FastAPI, Request, Response
 from fastapi.responses import FileResponse, StreamingResponse
 
 import heliograph
 
-situations.configure()
+shop_common.configure()
 app = FastAPI()
 
 
 class Hook:
+    """Middleware that raises or responds before the view, depending on the path."""
+
     def __init__(self, app):
         self.app = app
 
@@ -29,7 +33,7 @@ app.add_middleware(Hook)
 
 @app.get("/status/{code}")
 def status(code: int):
-    situations.work(f"status {code}")
+    shop_common.emit_span_and_log(f"status {code}")
     return Response(status_code=code)
 
 
@@ -44,7 +48,7 @@ async def stream(name: str):
     heliograph.bind(tenant=name)
 
     async def paced():
-        async for row in situations.async_rows(name):
+        async for row in shop_common.async_rows(name):
             yield row
             await asyncio.sleep(0)
 
@@ -58,4 +62,4 @@ def file():
 
 @app.get("/background")
 def background(tasks: BackgroundTasks):
-    tasks.add_task(situations.work, "background")
+    tasks.add_task(shop_common.emit_span_and_log, "background")

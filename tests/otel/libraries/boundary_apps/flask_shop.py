@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
+"""The Flask application of test_request_boundaries.py."""
+
 from __future__ import annotations
 
-import situations
+import shop_common
 from flask import Flask, request, send_file, stream_with_context
 from flask.sessions import SecureCookieSessionInterface
 
@@ -9,6 +11,8 @@ import heliograph
 
 
 class Sessions(SecureCookieSessionInterface):
+    """A session store that fails for one path, before any request hook runs."""
+
     def open_session(self, app, request):
         if request.path == "/session-store-down":
             raise ConnectionError("the session store is down")
@@ -33,12 +37,12 @@ def authenticate():
 @app.teardown_request
 def commit(failure):
     if request.path == "/status/200":
-        situations.work("teardown")
+        shop_common.emit_span_and_log("teardown")
 
 
 @app.get("/status/<int:code>")
 def status(code):
-    situations.work(f"status {code}")
+    shop_common.emit_span_and_log(f"status {code}")
     return "", code
 
 
@@ -51,7 +55,7 @@ def upload():
 @app.get("/stream/<name>")
 def stream(name):
     heliograph.bind(tenant=name)
-    rows = situations.rows(name)
+    rows = shop_common.rows(name)
     return stream_with_context(rows) if name == "with-context" else rows
 
 
@@ -60,4 +64,4 @@ def file():
     return send_file(__file__)
 
 
-situations.configure()  # last, so that the instrumentation's hooks follow the application's
+shop_common.configure()  # last, so that the instrumentation's hooks follow the application's

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the applications of test_request_boundaries.py do, independent of their framework."""
+"""The framework-independent parts of the applications in this directory."""
 
 from __future__ import annotations
 
@@ -16,11 +16,13 @@ tracer = trace.get_tracer("shop")
 
 
 def configure():
+    """Start the export, unless the test leaves that to `heliograph collect`."""
     if "SHOP_CONFIGURES" in os.environ:
         otel.configure(service_name="shop", everything=True)
 
 
-def work(name):
+def emit_span_and_log(name):
+    """Emit a span called `name`, and a log record with that message inside it."""
     with tracer.start_as_current_span(name):
         log.warning(name)
 
@@ -29,7 +31,7 @@ def rows(name):
     """Yield a body that keeps a span open across its chunks."""
     with tracer.start_as_current_span(name), heliograph.bind(report=name):
         yield b"first"
-        work(f"{name} row")
+        emit_span_and_log(f"{name} row")
         while name == "endless":
             yield b"x" * 65_536
     if name == "broken":
@@ -38,5 +40,6 @@ def rows(name):
 
 
 async def async_rows(name):
+    """Like `rows`, for ASGI."""
     for row in rows(name):
         yield row
