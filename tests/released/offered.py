@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What a release offers to those who write programs with it, and what of it a later one lacks.
+"""Describe heliograph's public interface, and find breaking changes since a release.
 
-Recorded from the running package, since a caller doesn't care where a name is defined: names,
-arguments and bases of the Python modules, commands and options, events and metrics of the catalogs,
-extras and entry points.
+The description comes from the running package, because callers don't care where a name is defined.
+It covers the names, arguments and base classes of the Python modules, the commands and their
+options, the catalogs' events and metrics, and the extras and entry points.
+
+`releases.py` runs this module with an earlier release's heliograph, so it must only import what
+every release has, and nothing from `tests`.
 """
 
 from __future__ import annotations
@@ -12,254 +15,380 @@ import builtins
 import enum
 import importlib
 import inspect
+import json
 import pkgutil
 import re
+import sys
 from collections.abc import Container, Iterable, Iterator, Mapping
+from contextlib import chdir, redirect_stdout
 from importlib import metadata
 from inspect import Parameter, Signature
+from io import StringIO
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import click
 
 import heliograph
 from heliograph.catalog import load
+from heliograph.cli import main
 from heliograph.cli.root import root
 
 CATALOGS = ("heliograph", "modboss", "partisan", "gateway", "hw")
 
-Offered = dict[str, Any]
+# These run in `examples/`. Long-running commands and those that need a device have separate tests.
+JSON_COMMANDS = (
+    "catalog list shop/shop.yaml",
+    "catalog show shop.checkout.stop shop/shop.yaml",
+    "catalog show shop.checkout shop/shop.yaml",
+    "catalog check shop/shop.yaml",
+    "catalog diff ../catalogs/gateway.yaml ../catalogs/modboss.yaml",
+    "catalog scan own_library/squeeze.py --catalog own_library/squeeze.yaml",
+    "catalog python own_library/squeeze.yaml",
+    "catalog markdown own_library/squeeze.yaml",
+    "cluster simulate cluster/simulations/graph.toml --set nodes=60",
+    "completion bash",
+    "doctor",
+    "gateway --print-default",
+    "gateway device_to_prometheus/gateway.yaml --check",
+    "modbus diff ../written/dump-by-schema.json ../written/dump-by-range.json",
+)
+
+VARIADIC_KINDS = {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
+POSITIONAL_KINDS = {Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD}
+
+Description = dict[str, Any]
+"""A JSON object that describes the interface or a part of it."""
 
 
-def record(*folders: Path) -> Offered:
-    """Write down what the installed heliograph offers.
+# --- Describing the interface ---
+
+
+def describe_interface(source_tree: Path) -> Description:
+    """Describe the public interface of the installed heliograph.
 
     Args:
-        folders: Of pages and examples; a module inside a package is public if they name it.
+        source_tree: The source from which it was installed. A nested module is public if the
+            manual or an example in this tree mentions it.
     """
-    texts = [
-        path.read_text("utf-8")
-        for folder in folders
-        for kind in ("md", "py")
-        for path in sorted(folder.rglob(f"*.{kind}"))
-    ]
-    named = set(re.findall(r"\bheliograph(?:\.[a-z]\w*)*", "\n".join(texts)))
+    mentioned: set[str] = set()
+    for directory in ("docs", "examples"):
+        for pattern in ("*.md", "*.py"):
+            for path in (source_tree / directory).rglob(pattern):
+                text = path.read_text("utf-8")
+                mentioned.update(re.findall(r"\bheliograph(?:\.[a-z]\w*)*", text))
+    catalogs = [name for name in CATALOGS if (source_tree / "catalogs" / f"{name}.yaml").exists()]
     return {
-        "modules": {name: exported(name) for name in public_modules(named)},
-        "commands": dict(commands(root, "heliograph")),
-        "catalogs": {name: catalog(name) for name in CATALOGS},
-        "package": package(),
+        "modules": {name: describe_module(name) for name in find_public_modules(mentioned)},
+        "commands": dict(describe_commands(root, "heliograph")),
+        "catalogs": {name: describe_catalog(name) for name in catalogs},
+        "package": describe_package(),
     }
 
 
-def public_modules(named: Container[str]) -> Iterator[str]:
+def find_public_modules(mentioned: Container[str]) -> Iterator[str]:
+    """Yield the names of all packages, top-level modules and `mentioned` nested modules."""
     yield "heliograph"
-    for each in pkgutil.walk_packages(heliograph.__path__, "heliograph."):
-        if "._" not in each.name and (
-            each.ispkg or each.name.count(".") == 1 or each.name in named
-        ):
-            yield each.name
+    for module in pkgutil.walk_packages(heliograph.__path__, "heliograph."):
+        if "._" in module.name:
+            continue
+        if module.ispkg or module.name.count(".") == 1 or module.name in mentioned:
+            yield module.name
 
 
-def exported(name: str) -> Offered:
-    module = importlib.import_module(name)
-    return {each: described(module, each) for each in getattr(module, "__all__", ())}
+def describe_module(module_name: str) -> Description:
+    """Describe each name in a module's `__all__`."""
+    module = importlib.import_module(module_name)
+    return {name: describe_export(module, name) for name in getattr(module, "__all__", ())}
 
 
-def described(module: Any, name: str) -> Any:
-    """A class as its call, bases and members; a function as its call; anything else as None."""
+def describe_export(module: ModuleType, name: str) -> Description | str | None:
+    """Return a class's signature, bases and members, a function's signature, or else None."""
     value = getattr(module, name)
     if not inspect.isclass(value):
-        return call(value) if callable(value) else None
-    members = {each: member(value, each) for each in dir(value) if not each.startswith("_")}
-    return {"call": call(value), "bases": bases(module, name), "members": members}
+        return format_signature(value) if callable(value) else None
+    members = {
+        member: format_member_signature(value, member)
+        for member in dir(value)
+        if not member.startswith("_")
+    }
+    return {"call": format_signature(value), "bases": find_bases(module, name), "members": members}
 
 
-def bases(module: Any, name: str) -> list[str]:
-    """The builtins and the module's own classes as which an instance can be caught or tested."""
-    value = getattr(module, name)
-    own = {each: getattr(module, each) for each in module.__all__ if each != name}
-    return [
-        *(each.__name__ for each in value.__mro__[1:-1] if each.__module__ == "builtins"),
-        *(each for each, other in own.items() if inspect.isclass(other) and other in value.__mro__),
-    ]
+def find_bases(module: ModuleType, class_name: str) -> list[str]:
+    """Return the base classes that are either built in or exported by the same module."""
+    mro = getattr(module, class_name).__mro__
+    bases = [base.__name__ for base in mro[1:-1] if base.__module__ == "builtins"]
+    for name in module.__all__:
+        value = getattr(module, name)
+        if name != class_name and inspect.isclass(value) and value in mro:
+            bases.append(name)
+    return bases
 
 
-def member(owner: type, name: str) -> str | None:
-    found = inspect.getattr_static(owner, name)
-    if isinstance(found, classmethod | staticmethod):
-        found = found.__func__
-    return call(found) if inspect.isroutine(found) else None
+def format_member_signature(owner: type, name: str) -> str | None:
+    """Return the signature of a method, or None if the member is not a method."""
+    member = inspect.getattr_static(owner, name)
+    if isinstance(member, classmethod | staticmethod):
+        member = member.__func__
+    return format_signature(member) if inspect.isroutine(member) else None
 
 
-def call(function: Any) -> str | None:
-    """Its parameters as they stand after `lambda`, every default being `...`."""
+def format_signature(function: Any) -> str | None:
+    """Return a callable's parameters in `lambda` syntax, with `...` for every default."""
     try:
-        found = inspect.signature(function)
+        signature = inspect.signature(function)
     except (TypeError, ValueError):
         return None
-    bare = [
-        Parameter(each.name, each.kind, default=each.default if each.default is each.empty else ...)
-        for each in found.parameters.values()
-    ]
-    return str(Signature(bare))[1:-1].replace("Ellipsis", "...")
+    parameters = []
+    for parameter in signature.parameters.values():
+        default = Parameter.empty if parameter.default is Parameter.empty else ...
+        parameters.append(Parameter(parameter.name, parameter.kind, default=default))
+    return str(Signature(parameters))[1:-1].replace("Ellipsis", "...")
 
 
-def commands(command: click.Command, path: str) -> Iterator[tuple[str, Offered]]:
-    yield (
-        path,
-        {
-            " ".join(sorted([*each.opts, *each.secondary_opts])): option(each)
-            for each in command.params
-        },
-    )
+def describe_commands(command: click.Command, path: str) -> Iterator[tuple[str, Description]]:
+    """Yield the full name and the options of a command and of all its subcommands."""
+    options = {
+        " ".join(sorted([*parameter.opts, *parameter.secondary_opts])): describe_option(parameter)
+        for parameter in command.params
+    }
+    yield path, options
     if isinstance(command, click.Group):
         context = click.Context(command)
         for name in command.list_commands(context):
-            inner = command.get_command(context, name)
-            assert inner is not None
-            yield from commands(inner, f"{path} {name}")
+            subcommand = command.get_command(context, name)
+            assert subcommand is not None
+            yield from describe_commands(subcommand, f"{path} {name}")
 
 
-def option(parameter: click.Parameter) -> Offered:
-    kind = parameter.type
-    choices = [*map(str, kind.choices)] if isinstance(kind, click.Choice) else None
+def describe_option(parameter: click.Parameter) -> Description:
+    """Return whether an option or argument is required, and its choices if it has any."""
+    choices = None
+    if isinstance(parameter.type, click.Choice):
+        choices = [str(choice) for choice in parameter.type.choices]
     return {"required": parameter.required, "choices": choices}
 
 
-def catalog(name: str) -> Offered:
-    """Each event's keys; each metric's instrument, unit and tags."""
-    loaded = load(name)
+def describe_catalog(name: str) -> Description:
+    """Return each event's fields, and each metric's instrument, unit and tags."""
+    catalog = load(name)
     return {
         "events": {
             event: sorted(use.key for use in (*spec.measurements, *spec.metadata))
-            for event, spec in loaded.events.items()
+            for event, spec in catalog.events.items()
         },
         "metrics": {
             metric: [spec.instrument, spec.unit, *sorted(tag.attribute for tag in spec.tags)]
-            for document in loaded.documents
+            for document in catalog.documents
             for metric, spec in document.metrics.items()
         },
     }
 
 
-def package() -> Offered:
-    found = metadata.distribution("heliograph")
+def describe_package() -> Description:
+    """Return the distribution's extras and entry points."""
+    distribution = metadata.distribution("heliograph")
+    entry_points = [f"{entry.group}:{entry.name}" for entry in distribution.entry_points]
     return {
-        "extras": sorted(found.metadata.get_all("Provides-Extra") or ()),
-        "entry points": sorted(f"{each.group}:{each.name}" for each in found.entry_points),
+        "extras": sorted(distribution.metadata.get_all("Provides-Extra") or ()),
+        "entry points": sorted(entry_points),
     }
 
 
-# --- what a later one lacks ---
+def run_json_command(command: str, examples: Path) -> object:
+    """Run a command in the directory `examples`, and return its parsed `--json` output."""
+    output = StringIO()
+    with chdir(examples), redirect_stdout(output):
+        exit_code = main([*command.split(), "--json"])
+    assert exit_code in {0, 1}, command
+    return json.loads(output.getvalue())
 
 
-def missing(old: Offered) -> Iterator[str]:
-    """Say what programs written against an old release no longer find in the installed one."""
-    for module, names in old["modules"].items():
-        for name, before in names.items():
-            yield from (f"{module}.{name}{what}" for what in missing_name(module, name, before))
-    found = dict(commands(root, "heliograph"))
-    for command, options in old["commands"].items():
-        if command in found:
-            yield from (f"{command}: {what}" for what in missing_options(options, found[command]))
-        else:
-            yield f"{command}: there is no such command"
-    for name, before in old["catalogs"].items():
-        now = catalog(name)
-        for kind, things in before.items():
-            for thing, traits in things.items():
-                if thing in now[kind]:
-                    yield from gone(f"{name}.yaml: {thing} has no", traits, now[kind][thing])
-                else:
-                    yield f"{name}.yaml: {thing} is gone"
-    now = package()
-    for kind, names in old["package"].items():
-        yield from gone(f"the package's {kind} lack", names, now[kind])
+def strip_values(document: object) -> object:
+    """Reduce JSON to what `find_missing_keys` compares, which also removes any local paths."""
+    if isinstance(document, dict):
+        return {key: strip_values(value) for key, value in document.items()}
+    if isinstance(document, list):
+        return [strip_values(item) for item in document[:1]]
+    return None
 
 
-def gone(what: str, before: Iterable[str], now: Iterable[str]) -> Iterator[str]:
-    found = set(now)
-    yield from (f"{what} {each}" for each in before if each not in found)
+def write_json(path: Path, document: Mapping[str, object]) -> None:
+    """Write a JSON object with one line per top-level key."""
+    lines = [f"{json.dumps(key)}: {json.dumps(value)}" for key, value in document.items()]
+    path.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")
 
 
-def missing_name(place: str, name: str, before: Any) -> Iterator[str]:
+def record_interface(source_tree: Path, record: Path) -> None:
+    """Write `offered.json` and `printed.json` into a record that already has its examples."""
+    write_json(record / "offered.json", describe_interface(source_tree))
+    outputs = {
+        command: strip_values(run_json_command(command, record / "examples"))
+        for command in JSON_COMMANDS
+    }
+    write_json(record / "printed.json", outputs)
+
+
+# --- Finding breaking changes ---
+
+
+def find_breaking_changes(released: Description) -> Iterator[str]:
+    """Yield a message for each part of a released interface that the installed one lacks."""
+    for module_name, exports in released["modules"].items():
+        for name, description in exports.items():
+            for problem in check_export(module_name, name, description):
+                yield f"{module_name}.{name}{problem}"
+
+    commands = dict(describe_commands(root, "heliograph"))
+    for command, options in released["commands"].items():
+        if command not in commands:
+            yield f"{command}: command is missing"
+            continue
+        for problem in check_options(options, commands[command]):
+            yield f"{command}: {problem}"
+
+    for name, catalog in released["catalogs"].items():
+        for problem in check_catalog(catalog, describe_catalog(name)):
+            yield f"{name}.yaml: {problem}"
+
+    package = describe_package()
+    for section, names in released["package"].items():
+        yield from report_removed(f"the package's {section} lack", names, package[section])
+
+
+def report_removed(prefix: str, old: Iterable[str], new: Container[str]) -> Iterator[str]:
+    """Yield a message that starts with `prefix` for each item of `old` that is not in `new`."""
+    return (f"{prefix} {item}" for item in old if item not in new)
+
+
+def check_catalog(old: Description, new: Description) -> Iterator[str]:
+    """Yield the events and metrics that were removed, or that lost a field or property."""
+    for section, entries in old.items():
+        for name, properties in entries.items():
+            if name in new[section]:
+                yield from report_removed(f"{name} has no", properties, new[section][name])
+            else:
+                yield f"{name} is missing"
+
+
+def check_export(module_name: str, name: str, old: Description | str | None) -> Iterator[str]:
+    """Yield the breaking changes of an exported name, as messages to append to that name."""
     try:
-        module: Any = importlib.import_module(place)
+        module = importlib.import_module(module_name)
         value = getattr(module, name)
     except (ImportError, AttributeError) as error:
         yield f": {error}"
         return
-    if before is None:
+    if old is None:
         return
-    if not isinstance(before, dict):
-        yield from refused(before, call(value))
+    if isinstance(old, str):
+        yield from check_signature(old, format_signature(value))
         return
     if not inspect.isclass(value):
-        yield " is no class"
+        yield " is not a class"
         return
-    if not issubclass(value, enum.Enum):  # its arguments are those of this Python's `Enum`
-        yield from refused(before["call"], call(value))
-    for base in before["bases"]:
+    if not issubclass(value, enum.Enum):  # an enum's signature depends on the Python version
+        yield from check_signature(old["call"], format_signature(value))
+    for base in old["bases"]:
         if not issubclass(value, getattr(module, base, None) or getattr(builtins, base)):
-            yield f" is no {base}"
-    for each, signature in before["members"].items():
-        if not hasattr(value, each) and each not in dir(value):
-            yield f".{each} is gone"
+            yield f" is not a subclass of {base}"
+    for member, signature in old["members"].items():
+        if not hasattr(value, member) and member not in dir(value):
+            yield f".{member} is missing"
         elif signature is not None:
-            yield from (f".{each}{what}" for what in refused(signature, member(value, each)))
+            for problem in check_signature(signature, format_member_signature(value, member)):
+                yield f".{member}{problem}"
 
 
-def refused(before: str | None, now: str | None) -> Iterator[str]:
-    """Say which calls that the old signature takes the new one refuses."""
-    if before is None:
+def check_signature(old_signature: str | None, new_signature: str | None) -> Iterator[str]:
+    """Yield the reasons why the new signature rejects calls that the old one accepted."""
+    if old_signature is None:
         return
-    if now is None:
+    if new_signature is None:
         yield " can't be called"
         return
-    old, new = parameters(before), parameters(now)
-    kinds = {each.kind for each in new.values()}
-    for name, each in old.items():
-        same = new.get(name)
-        if each.kind in {each.VAR_POSITIONAL, each.VAR_KEYWORD}:
-            if each.kind not in kinds:
-                yield f" takes no *{name}"
-        elif same is None:
-            rest = each.VAR_POSITIONAL if each.kind is each.POSITIONAL_ONLY else each.VAR_KEYWORD
-            if rest not in kinds:
-                yield f" has no argument {name}"
-        elif same.default is same.empty is not each.default:
-            yield f" needs the argument {name}"
-        elif same.kind not in {each.kind, each.POSITIONAL_OR_KEYWORD}:
-            yield f" takes {name} only as {same.kind.description}"
-    for name, each in new.items():
-        if name not in old and each.default is each.empty and each.kind not in VARIABLE:
+    old = parse_signature(old_signature)
+    new = parse_signature(new_signature)
+    new_kinds = {parameter.kind for parameter in new.values()}
+    for name, parameter in old.items():
+        yield from check_parameter(parameter, new.get(name), new_kinds)
+    for name, parameter in new.items():
+        is_required = parameter.default is Parameter.empty and parameter.kind not in VARIADIC_KINDS
+        if is_required and name not in old:
             yield f" needs a new argument {name}"
-    places = positional(new)[: len(positional(old))]
-    if places != positional(old) and Parameter.VAR_POSITIONAL not in kinds:
-        yield f" takes {', '.join(places)} where it took {', '.join(positional(old))}"
+    old_order = list_positional_names(old)
+    new_order = list_positional_names(new)[: len(old_order)]
+    if new_order != old_order and Parameter.VAR_POSITIONAL not in new_kinds:
+        yield f" takes {', '.join(new_order)} where it took {', '.join(old_order)}"
 
 
-VARIABLE = {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
+def check_parameter(
+    old: Parameter, new: Parameter | None, new_kinds: Container[object]
+) -> Iterator[str]:
+    """Yield the breaking change of one parameter, if there is one.
+
+    Args:
+        old: The released parameter.
+        new: The current parameter of the same name, if there is one.
+        new_kinds: The kinds of all current parameters.
+    """
+    if old.kind in VARIADIC_KINDS:
+        if old.kind not in new_kinds:
+            yield f" takes no *{old.name}"
+    elif new is None:
+        is_positional = old.kind is Parameter.POSITIONAL_ONLY
+        catch_all = Parameter.VAR_POSITIONAL if is_positional else Parameter.VAR_KEYWORD
+        if catch_all not in new_kinds:
+            yield f" has no argument {old.name}"
+    elif new.default is Parameter.empty and old.default is not Parameter.empty:
+        yield f" needs the argument {old.name}"
+    elif new.kind not in {old.kind, Parameter.POSITIONAL_OR_KEYWORD}:
+        yield f" takes {old.name} only as {new.kind.description}"
 
 
-def parameters(text: str) -> Mapping[str, Parameter]:
-    return inspect.signature(eval(f"lambda {text}: 0")).parameters
+def parse_signature(signature: str) -> Mapping[str, Parameter]:
+    """Parse the result of `format_signature`."""
+    return inspect.signature(eval(f"lambda {signature}: 0")).parameters
 
 
-def positional(found: Mapping[str, Parameter]) -> list[str]:
-    kinds = {Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD}
-    return [name for name, each in found.items() if each.kind in kinds]
+def list_positional_names(parameters: Mapping[str, Parameter]) -> list[str]:
+    """Return the names of the parameters that can be passed by position, in order."""
+    return [name for name, parameter in parameters.items() if parameter.kind in POSITIONAL_KINDS]
 
 
-def missing_options(before: Offered, now: Offered) -> Iterator[str]:
-    for names, was in before.items():
-        same = [each for other, each in now.items() if {*names.split()} <= {*other.split()}]
-        if not same:
-            yield f"there is no {names}"
-        elif was["choices"] and same[0]["choices"]:
-            yield from gone(f"{names} takes no", was["choices"], same[0]["choices"])
-    needed = {name for names, was in before.items() if was["required"] for name in names.split()}
-    for names, option in now.items():
-        if option["required"] and not needed & {*names.split()}:
-            yield f"{names} is required"
+def check_options(old: Description, new: Description) -> Iterator[str]:
+    """Yield the options and choices that a command has lost, and the options it now requires."""
+    previously_required: set[str] = set()
+    for flags, option in old.items():
+        spellings = set(flags.split())
+        if option["required"]:
+            previously_required |= spellings
+        current = next((new[key] for key in new if spellings <= set(key.split())), None)
+        if current is None:
+            yield f"{flags} is missing"
+        elif option["choices"] and current["choices"]:
+            yield from report_removed(f"{flags} rejects", option["choices"], current["choices"])
+    for flags, option in new.items():
+        if option["required"] and previously_required.isdisjoint(flags.split()):
+            yield f"{flags} is required"
+
+
+def find_missing_keys(old: object, new: object, path: str = "") -> Iterator[str]:
+    """Yield the paths of the keys that JSON output has lost. Lists are checked by first item."""
+    if isinstance(old, dict):
+        if not isinstance(new, dict):
+            yield f"{path} is not an object"
+            return
+        for key, value in old.items():
+            if key in new:
+                yield from find_missing_keys(value, new[key], f"{path}.{key}")
+            else:
+                yield f"{path}.{key}"
+    elif isinstance(old, list) and isinstance(new, list) and old and new:
+        yield from find_missing_keys(old[0], new[0], f"{path}[0]")
+
+
+if __name__ == "__main__":
+    record_interface(Path(sys.argv[1]), Path(sys.argv[2]))

@@ -1,68 +1,51 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What each release offered is still there: names, arguments, commands, events, metrics, JSON."""
+"""Each release's names, arguments, commands, events, metrics and JSON keys still exist."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from heliograph.catalog.checks.diff import compare
 from heliograph.catalog.loading.loader import load_document
 from heliograph.handlers import JsonLines
-from tests.released.offered import call, missing, refused
-from tests.released.releases import ROOT, document, latest_release
-
-COMMANDS = ("doctor", "completion")
-
-
-def kept(release: Path, name: str) -> Any:
-    return json.loads((release / name).read_text("utf-8"))
-
-
-@pytest.mark.medium
-def test_programs_find_what_they_use(release: Path) -> None:
-    assert [*missing(kept(release, "offered.json"))] == []
+from tests.released.offered import (
+    check_signature,
+    find_breaking_changes,
+    find_missing_keys,
+    format_signature,
+    run_json_command,
+)
+from tests.released.releases import ROOT, Release, find_latest_release
 
 
 @pytest.mark.medium
-def test_a_catalog_that_has_changed_has_a_new_version() -> None:
-    latest = latest_release()
+def test_programs_find_what_they_use(release: Release) -> None:
+    assert list(find_breaking_changes(release.read_json("offered.json"))) == []
+
+
+@pytest.mark.medium
+def test_a_catalog_that_has_changed_has_a_new_version(tmp_path: Path) -> None:
+    latest = find_latest_release().copy_to(tmp_path / "release")
     for path in [*latest.glob("catalogs/*.yaml"), *latest.glob("catalogs/beam/*.yaml")]:
-        found = compare(load_document(path), load_document(ROOT / path.relative_to(latest)))
-        assert found.version_fits, f"{path.name}: write version {found.suggested_version}"
+        changes = compare(load_document(path), load_document(ROOT / path.relative_to(latest)))
+        assert changes.version_fits, f"{path.name}: write version {changes.suggested_version}"
 
 
 @pytest.mark.thorough
-def test_commands_print_the_same_json(release: Path) -> None:
-    for command, before in kept(release, "printed.json").items():
-        now = document(command, release / "examples")
-        assert [*lacking(before, now)] == [], command
+def test_commands_print_the_same_json(release: Release, release_dir: Path) -> None:
+    for command, released in release.read_json("printed.json").items():
+        current = run_json_command(command, release_dir / "examples")
+        assert list(find_missing_keys(released, current)) == [], command
 
 
-def lacking(before: Any, now: Any, place: str = "") -> Iterator[str]:
-    """The keys that objects no longer have; of each list the first entry stands for all."""
-    if isinstance(before, dict):
-        if not isinstance(now, dict):
-            yield f"{place} is no object"
-            return
-        for key, value in before.items():
-            if key in now:
-                yield from lacking(value, now[key], f"{place}.{key}")
-            else:
-                yield f"{place}.{key}"
-    elif isinstance(before, list) and before and isinstance(now, list) and now:
-        yield from lacking(before[0], now[0], f"{place}[0]")
-
-
-def test_every_kind_of_loss_is_found(release: Path) -> None:
-    whole = kept(release, "offered.json")
-    handlers = whole["modules"]["heliograph.handlers"]
-    doctor, completion = (whole["commands"][f"heliograph {name}"] for name in COMMANDS)
-    events, metrics = whole["catalogs"]["gateway"].values()
+def test_every_kind_of_loss_is_found(release: Release) -> None:
+    recorded = release.read_json("offered.json")
+    handlers = recorded["modules"]["heliograph.handlers"]
+    doctor = recorded["commands"]["heliograph doctor"]
+    completion = recorded["commands"]["heliograph completion"]
+    events, metrics = recorded["catalogs"]["gateway"].values()
     offered = {
         "modules": {
             "heliograph.handlers": {
@@ -89,26 +72,26 @@ def test_every_kind_of_loss_is_found(release: Path) -> None:
                 "metrics": {**metrics, "gateway.alarms": ["counter", "gateway.tag"]},
             }
         },
-        "package": {**whole["package"], "extras": ["kafka"]},
+        "package": {**recorded["package"], "extras": ["kafka"]},
     }
 
-    assert [*missing(offered)] == [
-        "heliograph.handlers.JsonLines is no dict",
-        "heliograph.handlers.JsonLines is no Console",
-        "heliograph.handlers.JsonLines.flush is gone",
+    assert list(find_breaking_changes(offered)) == [
+        "heliograph.handlers.JsonLines is not a subclass of dict",
+        "heliograph.handlers.JsonLines is not a subclass of Console",
+        "heliograph.handlers.JsonLines.flush is missing",
         "heliograph.handlers.json_line has no argument more",
         "heliograph.handlers.gone: module 'heliograph.handlers' has no attribute 'gone'",
-        "heliograph doctor: there is no --wait",
-        "heliograph completion: shell takes no tcsh",
-        "heliograph inspect: there is no such command",
-        "gateway.yaml: gateway.gone is gone",
+        "heliograph doctor: --wait is missing",
+        "heliograph completion: shell rejects tcsh",
+        "heliograph inspect: command is missing",
+        "gateway.yaml: gateway.gone is missing",
         "gateway.yaml: gateway.alarms has no gateway.tag",
         "the package's extras lack kafka",
     ]
 
 
 @pytest.mark.parametrize(
-    ("before", "now", "found"),
+    ("old", "new", "problems"),
     [
         ("a, b=...", "a, b=..., *, c=...", []),
         (
@@ -128,9 +111,9 @@ def test_every_kind_of_loss_is_found(release: Path) -> None:
         (None, "a", []),
     ],
 )
-def test_a_call_that_is_refused_is_found(before: str, now: str, found: list[str]) -> None:
-    assert [*refused(before, now)] == found
+def test_a_call_that_is_refused_is_found(old: str, new: str, problems: list[str]) -> None:
+    assert list(check_signature(old, new)) == problems
 
 
 def test_a_signature_is_written_down() -> None:
-    assert call(JsonLines).startswith("path, *, max_line=..., ")
+    assert format_signature(JsonLines).startswith("path, *, max_line=..., ")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Programs that were written against each release run unchanged: its examples."""
+"""The example programs of each release run unchanged."""
 
 from __future__ import annotations
 
@@ -13,41 +13,46 @@ from typing import Any
 
 import pytest
 
-from tests.otel.receiver import FarSide
 from tests.released.releases import RELEASES
-from tests.test_examples import going_on, line_of, run
+from tests.support.collectors import FakeCollector
+from tests.support.processes import background_process, read_line, run_python
 
 PROGRAMS = [
     pytest.param(release, program, id=f"{release.name}-{program['run'].replace('/', '.')}")
     for release in RELEASES
-    for program in tomllib.loads((release / "programs.toml").read_text("utf-8"))["program"]
+    for program in tomllib.loads((release.directory / "programs.toml").read_text("utf-8"))[
+        "program"
+    ]
 ]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("release", "program"), PROGRAMS, indirect=["release"])
-def test_a_program_runs_unchanged(release: Path, program: dict[str, Any]) -> None:
-    examples = release / "examples"
+def test_a_program_runs_unchanged(release_dir: Path, program: dict[str, Any]) -> None:
+    examples = release_dir / "examples"
     with ExitStack() as stack:
-        beside, far = "", stack.enter_context(FarSide())
+        collector = stack.enter_context(FakeCollector())
+        peer_address = ""
         if "beside" in program:
             command = [sys.executable, *shlex.split(program["beside"])]
-            beside = line_of(stack.enter_context(going_on(*command, cwd=examples))).split()[-1]
-        command = shlex.split(program["run"].format(collector=far.http, beside=beside))
-        # A moved name may warn; the program must run all the same.
-        surroundings = {"OTEL_EXPORTER_OTLP_ENDPOINT": far.http, "PYTHONWARNINGS": "default"}
-        printed = run(*command, cwd=examples, **surroundings)
+            peer = stack.enter_context(background_process(*command, cwd=examples))
+            peer_address = read_line(peer).split()[-1]
+        command = shlex.split(program["run"].format(collector=collector.http, beside=peer_address))
+        # A name that has moved may emit a warning, which must not stop the program.
+        variables = {"OTEL_EXPORTER_OTLP_ENDPOINT": collector.http, "PYTHONWARNINGS": "default"}
+        output = run_python(*command, cwd=examples, **variables)
 
-        assert re.search(program["prints"], printed), printed
-        wanted = set(program.get("arrives", ()))
-        far.wait(lambda: wanted <= arrived(far))
+        assert re.search(program["prints"], output), output
+        expected_names = set(program.get("arrives", ()))
+        collector.wait_until(lambda: expected_names <= received_names(collector))
     if "writes" in program:
         assert (examples / program["writes"]).stat().st_size
 
 
-def arrived(far: FarSide) -> set[str]:
+def received_names(collector: FakeCollector) -> set[str]:
+    """Return the names of the spans, metrics and log events that a collector has received."""
     return {
-        *(span.name for span in far.spans),
-        *(metric.name for metric in far.metrics),
-        *(log.event_name for log in far.logs),
+        *(span.name for span in collector.spans),
+        *(metric.name for metric in collector.metrics),
+        *(log.event_name for log in collector.logs),
     }

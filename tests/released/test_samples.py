@@ -3,36 +3,95 @@
 
 from __future__ import annotations
 
+import asyncio
+import json
 import subprocess
+from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
+from websockets.asyncio.server import ServerConnection, serve
 
-from tests.otel.receiver import FarSide
-from tests.released.releases import HERE
-from tests.released.samples import PARCELS
-from tests.test_examples import run
+from heliograph.apps import gateway
+from heliograph.apps.gateway.mqtt.missed_hours import MissedHours
+from heliograph.cli import main
+from heliograph.cli.modbus.register_arguments import load_schema
+from heliograph.modboss import Device
+from tests.released.releases import find_releases_with
+from tests.released.samples import (
+    ENERGY_PRODUCED_WH,
+    LEASED_POWER_LIMIT,
+    MIN_READINGS,
+    PARCEL_NUMBERS,
+    PARCELS,
+    RECORDED_HOURS,
+    SAFE_POWER_LIMIT,
+    count_items,
+    read_buffered_readings,
+    serve_inverter,
+)
+from tests.support.collectors import FakeCollector
+from tests.support.gateway import run_gateway
+from tests.support.mqtt import Broker, Subscriber
+from tests.support.processes import run_python
+from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+HOUR_S = 3600
+ENERGY_UNIQUE_ID = "heliograph_inverter_energy_produced"
 
-ARCHIVES = sorted(HERE.glob("*/written/samples.tar.gz"))
+
+def with_samples(sample_format: str) -> pytest.MarkDecorator:
+    """Run a test once for each release that has a sample of this format."""
+    path = f"samples/{sample_format}.tar.gz"
+    archives = [
+        pytest.param(release.directory / path, id=release.name)
+        for release in find_releases_with(path)
+    ]
+    assert archives, f"no release has {path}"
+    return pytest.mark.parametrize("sample", archives, indirect=True)
 
 
-@pytest.fixture(params=ARCHIVES, ids=[each.parents[1].name for each in ARCHIVES])
-def samples(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+@pytest.fixture
+def sample(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    """Extract the archive that `with_samples` has selected, and return the directory."""
     subprocess.run(["tar", "-xzf", request.param], cwd=tmp_path, check=True)
     return tmp_path
 
 
-def test_disk_buffer_is_delivered(samples: Path) -> None:
-    with FarSide() as far:
-        run("-m", "heliograph", "buffer", "send", "buffer", far.http, cwd=samples)
+def read_gateway_config(sample: Path, device_url: str, collector_url: str) -> dict[str, Any]:
+    """Read a sample's gateway file, and point it at the test's own device and collector."""
+    config = json.loads((sample / "gateway.yaml").read_text("utf-8"))
+    config["devices"]["inverter"]["address"] = device_url
+    config["otlp"]["endpoint"] = collector_url
+    return config
 
-        assert [span.name for span in far.spans] == ["parcels.ship"] * PARCELS
-        assert [log.event_name for log in far.logs] == ["parcels.queued"] * PARCELS
+
+@pytest.mark.slow
+@with_samples("disk-buffer")
+def test_disk_buffer_is_delivered(sample: Path) -> None:
+    with FakeCollector() as collector:
+        run_python("-m", "heliograph", "buffer", "send", "buffer", collector.http, cwd=sample)
+
+    assert [span.name for span in collector.spans] == ["parcels.ship"] * PARCELS
+    assert [log.event_name for log in collector.logs] == ["parcels.queued"] * PARCELS
 
 
-def test_multiprocess_totals_continue(samples: Path) -> None:
+@pytest.mark.slow
+@with_samples("gateway-buffer")
+def test_gateway_buffer_delivers_as_much_as_with_its_own_release(sample: Path) -> None:
+    expected = json.loads((sample / "delivered.json").read_text("utf-8"))
+    assert expected["points"] > 0
+
+    with FakeCollector() as collector:
+        run_python("-m", "heliograph", "buffer", "send", "buffer", collector.http, cwd=sample)
+
+    assert count_items(collector) == expected
+
+
+@pytest.mark.slow
+@with_samples("multiprocess-metrics")
+def test_multiprocess_totals_continue(sample: Path) -> None:
     program = """
 from wsgiref.util import setup_testing_defaults
 import heliograph
@@ -44,28 +103,145 @@ request = {"PATH_INFO": "/metrics"}
 setup_testing_defaults(request)
 print(b"".join(web.wsgi()(request, lambda *_: None)).decode())
 """
-    lines = run("-c", program, cwd=samples).splitlines()
+    lines = run_python("-c", program, cwd=sample).splitlines()
 
     totals = [float(line.split()[-1]) for line in lines if line.startswith("parcels_count")]
     assert totals == [PARCELS + 1]
 
 
-def test_standalone_module_exports_its_span(samples: Path) -> None:
+@pytest.mark.slow
+@with_samples("standalone-module")
+def test_standalone_module_exports_its_span(sample: Path) -> None:
     program = """
-from parcels_telemetry import SHIP
+from parcels_telemetry import QUEUED, SHIP
 from heliograph import otel
 
 with otel.configure(service_name="courier"), SHIP(depot="north"):
-    pass
+    QUEUED.execute({"weight": 500}, {"depot": "north"})
 """
-    (samples / "parcels.yaml").unlink()
-    with FarSide() as far:
-        run("-c", program, cwd=samples, OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
+    with FakeCollector() as collector:
+        run_python("-c", program, cwd=sample, OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
 
-        assert far.span("parcels.ship").attributes["parcels.depot"] == "north"
+        assert collector.span("parcels.ship").attributes["parcels.depot"] == "north"
+        assert [log.event_name for log in collector.logs] == ["parcels.queued"]
+        assert [point.value for point in collector.metric("parcels.count").points] == [1]
 
 
-def test_imported_device_file_is_valid(samples: Path) -> None:
-    printed = run("-m", "heliograph", "gateway", "--check", "devices/gateway.yaml", cwd=samples)
+@with_samples("imported-devices")
+def test_imported_device_file_is_valid(sample: Path) -> None:
+    (device,) = gateway.load(sample / "devices" / "gateway.yaml").devices.values()
 
-    assert "1 device" in printed
+    addresses = {name: list(mapping.addresses) for name, mapping in device.schema.mappings.items()}
+    assert addresses == {"Grid power": [10, 11], "Flow temperature": [12]}
+
+
+@with_samples("page-database")
+def test_page_database_has_every_request(sample: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["search", "--folder", str(sample / "page"), "--json", "parcels"]) == 0
+
+    requests = json.loads(capsys.readouterr().out)["requests"]
+    requests.sort(key=lambda request: request["about"])
+    assert [request["about"] for request in requests] == [f"/parcels/{n}" for n in PARCEL_NUMBERS]
+    assert [len(request["failed"]) for request in requests] == [1, 0, 0]
+    assert requests[0]["failure"] == "LookupError: parcel 4711 has no address"
+
+
+@pytest.mark.slow
+@with_samples("gateway-state")
+def test_expired_lease_is_reverted(sample: Path) -> None:
+    schema = load_schema(str(sample / "inverter.yaml"))
+
+    async def run_until_reverted(config: dict[str, Any], inverter: Device[Any]) -> None:
+        def is_reverted() -> bool:
+            return inverter.read("power_limit") == SAFE_POWER_LIMIT
+
+        async with run_gateway(sample, config):
+            await asyncio.to_thread(wait_until, is_reverted)
+
+    with (
+        FakeCollector() as collector,
+        serve_inverter(sample, power_limit=LEASED_POWER_LIMIT) as server,
+        Device(schema, server.transport) as inverter,
+    ):
+        config = read_gateway_config(sample, server.url, collector.http)
+        del config["mqtt"]
+        asyncio.run(run_until_reverted(config, inverter))
+
+        assert inverter.read("power_limit") == SAFE_POWER_LIMIT
+
+
+@pytest.mark.slow
+@with_samples("gateway-state")
+def test_buffered_readings_reach_the_broker(sample: Path, broker: Broker) -> None:
+    expected = [json.loads(line) for line in read_buffered_readings(sample)]
+    assert len(expected) >= MIN_READINGS
+
+    async def receive_readings(config: dict[str, Any], subscriber: Subscriber) -> list[Any]:
+        def received() -> list[Any]:
+            return subscriber.payloads("heliograph/inverter/missed")
+
+        async with run_gateway(sample, config):
+            await asyncio.to_thread(wait_until, lambda: len(received()) >= len(expected))
+        # The new gateway may have buffered readings of its own while it was connecting.
+        return received()[: len(expected)]
+
+    with (
+        Subscriber(broker) as subscriber,
+        FakeCollector() as collector,
+        serve_inverter(sample) as server,
+    ):
+        # Buffered readings aren't retained, so the subscription has to be active first.
+        subscriber.client.publish("ready", "yes", retain=True)
+        subscriber.wait_for("ready")
+        config = read_gateway_config(sample, server.url, collector.http)
+        config["mqtt"] = {"broker": broker.url}
+        readings = asyncio.run(receive_readings(config, subscriber))
+
+    assert [{"device": "inverter", **reading} for reading in readings] == expected
+
+
+@with_samples("gateway-state")
+def test_recorded_hours_are_imported_into_home_assistant(sample: Path) -> None:
+    # A counter that was recorded on the hour belongs to the row that ends then.
+    missing_starts = [hour - HOUR_S for hour in RECORDED_HOURS]
+    existing_rows = [
+        {"start": (missing_starts[0] - HOUR_S) * 1000, "state": 0, "sum": 0},
+        {"start": (missing_starts[-1] + HOUR_S) * 1000, "state": 9000, "sum": 9000},
+    ]
+    results = {
+        "config/entity_registry/list": [
+            {"entity_id": "sensor.energy", "platform": "mqtt", "unique_id": ENERGY_UNIQUE_ID}
+        ],
+        "recorder/get_statistics_metadata": [
+            {
+                "statistic_id": "sensor.energy",
+                "statistics_unit_of_measurement": "Wh",
+                "has_sum": True,
+            }
+        ],
+        "recorder/statistics_during_period": {"sensor.energy": existing_rows},
+        "recorder/import_statistics": None,
+    }
+    imported_rows = []
+
+    async def fake_home_assistant(connection: ServerConnection) -> None:
+        await connection.send(json.dumps({"type": "auth_required"}))
+        await connection.recv()
+        await connection.send(json.dumps({"type": "auth_ok"}))
+        async for message in connection:
+            request = json.loads(message)
+            imported_rows.extend(request.get("stats", ()))
+            await connection.send(json.dumps({"success": True, "result": results[request["type"]]}))
+
+    async def backfill() -> None:
+        mqtt = gateway.load(sample / "gateway.yaml").mqtt
+        async with serve(fake_home_assistant, "127.0.0.1", 0) as server:
+            url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            await MissedHours(url, mqtt.token, mqtt.hours_file, totals=dict).fill()
+
+    asyncio.run(backfill())
+
+    states = {
+        datetime.fromisoformat(row["start"]).timestamp(): row["state"] for row in imported_rows
+    }
+    assert states == dict.fromkeys(missing_starts, ENERGY_PRODUCED_WH)

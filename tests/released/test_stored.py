@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Files that each release wrote, or that users wrote for it, open whole."""
+"""Files that each release wrote, or that users wrote for it, open with all of their data."""
 
 from __future__ import annotations
-
-import pytest
 
 import asyncio
 import json
 import re
 from pathlib import Path
+
+import pytest
 
 from heliograph.catalog import load
 from heliograph.cli.modbus.register_arguments import load_schema
@@ -19,27 +19,40 @@ from heliograph.modboss.virtual import VirtualServer
 from heliograph.partisan import Channel
 from heliograph.partisan.faults import Faults
 from heliograph.partisan.simulator.scenario import load as load_scenario
-from tests.partisan.node.clusters import all_up, make
-from tests.ports import free_port
+from tests.released.releases import Release, find_releases_with
+from tests.support.cluster import make_node, wait_until_connected
+from tests.support.ports import free_port
 
 VALUES = {"flow_temp": 55.5, "return_temp": 40.0, "setpoint": 60.0, "serial": "AB12"}
 
 
+@pytest.fixture
+def written(release_dir: Path) -> Path:
+    """Provide a copy of a release's `written` directory."""
+    return release_dir / "written"
+
+
+def with_own_file(name: str) -> pytest.MarkDecorator:
+    """Run a test once for each distinct version of a file in `written`."""
+    releases = find_releases_with(f"written/{name}")
+    return pytest.mark.parametrize("release", releases, ids=lambda release: release.name)
+
+
 @pytest.mark.medium
-def test_catalogs_and_what_they_declare(release: Path) -> None:
-    offered = json.loads((release / "offered.json").read_text("utf-8"))["catalogs"]
-    for path in (release / "catalogs").glob("*.yaml"):
+def test_catalogs_and_what_they_declare(release: Release, release_dir: Path) -> None:
+    offered = release.read_json("offered.json")["catalogs"]
+    for path in (release_dir / "catalogs").glob("*.yaml"):
         assert load(path).events.keys() >= offered[path.stem]["events"].keys()
-    for path in (release / "examples").rglob("*.yaml"):
+    for path in (release_dir / "examples").rglob("*.yaml"):
         if path.read_text("utf-8").startswith("catalog:"):
             assert load(path).events
 
 
-def test_a_node_returns_to_the_cluster_that_its_file_names(release: Path) -> None:
-    written = release / "written"
+@with_own_file("membership-a.state")
+def test_a_node_returns_to_the_cluster_that_its_file_names(written: Path) -> None:
     ports = {name: free_port() for name in ("a", "b")}
     for name in ports:
-        # The ports of that time may be another program's now.
+        # The recorded ports may be in use, so replace them with free ones.
         file = written / f"membership-{name}.state"
         content = file.read_bytes()
         for before, now in zip((36177, 40641), ports.values(), strict=True):
@@ -48,9 +61,9 @@ def test_a_node_returns_to_the_cluster_that_its_file_names(release: Path) -> Non
         file.write_bytes(content)
 
     async def main() -> None:
-        # Nothing but the files says where the other one is.
+        # The nodes only know each other's address from their state files.
         a, b = (
-            make(
+            make_node(
                 name,
                 channels=(Channel("data", 2),),
                 listen=f"127.0.0.1:{port}",
@@ -59,15 +72,16 @@ def test_a_node_returns_to_the_cluster_that_its_file_names(release: Path) -> Non
             for name, port in ports.items()
         )
         async with a, b:
-            await all_up([a, b])
+            await wait_until_connected([a, b])
 
     asyncio.run(main())
 
 
-def test_snapshots_of_a_device_are_read_and_served(release: Path) -> None:
-    schema = load_schema(str(release / "written" / "device.yaml"))
+@with_own_file("dump-by-schema.json")
+def test_snapshots_of_a_device_are_read_and_served(written: Path) -> None:
+    schema = load_schema(str(written / "device.yaml"))
     by_schema, by_range = (
-        Snapshot.load(release / "written" / f"dump-by-{how}.json") for how in ("schema", "range")
+        Snapshot.load(written / f"dump-by-{how}.json") for how in ("schema", "range")
     )
 
     assert by_schema.values(schema) == by_range.values(schema) == VALUES
@@ -80,12 +94,13 @@ def test_snapshots_of_a_device_are_read_and_served(release: Path) -> None:
         assert device.read([*VALUES]) == VALUES
 
 
-def test_lines_of_json_go_on_as_they_began(release: Path) -> None:
-    path = release / "written" / "events.jsonl"
+@with_own_file("events.jsonl")
+def test_lines_of_json_go_on_as_they_began(written: Path) -> None:
+    path = written / "events.jsonl"
     before = [json.loads(line) for line in path.read_text("utf-8").splitlines()]
     with JsonLines(path) as lines:
-        for each in before:
-            lines(each["event"], each["measurements"], each["metadata"])
+        for entry in before:
+            lines(entry["event"], entry["measurements"], entry["metadata"])
 
     after = [json.loads(line) for line in path.read_text("utf-8").splitlines()]
     assert after[: len(before)] == before
@@ -95,9 +110,9 @@ def test_lines_of_json_go_on_as_they_began(release: Path) -> None:
         assert [key for key in new if key in old] == [*old]
 
 
-def test_scripts_of_faults_and_scenarios(release: Path) -> None:
-    assert len(Faults.from_file(release / "written" / "faults.toml").faults) == 6
-    scenarios = [*release.rglob("simulations/*.toml")]
+def test_scripts_of_faults_and_scenarios(release_dir: Path, written: Path) -> None:
+    assert len(Faults.from_file(written / "faults.toml").faults) == 6
+    scenarios = [*release_dir.rglob("simulations/*.toml")]
     assert scenarios
     for path in scenarios:
         assert load_scenario(path).name == path.stem
