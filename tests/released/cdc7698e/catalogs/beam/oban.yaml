@@ -1,0 +1,106 @@
+# yaml-language-server: $schema=../catalog.schema.json
+# The events of Oban 2.23, as its documentation lists them: https://oban.hexdocs.pm/Oban.Telemetry.html
+# A key `job__queue` is the field `queue` of the struct `job`; its arguments stay on the node.
+catalog: oban
+version: 1.0.0
+brief: Jobs and queues of Oban.
+schema_url: https://heliograph.example/schemas/oban/1.0.0
+stability: development
+# An exception's text often quotes the job's arguments.
+exceptions: class
+
+fields:
+  instance: {key: conf__name, type: string, brief: The Oban instance, attribute: oban.name, examples: [Oban]}
+  queue: {key: job__queue, type: string, brief: The job's queue, attribute: oban.queue, examples: [mail]}
+  worker: {key: job__worker, type: string, brief: Module of the worker, attribute: oban.worker, examples: [Shop.SendInvoice]}
+  id: {key: job__id, type: int, brief: The job's id, attribute: oban.job.id, cardinality: high, examples: [4711]}
+  attempt: {key: job__attempt, type: int, brief: "Which attempt it is, from 1", attribute: oban.job.attempt, examples: [1]}
+  max_attempts: {key: job__max_attempts, type: int, brief: Attempts that the job may take, attribute: oban.job.max_attempts, examples: [20]}
+  args: {key: job__args, type: map, brief: The job's arguments, attribute: oban.job.args, cardinality: high, sensitivity: sensitive}
+  state: {type: string, brief: How the attempt ended, attribute: oban.job.state, examples: [success, cancelled, snoozed, failure, discard]}
+  queue_time: {type: int, unit: ns, brief: Time the job was due before it began, attribute: oban.job.queue_time, examples: [3000000]}
+  memory: {type: int, unit: By, brief: Memory of the job's process at its end, attribute: oban.job.memory, examples: [142000]}
+  reductions: {type: int, unit: "{reduction}", brief: Work of the job's process as the node counts it, attribute: oban.job.reductions, examples: [9000]}
+
+  plugin: {type: string, brief: Module of the plugin, attribute: oban.plugin, examples: [Oban.Plugins.Pruner]}
+  plugin_failure: {key: error, type: result, brief: Why the plugin's run failed}
+  leader: {type: bool, brief: Whether the node leads, attribute: oban.peer.leader}
+  channel: {type: string, brief: Channel of the notification, attribute: oban.notifier.channel, examples: [insert, signal]}
+  connectivity: {key: status, type: string, brief: Which other nodes are heard, attribute: oban.notifier.status, values: [isolated, solitary, clustered]}
+  mode: {type: string, brief: "How jobs are found: by polling, or by notifications", attribute: oban.stager.mode, values: [local, global]}
+  closed_queue: {key: queue, type: string, brief: The queue, attribute: oban.queue, examples: [mail]}
+  orphaned: {type: "int[]", brief: Ids of jobs that had not ended by then, attribute: oban.orphaned_jobs, cardinality: high, examples: [[4711]]}
+  elapsed: {type: int, unit: ms, brief: Time the queue took to end, attribute: none, examples: [5000]}
+
+spans:
+  oban.job:
+    brief: One attempt at a job
+    kind: consumer
+    metadata: [instance, queue, worker, id, attempt, max_attempts, "args?"]
+    stop: {measurements: [queue_time, memory, reductions], metadata: [state]}
+    exception: {measurements: [queue_time, memory, reductions], metadata: [state]}
+  oban.plugin:
+    brief: A plugin does its work
+    metadata: [instance, plugin]
+    stop: {metadata: ["plugin_failure?"]}
+  oban.peer.election:
+    brief: The nodes elect a leader
+    metadata: [instance, "leader?"]
+  oban.notifier.notify:
+    brief: A notification is sent
+    metadata: [instance, channel]
+  # What the engine does in the database is seen as Ecto's queries, too; these two say why.
+  oban.engine.fetch_jobs:
+    brief: Jobs are fetched for a queue
+    metadata: [instance]
+  oban.engine.insert_job:
+    brief: A job is inserted
+    kind: producer
+    metadata: [instance, "queue?", "worker?"]
+
+events:
+  oban.supervisor.init:
+    brief: An Oban instance has started
+    measurements: ["system_time?"]
+    metadata: [instance]
+  oban.notifier.switch:
+    brief: The node hears other nodes than before
+    measurements: ["system_time?"]
+    metadata: [instance, connectivity]
+    severity: warn
+  oban.stager.switch:
+    brief: Jobs are found in another way than before
+    measurements: ["system_time?"]
+    metadata: [instance, mode]
+    severity: warn
+  oban.queue.shutdown:
+    brief: A queue has ended
+    measurements: ["system_time?", elapsed]
+    metadata: [instance, closed_queue, orphaned]
+
+metrics:
+  oban.job.duration:
+    brief: Time attempts at jobs took
+    instrument: histogram
+    event: [oban.job.stop, oban.job.exception]
+    measurement: duration
+    unit: s
+    tags: [queue, worker, state]
+    buckets: [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800]
+    alert: {above: 300, quantile: 0.99, over: 15m, for: 15m, severity: warning, summary: Jobs have become slow}
+  oban.job.queue_time:
+    brief: Time jobs were due before they began
+    instrument: histogram
+    event: [oban.job.stop, oban.job.exception]
+    measurement: queue_time
+    unit: s
+    tags: [queue]
+    buckets: [0.1, 0.5, 1, 5, 10, 30, 60, 300, 1800, 3600]
+    alert: {above: 60, quantile: 0.95, over: 15m, for: 15m, severity: warning, summary: "Jobs wait too long: give the queue a higher limit, or more nodes"}
+  oban.job.failures:
+    brief: Attempts that failed
+    instrument: counter
+    event: oban.job.exception
+    unit: "{attempt}"
+    tags: [queue, worker, error.type]
+    alert: {above: 10, over: 15m, for: 5m, severity: warning, summary: Jobs fail}
