@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import math
+import random
 import selectors
 import time
 from collections.abc import Awaitable, Callable, Iterator
@@ -177,6 +178,9 @@ def _run_trio(main: Callable[[], Awaitable[T]], clock: _VirtualClock) -> T:
     import trio
     import trio.testing
 
+    run_sync = trio.to_thread.run_sync
+    wait_all_tasks_blocked = trio.testing.wait_all_tasks_blocked
+
     class TrioClock(trio.abc.Clock):
         def start_clock(self) -> None:
             pass
@@ -190,7 +194,7 @@ def _run_trio(main: Callable[[], Awaitable[T]], clock: _VirtualClock) -> T:
     async def jump_when_idle() -> None:
         idle_for_s = 0.0
         while True:
-            await trio.testing.wait_all_tasks_blocked(idle_for_s)
+            await wait_all_tasks_blocked(idle_for_s)
             statistics = trio.lowlevel.current_statistics()
             is_idle = not statistics.tasks_runnable and not statistics.run_sync_soon_queue_size
             delay_s = statistics.seconds_to_next_deadline
@@ -203,7 +207,23 @@ def _run_trio(main: Callable[[], Awaitable[T]], clock: _VirtualClock) -> T:
         trio.lowlevel.spawn_system_task(jump_when_idle)
         return await main()
 
-    return trio.run(main_with_jumps, clock=TrioClock())
+    async def run_sync_with_stopped_clock(*args: Any, **kwargs: Any) -> Any:
+        with clock.stopped():
+            return await run_sync(*args, **kwargs)
+
+    async def wait_with_stopped_clock(cushion: float = 0.0) -> None:
+        # This wakes up together with `jump_when_idle`, which must not take the loop for idle.
+        with clock.stopped():
+            await wait_all_tasks_blocked(cushion)
+            await trio.lowlevel.checkpoint()
+
+    with (
+        patch("trio.to_thread.run_sync", run_sync_with_stopped_clock),  # resolves host names
+        patch("trio.testing.wait_all_tasks_blocked", wait_with_stopped_clock),
+        # Trio shuffles runnable tasks. These are the hooks with which pytest-trio seeds that.
+        patch.multiple(trio._core._run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(0)),
+    ):
+        return trio.run(main_with_jumps, clock=TrioClock())
 
 
 def run_in_virtual_time(
