@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 
 import pytest
 
 from heliograph._util.import_errors import Extra
+from tests.support.processes import run_process
 
 
 @pytest.mark.thorough
@@ -25,12 +25,7 @@ from heliograph._util.import_errors import Extra
     ],
 )
 def test_a_part_names_its_extra(code: str, missing: str, part: str, extra: str) -> None:
-    done = subprocess.run(
-        [sys.executable, "-c", f"import sys\nsys.modules[{missing!r}] = None\n{code}"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = run_process(sys.executable, "-c", f"import sys\nsys.modules[{missing!r}] = None\n{code}")
 
     last = done.stderr.splitlines()[-1]
     assert part in last

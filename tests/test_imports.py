@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 
 import pytest
+
+from tests.support.processes import run_python
 
 # Whatever is slow to import, and needed by some parts only.
 HEAVY = {
@@ -30,13 +31,8 @@ def loaded(code: str) -> set[str]:
     program = f"import sys; before = set(sys.modules); {code}; print(*set(sys.modules) - before)"
     # Without `site`, which loads what the environment's packages ask for.
     paths = [each for each in sys.path if each]
-    done = subprocess.run(
-        [sys.executable, "-S", "-c", f"import sys; sys.path[:] = {paths!r}; {program}"],
-        capture_output=True,
-        text=True,
-        check=True,
-    )
-    return set(done.stdout.split())
+    output = run_python("-S", "-c", f"import sys; sys.path[:] = {paths!r}; {program}")
+    return set(output.split())
 
 
 @pytest.mark.thorough

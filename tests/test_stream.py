@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -23,6 +22,7 @@ import heliograph
 from heliograph import Telemetry
 from heliograph.events import STREAM_OVERFLOW
 from heliograph.stream import Snapshot, Stream, _close_inherited_streams, events
+from tests.support.processes import fork_child, wait_for_child
 
 Run = Callable[[Callable[[], Awaitable[Any]]], Any]
 OVERFLOW = STREAM_OVERFLOW.name
@@ -616,12 +616,14 @@ class TestEnding:
     ) -> None:
         stream = events("a.b", telemetry=telemetry)
         emit(telemetry, 1)
+
+        def check_closed() -> None:
+            assert stream.closed
+            assert not telemetry.list_handlers()
+
         with stream._buffer.lock:  # held while forking: the child must not wait for it
-            child = os.fork()
-            if child == 0:
-                handlers = telemetry.list_handlers()
-                os._exit(0 if stream.closed and not handlers else 1)
-        assert os.waitpid(child, 0)[1] == 0
+            child = fork_child(check_closed)
+        assert wait_for_child(child) == 0
         assert run(lambda: rest(stream)) == [1]
 
     def test_a_child_leaves_it_to_the_parent_to_tell_of_drops(

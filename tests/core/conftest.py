@@ -1,29 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the core's tests share: a fresh dispatcher, a record of calls, a clock that stands still."""
+"""Fixtures for the core's tests: recording handlers and a manual clock."""
 
 from __future__ import annotations
 
-import itertools
+import logging
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import pytest
 
-from heliograph import Telemetry, spans
+from heliograph import Telemetry
+from heliograph.testing import FrozenClock, frozen_clock
 
 Payload = Mapping[str, Any]
-Call = tuple[str, Payload, Payload, Any]
+HandlerCall = tuple[str, Payload, Payload, Any]
 
 
 @pytest.fixture
-def calls() -> list[Call]:
-    """What `record` was called with, in order."""
+def calls() -> list[HandlerCall]:
+    """The arguments of each call to the `record` handler, in order."""
     return []
 
 
 @pytest.fixture
-def record(calls: list[Call]) -> Callable[[str, Payload, Payload, Any], None]:
-    """A handler that notes each call in `calls`."""
+def record(calls: list[HandlerCall]) -> Callable[[str, Payload, Payload, Any], None]:
+    """A handler that appends its arguments to `calls`."""
 
     def handler(event: str, measurements: Payload, metadata: Payload, config: Any) -> None:
         calls.append((event, measurements, metadata, config))
@@ -33,33 +34,26 @@ def record(calls: list[Call]) -> Callable[[str, Payload, Payload, Any], None]:
 
 @pytest.fixture
 def failures(telemetry: Telemetry) -> list[tuple[Payload, Payload]]:
-    """Measurements and metadata of each `telemetry.handler.failure`, in order."""
-    seen: list[tuple[Payload, Payload]] = []
+    """The measurements and metadata of each `telemetry.handler.failure` event, in order."""
+    events: list[tuple[Payload, Payload]] = []
     telemetry.attach(
         "failures",
         "telemetry.handler.failure",
-        lambda _event, measurements, metadata, _config: seen.append((measurements, metadata)),
+        lambda _event, measurements, metadata, _config: events.append((measurements, metadata)),
     )
-    return seen
+    return events
 
 
 @pytest.fixture
-def advance() -> Iterator[Callable[[float], None]]:
-    """Stops the clocks, at 1,000 s (monotonic) and 2,000 s (system); the function advances both.
+def clock() -> Iterator[FrozenClock]:
+    """A manual clock at 1,000 s (monotonic) and 2,000 s (wall). Span contexts count from 1."""
+    with frozen_clock(monotonic_ns=1_000 * 10**9, time_ns=2_000 * 10**9) as clock:
+        yield clock
 
-    Span contexts are "span-1", "span-2" and so on meanwhile.
-    """
-    elapsed = 0
-    contexts = itertools.count(1)
 
-    def forward(seconds: float) -> None:
-        nonlocal elapsed
-        elapsed += round(seconds * 1_000_000_000)
-
-    before = spans.set_sources(
-        lambda: 1_000_000_000_000 + elapsed,
-        lambda: 2_000_000_000_000 + elapsed,
-        lambda: f"span-{next(contexts)}",
-    )
-    yield forward
-    spans.set_sources(*before)
+@pytest.fixture
+def disabled_logging() -> Iterator[None]:
+    """Discard all log records, for tests in which thousands of handlers fail."""
+    logging.disable()
+    yield
+    logging.disable(logging.NOTSET)

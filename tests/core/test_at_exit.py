@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
-
 import pytest
 
 from heliograph._util import at_exit
+from tests.support.processes import run_python
 
 
 def test_exit_hook_calls_all_callbacks(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -29,7 +27,5 @@ import heliograph._util.at_exit
 atexit.register(print, "the library's")
 heliograph._util.at_exit.final_callbacks.append(lambda: print("ours"))
 """
-    done = subprocess.run(
-        [sys.executable, "-c", program], check=True, capture_output=True, text=True
-    )
-    assert done.stdout.splitlines() == ["the library's", "ours"]
+    output = run_python("-c", program)
+    assert output.splitlines() == ["the library's", "ours"]

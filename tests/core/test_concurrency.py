@@ -4,10 +4,8 @@
 from __future__ import annotations
 
 import collections
-import sys
 import threading
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -17,6 +15,8 @@ from hypothesis import strategies as st
 from heliograph import HandlerExistsError, HandlerNotFoundError, Telemetry
 from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
+
+pytestmark = pytest.mark.usefixtures("frequent_thread_switches")
 
 THREADS = 8
 
@@ -34,15 +34,6 @@ class Yielding(str):
 
 
 NAMES = [Yielding("a"), Yielding("a.b"), Yielding("b")]
-
-
-@pytest.fixture(autouse=True, scope="module")
-def hasty() -> Iterator[None]:
-    """Threads take turns after next to nothing, so that every interleaving has its chance."""
-    before = sys.getswitchinterval()
-    sys.setswitchinterval(1e-6)
-    yield
-    sys.setswitchinterval(before)
 
 
 def check(telemetry: Telemetry, called: list[Any]) -> None:

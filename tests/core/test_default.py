@@ -10,6 +10,7 @@ import pytest
 
 import heliograph
 from heliograph import telemetry as core
+from heliograph.testing import FrozenClock
 
 
 @pytest.fixture(autouse=True)
@@ -46,7 +47,7 @@ def test_attach_list_execute_detach(calls: list[Any], record: Callable[..., None
     assert sorted((call[1]["count"], call[3]) for call in calls) == [(1, 1), (1, 2), (2, 2)]
 
 
-def test_quarantine_and_release(advance: Callable[[float], None]) -> None:
+def test_quarantine_and_release(clock: FrozenClock) -> None:
     def fail(*_: object) -> None:
         raise RuntimeError
 

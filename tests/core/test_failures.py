@@ -17,6 +17,7 @@ import pytest
 import trio
 
 from heliograph import Telemetry
+from heliograph.testing import FrozenClock
 
 FAILURE = "telemetry.handler.failure"
 
@@ -59,11 +60,11 @@ class TestReport:
         telemetry: Telemetry,
         execute: Callable[..., None],
         failures: list[Any],
-        advance: Callable[[float], None],
+        clock: FrozenClock,
     ) -> None:
         config, measurements, metadata = object(), {"count": 1}, {"who": "x"}
         telemetry.attach_many("h", ["a.b", "c.d"], fail, config)
-        advance(5)
+        clock.advance(5)
 
         execute(measurements, metadata)
 

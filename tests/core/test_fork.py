@@ -7,13 +7,14 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
 import heliograph
 from heliograph import Telemetry
+from tests.support.processes import run_in_child, wait_for_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = [
@@ -21,28 +22,6 @@ pytestmark = [
     # That threads are about is the case under test.
     pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning"),
 ]
-
-
-def in_child(check: Callable[[], None]) -> int:
-    """Fork; run `check` in the child; return 0 if it went well."""
-    child = os.fork()
-    if child == 0:  # pragma: no cover - the child's coverage isn't collected
-        finish(check)
-    return outcome(child)
-
-
-def finish(check: Callable[[], None]) -> None:  # pragma: no cover - as above
-    status = 1
-    try:
-        signal.alarm(20)  # a deadlock ends here, and badly
-        check()
-        status = 0
-    finally:
-        os._exit(status)
-
-
-def outcome(child: int) -> int:
-    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
 
 
 def use(telemetry: Telemetry) -> None:
@@ -90,7 +69,7 @@ def writers(telemetry: Telemetry) -> Iterator[None]:
 @pytest.mark.thorough
 def test_a_child_can_do_everything_while_threads_of_its_parent_write(telemetry: Telemetry) -> None:
     with writers(telemetry):
-        outcomes = [in_child(lambda: use(telemetry)) for _ in range(20)]
+        outcomes = [run_in_child(lambda: use(telemetry)) for _ in range(20)]
 
     assert outcomes == [0] * 20
     use(telemetry)
@@ -105,19 +84,19 @@ def test_a_child_inherits_what_was_attached(telemetry: Telemetry) -> None:
         assert heard == ["a.b"]
         telemetry.detach("h")
 
-    assert in_child(check) == 0
+    assert run_in_child(check) == 0
     assert heard == []
     assert len(telemetry.list_handlers()) == 1
 
 
 def test_changes_in_a_child_do_not_affect_the_parent(telemetry: Telemetry) -> None:
-    assert in_child(lambda: telemetry.attach("h", "a.b", lambda *_: None)) == 0
+    assert run_in_child(lambda: telemetry.attach("h", "a.b", lambda *_: None)) == 0
 
     assert telemetry.list_handlers() == []
 
 
 def test_the_default_dispatcher_too() -> None:
-    assert in_child(lambda: use(heliograph.default())) == 0
+    assert run_in_child(lambda: use(heliograph.default())) == 0
 
 
 @pytest.mark.parametrize("call", [2, 3])
@@ -147,6 +126,12 @@ def test_a_write_can_be_forked_in_its_middle_and_ends_well_on_both_sides(
         use(telemetry)
 
     if child == 0:  # pragma: no cover - the child's coverage isn't collected
-        finish(check)
-    assert outcome(child) == 0
+        exit_code = 1
+        try:
+            signal.setitimer(signal.ITIMER_REAL, WAIT_TIMEOUT_S)  # interrupts a deadlock
+            check()
+            exit_code = 0
+        finally:
+            os._exit(exit_code)
+    assert wait_for_child(child) == 0
     check()

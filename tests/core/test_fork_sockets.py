@@ -13,6 +13,7 @@ import pytest
 
 from heliograph.apps.asgi_server import HttpServer
 from heliograph.modboss import Device, Schema, Tcp, holding_register
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 
@@ -44,7 +45,7 @@ def answer(meter):
     """Answer requests for one register until the connection is closed."""
     connection, _ = meter.accept()
     with connection:
-        connection.settimeout(60)
+        connection.settimeout(WAIT_TIMEOUT_S)
         while request := connection.recv(260):
             connection.sendall(request[:4] + b"\0\5" + request[6:8] + b"\2\0\7")
 
@@ -56,7 +57,7 @@ def test_a_device_that_takes_one_connection_is_free_again():
             assert device.read("power") == 7
             with child():
                 device.close()
-                answered.result(60)
+                answered.result(WAIT_TIMEOUT_S)
 
 
 def test_another_program_can_listen_at_the_address_of_a_server():

@@ -11,9 +11,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
-import logging
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import FrameType
 from typing import Any
 
@@ -22,6 +21,8 @@ import pytest
 from heliograph import HandlerNotFoundError, Observation, Telemetry
 from heliograph._core import dispatcher, events
 from heliograph._core.handlers import AttachedHandler
+
+pytestmark = pytest.mark.usefixtures("clock", "disabled_logging")
 
 NAMES = ("a.a", "a.b", "a.c", "a.new", "never.attached")
 WRITING = (dispatcher.__file__, events.__file__)
@@ -137,14 +138,6 @@ class Interruption:
                 with contextlib.suppress(HandlerNotFoundError):  # not there yet, or any more
                     self.act()
         return self
-
-
-@pytest.fixture(autouse=True)
-def quiet(advance: object) -> Iterator[None]:
-    """Neither the clock nor the log moves."""
-    logging.disable()
-    yield
-    logging.disable(logging.NOTSET)
 
 
 @pytest.mark.slow

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -200,11 +199,6 @@ class Dispatcher(RuleBasedStateMachine):
                 assert len(self.handles[name].handlers) == expected
 
 
-@pytest.fixture(autouse=True)
-def quiet() -> Any:
-    logging.disable()
-    yield
-    logging.disable(logging.NOTSET)
-
+pytestmark = pytest.mark.usefixtures("disabled_logging")
 
 TestDispatcher = pytest.mark.thorough(Dispatcher.TestCase)

@@ -4,15 +4,14 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from heliograph import HandlerNotFoundError, Telemetry
+from heliograph.testing import FrozenClock
+from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
-
-Advance = Callable[[float], None]
 
 
 class Flaky:
@@ -40,7 +39,7 @@ def state(telemetry: Telemetry, handler_id: str = "h") -> str:
 
 class TestKeep:
     @pytest.fixture(autouse=True)
-    def attach(self, telemetry: Telemetry, flaky: Flaky, advance: Advance) -> None:
+    def attach(self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], flaky, on_failure="keep")
 
     def test_kept_handler_is_still_called(self, telemetry: Telemetry, flaky: Flaky) -> None:
@@ -65,11 +64,11 @@ class TestKeep:
         assert {data["on_failure"] for _, data in failures} == {"keep"}
 
     def test_kept_handler_is_logged_at_most_once_a_minute(
-        self, telemetry: Telemetry, advance: Advance, caplog: pytest.LogCaptureFixture
+        self, telemetry: Telemetry, clock: FrozenClock, caplog: pytest.LogCaptureFixture
     ) -> None:
         logged: list[int] = []
         for seconds in (0, 0, 59, 0.999, 0.001, 0, 59.999, 0.001):
-            advance(seconds)
+            clock.advance(seconds)
             telemetry.execute("a.b", {})
             logged.append(len(caplog.records))
 
@@ -95,7 +94,7 @@ class TestKeep:
 
 class TestQuarantine:
     @pytest.fixture(autouse=True)
-    def attach(self, telemetry: Telemetry, flaky: Flaky, advance: Advance) -> None:
+    def attach(self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock) -> None:
         telemetry.attach_many("h", ["a.b", "c.d"], flaky, on_failure="quarantine")
 
     def test_quarantine_applies_to_all_events_of_a_handler(
@@ -110,16 +109,16 @@ class TestQuarantine:
         assert flaky.called == 1
 
     def test_successful_retry_after_a_second_ends_the_quarantine(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
         flaky.broken = None
 
-        advance(0.999_999_999)
+        clock.advance(0.999_999_999)
         telemetry.execute("c.d", {})
         assert (flaky.called, state(telemetry)) == (1, "quarantined")
 
-        advance(0.000_000_001)
+        clock.advance(0.000_000_001)
         telemetry.execute("c.d", {})
         assert (flaky.called, state(telemetry)) == (2, "attached")
 
@@ -127,35 +126,35 @@ class TestQuarantine:
         assert flaky.called == 3
 
     def test_the_rest_grows_twofold_up_to_five_minutes(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
         for pause in (1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300):
             called = flaky.called
-            advance(pause - 0.001)
+            clock.advance(pause - 0.001)
             telemetry.execute("a.b", {})
             assert flaky.called == called
 
-            advance(0.001)
+            clock.advance(0.001)
             telemetry.execute("a.b", {})
             telemetry.execute("a.b", {})
             assert flaky.called == called + 1
 
     def test_backoff_resets_after_a_success(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
-        advance(1)
+        clock.advance(1)
         telemetry.execute("a.b", {})
         failure, flaky.broken = flaky.broken, None
-        advance(2)
+        clock.advance(2)
         telemetry.execute("a.b", {})
         assert state(telemetry) == "attached"
 
         flaky.broken = failure
         telemetry.execute("a.b", {})
         called = flaky.called
-        advance(1)
+        clock.advance(1)
         telemetry.execute("a.b", {})
         assert flaky.called == called + 1
 
@@ -163,12 +162,12 @@ class TestQuarantine:
         self,
         telemetry: Telemetry,
         failures: list[Any],
-        advance: Advance,
+        clock: FrozenClock,
         caplog: pytest.LogCaptureFixture,
     ) -> None:
         telemetry.execute("a.b", {})
         telemetry.execute("a.b", {})
-        advance(1)
+        clock.advance(1)
         telemetry.execute("a.b", {})
 
         assert [data["on_failure"] for _, data in failures] == ["quarantine"] * 2
@@ -179,7 +178,7 @@ class TestQuarantine:
         assert {info.failures for info in telemetry.list_handlers("a.b")} == {2}
 
     def test_release_ends_it_at_once(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
         flaky.broken = None
@@ -192,16 +191,16 @@ class TestQuarantine:
         assert flaky.called == 3
 
     def test_a_rest_after_a_release_is_a_first_one(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
-        advance(1)
+        clock.advance(1)
         telemetry.execute("a.b", {})
         telemetry.release("h")
         telemetry.execute("a.b", {})
         called = flaky.called
 
-        advance(1)
+        clock.advance(1)
         telemetry.execute("a.b", {})
 
         assert flaky.called == called + 1
@@ -227,7 +226,7 @@ class TestQuarantine:
         assert not telemetry.event("a.b").handlers
 
     def test_handler_that_detaches_itself_during_a_retry_stays_detached(
-        self, telemetry: Telemetry, advance: Advance
+        self, telemetry: Telemetry, clock: FrozenClock
     ) -> None:
         seen: list[str] = []
 
@@ -239,7 +238,7 @@ class TestQuarantine:
 
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
         telemetry.execute("e.f", {})
-        advance(1)
+        clock.advance(1)
         telemetry.execute("e.f", {})
         telemetry.execute("e.f", {})
 
@@ -247,10 +246,10 @@ class TestQuarantine:
         assert telemetry.list_handlers("e") == []
 
     def test_canceled_retry_is_repeated_with_the_next_event(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         telemetry.execute("a.b", {})
-        advance(1)
+        clock.advance(1)
         flaky.broken = KeyboardInterrupt()
         with pytest.raises(KeyboardInterrupt):
             telemetry.execute("a.b", {})
@@ -260,7 +259,7 @@ class TestQuarantine:
         telemetry.execute("a.b", {})
         assert state(telemetry) == "attached"
 
-    def test_only_one_tries_at_a_time(self, telemetry: Telemetry, advance: Advance) -> None:
+    def test_only_one_tries_at_a_time(self, telemetry: Telemetry, clock: FrozenClock) -> None:
         entered, leave = threading.Event(), threading.Event()
         called: list[str] = []
 
@@ -273,11 +272,11 @@ class TestQuarantine:
 
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
         telemetry.execute("e.f", {"who": "first"})
-        advance(1)
+        clock.advance(1)
         trial = threading.Thread(target=telemetry.execute, args=("e.f", {"who": "trial"}))
         trial.start()
         assert entered.wait(WAIT_TIMEOUT_S)
-        advance(1_000)
+        clock.advance(1_000)
         telemetry.execute("e.f", {"who": "meanwhile"})
         leave.set()
         trial.join()
@@ -286,7 +285,7 @@ class TestQuarantine:
         assert called == ["first", "trial", "afterwards"]
 
     def test_calls_that_began_before_it_fail_in_it_without_making_it_longer(
-        self, telemetry: Telemetry, advance: Advance
+        self, telemetry: Telemetry, clock: FrozenClock
     ) -> None:
         barrier = threading.Barrier(8, timeout=WAIT_TIMEOUT_S)
         called: list[str] = []
@@ -298,22 +297,16 @@ class TestQuarantine:
                 raise RuntimeError
 
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
-        threads = [
-            threading.Thread(target=telemetry.execute, args=("e.f", {"count": 1})) for _ in range(8)
-        ]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        run_concurrently(*[lambda: telemetry.execute("e.f", {"count": 1})] * 8)
         assert {info.failures for info in telemetry.list_handlers("e")} == {8}
 
-        advance(1)
+        clock.advance(1)
         telemetry.execute("e.f", {})
         assert len(called) == 9
         assert state(telemetry, "i") == "attached"
 
     def test_an_execution_that_began_before_a_release_still_tries(
-        self, telemetry: Telemetry, advance: Advance
+        self, telemetry: Telemetry, clock: FrozenClock
     ) -> None:
         called: list[str] = []
 
@@ -333,7 +326,7 @@ class TestQuarantine:
         assert state(telemetry, "i") == "attached"
 
     def test_a_trial_that_fails_after_a_release_begins_a_first_rest(
-        self, telemetry: Telemetry, flaky: Flaky, advance: Advance
+        self, telemetry: Telemetry, flaky: Flaky, clock: FrozenClock
     ) -> None:
         called: list[str] = []
 
@@ -346,9 +339,9 @@ class TestQuarantine:
 
         telemetry.attach("i", "e.f", handler, on_failure="quarantine")
         telemetry.execute("e.f", {})
-        advance(1)
+        clock.advance(1)
         telemetry.execute("e.f", {})
         assert state(telemetry, "i") == "quarantined"
-        advance(1)
+        clock.advance(1)
         telemetry.execute("e.f", {})
         assert (len(called), state(telemetry, "i")) == (3, "attached")

@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
@@ -17,8 +16,9 @@ import pytest
 import trio
 
 from heliograph import EventNameError, Telemetry, spans
+from heliograph.testing import FrozenClock
+from tests.support.threads import run_concurrently
 
-Advance = Callable[[float], None]
 OpenSpan = Callable[..., Any]
 CONTEXT = "telemetry_span_context"
 SECOND = 1_000_000_000
@@ -64,21 +64,21 @@ def span(request: pytest.FixtureRequest, telemetry: Telemetry) -> OpenSpan:
 
 class TestStartAndStop:
     def test_span_events_carry_nanosecond_times_and_metadata(
-        self, span: OpenSpan, seen: Seen, advance: Advance
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         with span({"who": "x"}):
-            advance(3)
+            clock.advance(3)
 
         assert seen == [
             (
                 "a.b.start",
                 {"monotonic_time": 1_000 * SECOND, "system_time": 2_000 * SECOND},
-                {"who": "x", CONTEXT: "span-1"},
+                {"who": "x", CONTEXT: 1},
             ),
             (
                 "a.b.stop",
                 {"duration": 3 * SECOND, "monotonic_time": 1_003 * SECOND},
-                {"who": "x", CONTEXT: "span-1"},
+                {"who": "x", CONTEXT: 1},
             ),
         ]
 
@@ -91,21 +91,21 @@ class TestStartAndStop:
         assert stop["monotonic_time"] - start["monotonic_time"] == stop["duration"]
 
     def test_the_time_that_start_handlers_take_is_part_of_the_operation(
-        self, telemetry: Telemetry, span: OpenSpan, seen: Seen, advance: Advance
+        self, telemetry: Telemetry, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
-        telemetry.attach("slow", "a.b.start", lambda *_: advance(2))
+        telemetry.attach("slow", "a.b.start", lambda *_: clock.advance(2))
         with span():
-            advance(1)
+            clock.advance(1)
 
         assert seen.measurements[1]["duration"] == 3 * SECOND
 
     def test_the_body_adds_measurements_to_stop(
-        self, span: OpenSpan, seen: Seen, advance: Advance
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         with span() as active:
             active.measurements["bytes"] = 7
             active.measurements["batches"] = 2
-            advance(1)
+            clock.advance(1)
 
         assert "bytes" not in seen.measurements[0]
         assert seen.measurements[1] == {
@@ -116,11 +116,11 @@ class TestStartAndStop:
         }
 
     def test_the_body_cannot_override_the_times(
-        self, span: OpenSpan, seen: Seen, advance: Advance
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock
     ) -> None:
         with span() as active:
             active.measurements.update(duration=-1, monotonic_time=-1)
-            advance(1)
+            clock.advance(1)
 
         assert seen.measurements[1] == {"duration": SECOND, "monotonic_time": 1_001 * SECOND}
 
@@ -323,11 +323,7 @@ class TestContext:
                 with telemetry.span("a.b") as active:
                     contexts.append(active.context)
 
-        threads = [threading.Thread(target=work) for _ in range(8)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        run_concurrently(*[work] * 8)
 
         assert len(set(contexts)) == 4_000
 
@@ -432,12 +428,12 @@ class TestSuccess:
 class TestException:
     @pytest.mark.parametrize(("reason", "kind"), KINDS, ids=lambda value: repr(value)[:60])
     def test_exception_event_has_the_kind_and_the_original_propagates(
-        self, span: OpenSpan, seen: Seen, advance: Advance, reason: BaseException, kind: str
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock, reason: BaseException, kind: str
     ) -> None:
         caught: BaseException | None = None
         try:
             with span({"who": "x"}):
-                advance(1)
+                clock.advance(1)
                 raise reason
         except BaseException as left:  # noqa: BLE001 - interrupts and cancellations are the cases
             caught = left
@@ -447,7 +443,7 @@ class TestException:
         assert seen.measurements[1] == {"duration": SECOND, "monotonic_time": 1_001 * SECOND}
         data = dict(seen.metadata[1])
         stacktrace = data.pop("stacktrace")
-        assert data == {"who": "x", CONTEXT: "span-1", "kind": kind, "reason": reason}
+        assert data == {"who": "x", CONTEXT: 1, "kind": kind, "reason": reason}
         assert data["reason"] is reason
         assert isinstance(stacktrace, traceback.StackSummary)
         assert stacktrace[-1].line == "raise reason"
@@ -495,11 +491,11 @@ class TestException:
 
     @pytest.mark.parametrize("failure", [LookupError, KeyboardInterrupt, asyncio.CancelledError])
     def test_exception_event_includes_earlier_measurements(
-        self, span: OpenSpan, seen: Seen, advance: Advance, failure: type[BaseException]
+        self, span: OpenSpan, seen: Seen, clock: FrozenClock, failure: type[BaseException]
     ) -> None:
         with contextlib.suppress(failure), span() as active:
             active.measurements.update(bytes=7, duration=-1, monotonic_time=-1)
-            advance(1)
+            clock.advance(1)
             raise failure
 
         assert seen.events == ["a.b.start", "a.b.exception"]
@@ -544,11 +540,11 @@ class TestException:
 
 
 class TestWhereItRuns:
-    def test_async_with_is_with(self, span: OpenSpan, seen: Seen, advance: Advance) -> None:
+    def test_async_with_is_with(self, span: OpenSpan, seen: Seen, clock: FrozenClock) -> None:
         async def main() -> None:
             async with span({"who": "x"}) as active:
                 active.measurements["bytes"] = 7
-                advance(1)
+                clock.advance(1)
 
         asyncio.run(main())
         trio.run(main)
@@ -580,9 +576,7 @@ class TestWhereItRuns:
     def test_a_span_may_end_in_another_thread(self, span: OpenSpan, seen: Seen) -> None:
         active = span({"who": "x"})
         active.__enter__()
-        thread = threading.Thread(target=active.__exit__, args=(None, None, None))
-        thread.start()
-        thread.join()
+        run_concurrently(lambda: active.__exit__(None, None, None))
 
         assert seen.events == ["a.b.start", "a.b.stop"]
         assert seen.metadata[0] == seen.metadata[1]

@@ -5,9 +5,7 @@ from __future__ import annotations
 
 import inspect
 import json
-import os
 import re
-import subprocess
 import sys
 from pathlib import Path
 from typing import get_type_hints
@@ -15,6 +13,7 @@ from typing import get_type_hints
 import pytest
 
 import heliograph.typing
+from tests.support.processes import REPOSITORY, run_process
 
 
 @pytest.mark.parametrize(
@@ -30,20 +29,14 @@ def test_editors_show_what_help_says(function, shown) -> None:
 
 
 USAGES = sorted((Path(__file__).parents[1] / "data" / "typing").glob("*.py"))
-ROOT = Path(__file__).parents[2]
 
 
 def mypy(usage: Path, directory: Path) -> dict[int, str]:
     """What mypy refuses, by line."""
-    done = subprocess.run(
-        [
-            *(sys.executable, "-m", "mypy", "--config-file=", "--strict", "--no-error-summary"),
-            *("--cache-dir", str(ROOT / ".mypy_cache" / "typing"), "--hide-error-context"),
-            str(usage),
-        ],
-        check=False,
-        capture_output=True,
-        text=True,
+    done = run_process(
+        *(sys.executable, "-m", "mypy", "--config-file=", "--strict", "--no-error-summary"),
+        *("--cache-dir", str(REPOSITORY / ".mypy_cache" / "typing"), "--hide-error-context"),
+        str(usage),
         cwd=directory,
     )
     assert done.returncode in {0, 1}, done.stdout + done.stderr
@@ -53,16 +46,11 @@ def mypy(usage: Path, directory: Path) -> dict[int, str]:
 
 def pyright(usage: Path, directory: Path) -> dict[int, str]:
     """What Pyright refuses, by line."""
-    done = subprocess.run(
-        [
-            *(sys.executable, "-m", "pyright", "--pythonpath", sys.executable, "--outputjson"),
-            str(usage),
-        ],
-        check=False,
-        capture_output=True,
-        text=True,
+    done = run_process(
+        *(sys.executable, "-m", "pyright", "--pythonpath", sys.executable, "--outputjson"),
+        str(usage),
         cwd=directory,
-        env={**os.environ, "PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"},
+        PYRIGHT_PYTHON_IGNORE_WARNINGS="1",
     )
     assert done.returncode in {0, 1}, done.stdout + done.stderr
     return {

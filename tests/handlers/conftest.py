@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A catalog for handlers to be told by."""
+"""The catalog that the handlers' tests share."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-SHOP = """\
+SHOP_CATALOG_YAML = """\
 catalog: shop
 version: 1.0.0
 brief: Orders of a shop
@@ -30,8 +30,8 @@ spans:
 
 
 @pytest.fixture
-def shop(tmp_path: Path) -> Path:
+def shop_catalog(tmp_path: Path) -> Path:
     """The path of a catalog in which `margin` and `card` are sensitive."""
     path = tmp_path / "shop.yaml"
-    path.write_text(SHOP)
+    path.write_text(SHOP_CATALOG_YAML)
     return path

@@ -31,10 +31,10 @@ def place(telemetry: Telemetry) -> None:
 
 
 def test_a_json_line_has_it_and_the_events_own_field_wins(
-    telemetry: Telemetry, shop: Path, tmp_path: Path
+    telemetry: Telemetry, shop_catalog: Path, tmp_path: Path
 ) -> None:
     path = tmp_path / "events.jsonl"
-    with JsonLines(path, catalog=shop) as lines:
+    with JsonLines(path, catalog=shop_catalog) as lines:
         telemetry.attach("lines", "shop.order.placed", lines)
         place(telemetry)
 
@@ -42,18 +42,18 @@ def test_a_json_line_has_it_and_the_events_own_field_wins(
 
 
 def test_a_log_line_has_it(
-    telemetry: Telemetry, shop: Path, caplog: pytest.LogCaptureFixture
+    telemetry: Telemetry, shop_catalog: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    telemetry.attach("log", "shop.order.placed", LogLine(catalog=shop))
+    telemetry.attach("log", "shop.order.placed", LogLine(catalog=shop_catalog))
     with caplog.at_level(logging.INFO):
         place(telemetry)
 
     assert caplog.messages == ["shop.order.placed count=1 order_id=A-17 tenant=acme"]
 
 
-def test_the_console_has_it(telemetry: Telemetry, shop: Path) -> None:
+def test_the_console_has_it(telemetry: Telemetry, shop_catalog: Path) -> None:
     output = io.StringIO()
-    telemetry.attach("console", "shop.order.placed", Console(output, catalog=shop))
+    telemetry.attach("console", "shop.order.placed", Console(output, catalog=shop_catalog))
     place(telemetry)
 
     assert output.getvalue().rstrip().endswith("order_id=A-17  tenant=acme")
@@ -66,11 +66,13 @@ def test_captured_events_have_it(telemetry: Telemetry) -> None:
     captured.assert_event("shop.order.placed", metadata={"order_id": "A-17", "tenant": "acme"})
 
 
-def test_a_stream_has_it_and_prints_nothing_sensitive(telemetry: Telemetry, shop: Path) -> None:
+def test_a_stream_has_it_and_prints_nothing_sensitive(
+    telemetry: Telemetry, shop_catalog: Path
+) -> None:
     async def read() -> None:
         async with (
             events("shop.order.placed", telemetry=telemetry) as every,
-            load(shop).stream("shop.order.*", telemetry=telemetry) as discreet,
+            load(shop_catalog).stream("shop.order.*", telemetry=telemetry) as discreet,
         ):
             place(telemetry)
             assert (await anext(every)).metadata["tenant"] == "acme"
@@ -82,8 +84,10 @@ def test_a_stream_has_it_and_prints_nothing_sensitive(telemetry: Telemetry, shop
     asyncio.run(read())
 
 
-def test_strict_checks_see_the_events_own_fields_only(telemetry: Telemetry, shop: Path) -> None:
-    with load(shop).enforce(telemetry=telemetry):
+def test_strict_checks_see_the_events_own_fields_only(
+    telemetry: Telemetry, shop_catalog: Path
+) -> None:
+    with load(shop_catalog).enforce(telemetry=telemetry):
         telemetry.execute("shop.order.seen", {"count": 1})
 
 

@@ -17,8 +17,8 @@ from heliograph.handlers.catalog_traits import Declared, Traits
     [lambda path: path, str, lambda path: [path], load, lambda path: load(path).documents[0]],
     ids=["path", "string", "list", "catalog", "document"],
 )
-def test_traits_come_from_a_catalog_however_it_is_given(shop: Path, given: Any) -> None:
-    traits = Declared(given(shop)).of("shop.order.placed")
+def test_traits_come_from_a_catalog_however_it_is_given(shop_catalog: Path, given: Any) -> None:
+    traits = Declared(given(shop_catalog)).of("shop.order.placed")
     assert traits == Traits(
         severity="warn",
         kind="point",
@@ -28,8 +28,8 @@ def test_traits_come_from_a_catalog_however_it_is_given(shop: Path, given: Any) 
     )
 
 
-def test_a_spans_exception_is_an_error_and_its_duration_in_nanoseconds(shop: Path) -> None:
-    declared = Declared(shop)
+def test_a_spans_exception_is_an_error_and_its_duration_in_nanoseconds(shop_catalog: Path) -> None:
+    declared = Declared(shop_catalog)
     exception = declared.of("shop.checkout.exception")
     assert exception.severity == "error"
     assert exception.hidden_metadata == {"card"}
@@ -49,8 +49,8 @@ def test_a_spans_exception_is_an_error_and_its_duration_in_nanoseconds(shop: Pat
     ],
 )
 def test_an_undeclared_event_is_told_by_its_name(
-    shop: Path, with_catalog: bool, event: str, kind: str, severity: str | None
+    shop_catalog: Path, with_catalog: bool, event: str, kind: str, severity: str | None
 ) -> None:
-    traits = Declared(shop if with_catalog else None).of(event)
+    traits = Declared(shop_catalog if with_catalog else None).of(event)
     assert (traits.kind, traits.severity) == (kind, severity)
     assert not traits.hidden_measurements | traits.hidden_metadata

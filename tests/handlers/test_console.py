@@ -21,7 +21,7 @@ from heliograph import Error, Ok, Telemetry
 from heliograph.handlers import Console, console_line
 from heliograph.handlers.readable_values import duration
 from heliograph.modboss import UnreachableError
-from heliograph.spans import set_sources
+from heliograph.testing import frozen_clock
 
 if sys.platform != "win32":
     import fcntl
@@ -35,10 +35,8 @@ def steady(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     for name in ("NO_COLOR", "FORCE_COLOR"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("TERM", "xterm")
-    contexts = iter(range(1, 1000))
-    before = set_sources(lambda: 0, lambda: 1_767_323_045_006_000_000, lambda: next(contexts))
-    yield
-    set_sources(*before)
+    with frozen_clock(time_ns=1_767_323_045_006_000_000):
+        yield
 
 
 class Terminal(io.StringIO):
@@ -113,10 +111,10 @@ class TestALine:
         assert shown(measurements, metadata) == expected
 
     def test_knows_from_the_catalog_which_are_durations_and_which_are_sensitive(
-        self, shop: Path
+        self, shop_catalog: Path
     ) -> None:
         carried = ({"count": 1, "wait": 2500, "margin": 0.5}, {"order_id": "x", "card": "4111"})
-        assert shown(*carried, catalog=shop) == "count=1  wait=2.50 µs  order_id=x"
+        assert shown(*carried, catalog=shop_catalog) == "count=1  wait=2.50 µs  order_id=x"
 
     @pytest.mark.medium
     @given(st.text(st.characters()), st.text(st.characters()))
@@ -334,10 +332,10 @@ class TestColours:
         ],
     )
     def test_say_how_it_went(
-        self, shop: Path, event: str, metadata: dict[str, Any], colour: int
+        self, shop_catalog: Path, event: str, metadata: dict[str, Any], colour: int
     ) -> None:
         output = io.StringIO()
-        Console(output, color=True, catalog=shop)(event, {"n": 1}, metadata)
+        Console(output, color=True, catalog=shop_catalog)(event, {"n": 1}, metadata)
         assert f"\x1b[{colour}m{event}" in output.getvalue()
 
     def test_do_not_change_the_text(self) -> None:

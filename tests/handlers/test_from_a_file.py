@@ -28,8 +28,8 @@ handlers:
 
 
 @pytest.fixture
-def file(shop: Path) -> Path:
-    return shop.with_name("handlers.yaml")
+def file(shop_catalog: Path) -> Path:
+    return shop_catalog.with_name("handlers.yaml")
 
 
 @pytest.fixture

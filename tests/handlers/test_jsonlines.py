@@ -8,9 +8,9 @@ import json
 import os
 import signal
 import sys
-import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +21,9 @@ from hypothesis import strategies as st
 from heliograph import Error, Telemetry
 from heliograph.events import JSONLINES_DROPPED
 from heliograph.handlers import JsonLines, json_line, jsonlines, rotating_file
-from heliograph.spans import set_sources
+from heliograph.testing import FrozenClock, frozen_clock
+from tests.support.processes import fork_child, wait_for_child
+from tests.support.threads import run_concurrently
 
 if sys.platform != "win32":
     import fcntl
@@ -45,23 +47,11 @@ def drops(telemetry: Telemetry) -> list[tuple[int, str]]:
     return seen
 
 
-class Clock:
-    """A monotonic clock that stands still until it is told."""
-
-    def __init__(self) -> None:
-        self.time = 0
-
-    def __call__(self) -> int:
-        return self.time
-
-
 @pytest.fixture
-def clock() -> Iterator[Clock]:
-    """The core's monotonic clock; its wall clock stands at 2026-01-02 03:04:05.000000006."""
-    clock = Clock()
-    before = set_sources(clock, lambda: 1_767_323_045_000_000_006, object)
-    yield clock
-    set_sources(*before)
+def clock() -> Iterator[FrozenClock]:
+    """A manual clock that starts at 2026-01-02 03:04:05.000000006."""
+    with frozen_clock(time_ns=1_767_323_045_000_000_006) as clock:
+        yield clock
 
 
 def power_of_ten(exponent: int) -> int:
@@ -86,7 +76,7 @@ def emit(lines: JsonLines, *given: int) -> None:
 
 
 class TestALine:
-    def test_has_time_event_measurements_and_metadata(self, path: Path, clock: Clock) -> None:
+    def test_has_time_event_measurements_and_metadata(self, path: Path, clock: FrozenClock) -> None:
         with JsonLines(path) as lines:
             lines("a.b", {"n": 1}, {"who": "ä", "result": Error(ValueError("x"))})
         assert path.read_text(encoding="utf-8") == (
@@ -106,14 +96,16 @@ class TestALine:
         ],
     )
     def test_has_the_events_own_time_if_it_carries_one(
-        self, path: Path, clock: Clock, system_time: object, time: str
+        self, path: Path, clock: FrozenClock, system_time: object, time: str
     ) -> None:
         with JsonLines(path) as lines:
             lines("a.b", {"system_time": system_time}, {})
         assert read(path)[0]["time"] == time
 
-    def test_leaves_out_what_the_catalog_calls_sensitive(self, path: Path, shop: Path) -> None:
-        with JsonLines(path, catalog=shop) as lines:
+    def test_leaves_out_what_the_catalog_calls_sensitive(
+        self, path: Path, shop_catalog: Path
+    ) -> None:
+        with JsonLines(path, catalog=shop_catalog) as lines:
             lines("shop.order.placed", {"count": 1, "margin": 0.5}, {"order_id": "x", "card": "4"})
             lines("other.event", {}, {"card": "kept: nobody has called it sensitive here"})
         placed, other = read(path)
@@ -350,13 +342,13 @@ def largest_file(size: int) -> Iterator[None]:
 
 class TestWhatCannotBeWritten:
     def test_is_counted_and_told_of_and_writing_goes_on_when_it_can(
-        self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: Clock
+        self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         path = tmp_path / "missing" / "events.jsonl"
         with JsonLines(path, telemetry=telemetry) as lines:
             emit(lines, 1, 2, 3)
             assert drops == [(1, "write_failed")]
-            clock.time += SECOND
+            clock.advance(1)
             emit(lines, 4)
             assert drops == [(1, "write_failed"), (3, "write_failed")]
             emit(lines, 5)
@@ -367,14 +359,14 @@ class TestWhatCannotBeWritten:
         assert numbers(path) == [6]
 
     def test_is_told_of_when_closing_at_the_latest(
-        self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: Clock
+        self, tmp_path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         lines = JsonLines(tmp_path / "missing" / "events.jsonl", telemetry=telemetry)
         emit(lines, 1, 2)
         lines.close()
         lines.close()
         assert drops == [(1, "write_failed"), (1, "write_failed")]
-        clock.time += SECOND
+        clock.advance(1)
         emit(lines, 3)
         assert drops[2:] == [(1, "closed")]
 
@@ -395,13 +387,13 @@ class TestWhatCannotBeWritten:
 
     @pytest.mark.parametrize("time_passes", [0, SECOND])
     def test_does_not_go_round_when_the_handler_hears_of_its_own_drops(
-        self, path: Path, telemetry: Telemetry, clock: Clock, time_passes: int
+        self, path: Path, telemetry: Telemetry, clock: FrozenClock, time_passes: int
     ) -> None:
         lines = JsonLines(path.parent / "missing" / "x", telemetry=telemetry)
         telemetry.attach_many("lines", ["a.b", JSONLINES_DROPPED.name], lines, on_failure="keep")
         for _ in range(3):
             telemetry.execute("a.b", {"n": 1})
-            clock.time += time_passes
+            clock.advance(ns=time_passes)
         lines.close()
         assert lines.dropped < 20
 
@@ -436,11 +428,7 @@ class TestSharing:
             emit(lines, *range(first, first + 200))
 
         with JsonLines(path, max_line=256, max_bytes=20_000, backups=100) as lines:
-            threads = [threading.Thread(target=work, args=(200 * n,)) for n in range(8)]
-            for thread in threads:
-                thread.start()
-            for thread in threads:
-                thread.join()
+            run_concurrently(*[partial(work, 200 * n) for n in range(8)])
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(1600))
 
@@ -453,14 +441,7 @@ class TestSharing:
             emit(lines, *range(first, first + 300))
 
         with JsonLines(path, **options) as one, JsonLines(path, **options) as other:
-            threads = [
-                threading.Thread(target=work, args=(lines, 300 * n))
-                for n, lines in enumerate((one, other))
-            ]
-            for thread in threads:
-                thread.start()
-            for thread in threads:
-                thread.join()
+            run_concurrently(partial(work, one, 0), partial(work, other, 300))
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(600))
 
@@ -469,19 +450,21 @@ class TestSharing:
     ) -> None:
         lines = JsonLines(path, max_line=256, max_bytes=2_000, backups=100, telemetry=telemetry)
         emit(lines, 0)
+
+        def emit_in_child() -> None:
+            emit(lines, *range(100, 200))
+            assert lines.dropped == 0
+
         with lines._lock:  # held while forking: the child must not wait for it
-            child = os.fork()
-            if child == 0:
-                emit(lines, *range(100, 200))
-                os._exit(min(lines.dropped, 1))
+            child = fork_child(emit_in_child)
         emit(lines, *range(1, 100))
-        assert os.waitpid(child, 0)[1] == 0
+        assert wait_for_child(child) == 0
         lines.close()
         written = [number for file in path.parent.iterdir() for number in numbers(file)]
         assert sorted(written) == list(range(200))
 
     def test_a_child_leaves_it_to_the_parent_to_tell_of_drops(
-        self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: Clock
+        self, path: Path, telemetry: Telemetry, drops: list[tuple[int, str]], clock: FrozenClock
     ) -> None:
         lines = JsonLines(path.parent / "missing" / "x", telemetry=telemetry)
         emit(lines, 1, 2)

@@ -170,16 +170,20 @@ def test_a_line_has_no_control_characters(
     ],
 )
 def test_the_level_is_the_given_one_or_the_declared_severity(
-    shop: Path, caplog: pytest.LogCaptureFixture, event: str, options: dict[str, Any], level: int
+    shop_catalog: Path,
+    caplog: pytest.LogCaptureFixture,
+    event: str,
+    options: dict[str, Any],
+    level: int,
 ) -> None:
     if "catalog" in options:
-        options = {**options, "catalog": str(shop)}
+        options = {**options, "catalog": str(shop_catalog)}
     log_line(event, {}, {}, options)
     assert [record.levelno for record in caplog.records] == [level]
 
 
-def test_sensitive_fields_are_omitted(shop: Path, caplog: pytest.LogCaptureFixture) -> None:
-    handler = LogLine(catalog=shop)
+def test_sensitive_fields_are_omitted(shop_catalog: Path, caplog: pytest.LogCaptureFixture) -> None:
+    handler = LogLine(catalog=shop_catalog)
     handler("shop.order.placed", {"count": 1, "margin": 0.5}, {"order_id": "x", "card": "4111"})
     (record,) = caplog.records
     assert record.message == "shop.order.placed count=1 order_id=x"

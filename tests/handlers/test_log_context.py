@@ -6,8 +6,6 @@ from __future__ import annotations
 import importlib
 import io
 import json
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -17,15 +15,16 @@ from opentelemetry.sdk.trace import TracerProvider
 import heliograph
 from heliograph import Telemetry
 from heliograph.handlers import JsonLines, add_context
+from tests.support.processes import run_python
 
 TRACER = TracerProvider().get_tracer("shop")
 
 
 def test_a_json_line_has_what_log_agents_look_for(
-    telemetry: Telemetry, shop: Path, tmp_path: Path
+    telemetry: Telemetry, shop_catalog: Path, tmp_path: Path
 ) -> None:
     path = tmp_path / "events.jsonl"
-    with JsonLines(path, catalog=shop) as lines:
+    with JsonLines(path, catalog=shop_catalog) as lines:
         for event in ("shop.order.placed", "shop.order.seen", "shop.checkout.exception", "a.b"):
             telemetry.attach(event, event, lines)
         with TRACER.start_as_current_span("GET /", Context()) as span:
@@ -70,8 +69,6 @@ import sys
 from heliograph.handlers import add_context
 print(add_context(None, "info", {"event": "x"}), "opentelemetry" in sys.modules)
 """
-    done = subprocess.run(
-        [sys.executable, "-c", program], check=True, capture_output=True, text=True
-    )
+    output = run_python("-c", program)
 
-    assert done.stdout == "{'event': 'x'} False\n"
+    assert output == "{'event': 'x'} False\n"

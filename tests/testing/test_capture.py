@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import subprocess
-import sys
 import threading
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -22,6 +20,9 @@ import heliograph
 from heliograph import EventNameError, Telemetry
 from heliograph.stream import Snapshot
 from heliograph.testing import Captured, CapturedSpan, capture, frozen_clock
+from tests.support.processes import run_python
+from tests.support.threads import run_concurrently
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits events of its own making")
 
@@ -138,12 +139,8 @@ class TestCapturing:
             for _ in range(200):
                 telemetry.execute("a.b", {})
 
-        threads = [threading.Thread(target=emit) for _ in range(4)]
         with capture(telemetry=telemetry) as events:
-            for thread in threads:
-                thread.start()
-            for thread in threads:
-                thread.join()
+            run_concurrently(*[emit] * 4)
 
         assert len(events) == 800
 
@@ -158,11 +155,9 @@ class TestCapturing:
             "try: events.assert_event('a.b.stap')\n"
             "except AssertionError as failure: print(str(failure).splitlines()[0])\n"
         )
-        result = subprocess.run(
-            [sys.executable, "-c", program], capture_output=True, text=True, check=True
-        )
+        output = run_python("-c", program)
 
-        assert result.stdout.startswith("no 'a.b.stap' was captured; did you mean 'a.b.stop'")
+        assert output.startswith("no 'a.b.stap' was captured; did you mean 'a.b.stop'")
 
 
 class TestReading:
@@ -506,8 +501,7 @@ class TestWaitingInAThread:
                 target=lambda: waited.append(events.wait_for("a.b", {"n": 2}, {"who": "x"}))
             )
             waiting.start()
-            while not events._waiters:  # until it waits
-                pass
+            wait_until(lambda: events._waiters, interval=0.001)
             for number in range(4):
                 telemetry.execute("a.b", {"n": number}, {"who": "x"})
             waiting.join()

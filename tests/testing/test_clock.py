@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from datetime import UTC, datetime
 from itertools import pairwise
@@ -16,6 +15,7 @@ from heliograph import Telemetry
 from heliograph.spans import now
 from heliograph.testing import FrozenClock, capture, frozen_clock
 from heliograph.testing.clock import NEW_YEAR_2026_NS
+from tests.support.threads import run_concurrently
 
 
 def test_time_stands_still_until_it_is_advanced() -> None:
@@ -130,13 +130,6 @@ def test_advancing_adds_up_and_never_goes_back(moves: list[int]) -> None:
 
 def test_no_step_is_lost_between_threads() -> None:
     clock = FrozenClock(step_ns=1)
-    threads = [
-        threading.Thread(target=lambda: [clock.monotonic_ns() for _ in range(500)])
-        for _ in range(4)
-    ]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    run_concurrently(*[lambda: [clock.monotonic_ns() for _ in range(500)]] * 4)
 
     assert clock.monotonic_ns() == 2000
