@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Ends the threads of stores that a test has left open, as a killed process would."""
+"""Stops the threads of stores that a test has left open to simulate a crash."""
 
 from __future__ import annotations
+
+from collections.abc import Iterator
 
 import pytest
 
@@ -9,10 +11,16 @@ from heliograph.store.store import Store
 
 
 @pytest.fixture(autouse=True)
-def no_store_outlives_its_test(monkeypatch):
-    """A store's thread would log that its folder is gone, into the records of a later test."""
-    stores, run = [], Store._run
-    monkeypatch.setattr(Store, "_run", lambda store: (stores.append(store), run(store)))
+def stop_store_threads(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Keep a store's thread from logging during a later test that its directory is missing."""
+    stores: list[Store] = []
+    run = Store._run
+
+    def register_and_run(store: Store) -> None:
+        stores.append(store)
+        run(store)
+
+    monkeypatch.setattr(Store, "_run", register_and_run)
     yield
     for store in stores:
         store._closed = True

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import gzip
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,24 +18,35 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from heliograph.store import Keep, Store
 from heliograph.store import clock_correction as clock
 from heliograph.store.inspection import requests
-from tests.store.test_journal import FRAME, head, item, points
+from heliograph.testing import FrozenClock
+from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
+from tests.store.support import deliver_requests
 
 YEAR = 365 * 86400 * 10**9
 
 
-class Clock:
-    """A clock that is behind until it is set."""
+class SkewedWallClock:
+    """Makes the system's wall clock lag by `behind_ns`, as it does until it is synchronized.
+
+    The uptime and the correct time come from a `FrozenClock` that ticks with each read, so that
+    the store measures the same step even if the process stalls between reading the two.
+    """
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.behind = 50 * YEAR
-        right = time.time_ns
-        monkeypatch.setattr(time, "time_ns", lambda: right() - self.behind)
-        monkeypatch.setattr(clock, "_is_synchronized", lambda: self.behind == 0)
+        self.behind_ns = 50 * YEAR
+        self._clock = FrozenClock(monotonic_ns=1_000 * 10**9, time_ns=time.time_ns(), step_ns=1_000)
+        monkeypatch.setattr(time, "time_ns", self._time_ns)
+        monkeypatch.setattr(clock, "uptime", lambda: self._clock.monotonic_ns() / 1e9)
+        monkeypatch.setattr(clock, "_is_synchronized", lambda: self.behind_ns == 0)
+
+    def _time_ns(self) -> int:
+        self._clock.advance(ns=self._clock.step_ns)
+        return self._clock.time_ns() - self.behind_ns
 
 
 @pytest.fixture
-def clock_offset(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    return Clock(monkeypatch)
+def wall_clock(monkeypatch: pytest.MonkeyPatch) -> SkewedWallClock:
+    return SkewedWallClock(monkeypatch)
 
 
 @pytest.fixture
@@ -46,31 +56,29 @@ def keep(tmp_path: Path) -> Keep:
 
 def read(store: Store, *numbers: int) -> None:
     """Readings of now, by the clock."""
-    series = store.journal.series(FRAME, head("pump"))
+    series = store.journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for number in numbers:
-        store.journal.add(series, item(time.time_ns(), number))
+        store.journal.add(series, encode_point(time.time_ns(), number))
 
 
 def drain(store: Store) -> Iterator[tuple[int, float]]:
     for live in (True, False):
-        while (next_ := store.next("metrics", live=live)) is not None:
-            entry, request = next_
-            store.done("metrics", entry, entry.items)
-            for _, at, value in points(gzip.decompress(request)):
-                yield int(value), at
+        for request in deliver_requests(store, live=live):
+            for _, time_ns, value in decode_points(request):
+                yield int(value), time_ns
 
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("behind", [50 * YEAR, 3600 * 10**9])
 def test_readings_from_before_the_clock_was_set_get_their_time(
-    behind: int, killed: bool, keep: Keep, clock_offset: Clock, caplog: Any
+    behind: int, killed: bool, keep: Keep, wall_clock: SkewedWallClock, caplog: Any
 ) -> None:
-    began, clock_offset.behind = time.time_ns() + clock_offset.behind, behind
+    began, wall_clock.behind_ns = time.time_ns() + wall_clock.behind_ns, behind
     store = Store(keep)
     read(store, 1)
     store.commit()
     read(store, 2)  # is in no request yet when the clock is set
-    clock_offset.behind = 0
+    wall_clock.behind_ns = 0
     read(store, 3)
     store.commit()
     read(store, 4)
@@ -78,7 +86,7 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
     if killed:
         store.places.claim.release()
         store = Store(keep)
-    exported = [points(each) for each in requests(keep.folder, "metrics", keep.journal)]
+    exported = [decode_points(each) for each in requests(keep.folder, "metrics", keep.journal)]
     found = dict(drain(store))
     store.close()
 
@@ -88,7 +96,9 @@ def test_readings_from_before_the_clock_was_set_get_their_time(
     assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
 
 
-def test_data_is_held_back_while_the_clock_says_1970(keep: Keep, clock_offset: Clock) -> None:
+def test_data_is_held_back_while_the_clock_says_1970(
+    keep: Keep, wall_clock: SkewedWallClock
+) -> None:
     store = Store(keep)
     nudged: list[None] = []
     store.on_put("metrics", lambda: nudged.append(None))
@@ -98,7 +108,7 @@ def test_data_is_held_back_while_the_clock_says_1970(keep: Keep, clock_offset: C
     assert str(store.problem).startswith("the system clock reads 19")
     assert nudged == [None]
 
-    clock_offset.behind = 0
+    wall_clock.behind_ns = 0
     store.commit()
 
     assert nudged == [None, None]
@@ -108,13 +118,13 @@ def test_data_is_held_back_while_the_clock_says_1970(keep: Keep, clock_offset: C
 
 
 def test_times_that_nothing_can_correct_are_reported(
-    keep: Keep, clock_offset: Clock, monkeypatch: pytest.MonkeyPatch, caplog: Any
+    keep: Keep, wall_clock: SkewedWallClock, monkeypatch: pytest.MonkeyPatch, caplog: Any
 ) -> None:
     store = Store(keep)
     read(store, 1)
     store.close()
     monkeypatch.setattr(clock, "BOOT_ID", b"the next")
-    clock_offset.behind = 0
+    wall_clock.behind_ns = 0
 
     store = Store(keep)
 

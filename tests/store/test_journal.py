@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import gzip
-import os
 import signal
 import subprocess
 import sys
@@ -14,62 +12,35 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
-    ExportMetricsServiceRequest,
-)
-from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
-from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric, NumberDataPoint
 
-from heliograph.store import Frame, Keep, Store
+from heliograph.store import Keep, Store
 from heliograph.store.inspection import inspect_buffer, requests
 from heliograph.store.journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
-
-FRAME = Frame(
-    ((1, b""), (2, b""), (2, Metric(name="value", unit="V").SerializeToString()), (5, b"")), 1
-)
-
-
-def head(device: str) -> bytes:
-    attribute = KeyValue(key="device", value=AnyValue(string_value=device))
-    return NumberDataPoint(attributes=[attribute]).SerializeToString()
-
-
-def item(time: int, value: float) -> bytes:
-    return NumberDataPoint(time_unix_nano=time, as_double=value).SerializeToString()
-
-
-def points(request: bytes) -> list[tuple[str, int, float]]:
-    found = ExportMetricsServiceRequest.FromString(request)
-    metrics: list[Any] = [
-        metric
-        for resource in found.resource_metrics
-        for scope in resource.scope_metrics
-        for metric in scope.metrics
-    ]
-    assert {(each.name, each.unit) for each in metrics} <= {("value", "V")}
-    return [
-        (point.attributes[0].value.string_value, point.time_unix_nano, point.as_double)
-        for metric in metrics
-        for point in metric.gauge.data_points
-    ]
+from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
+from tests.store.support import deliver_requests
+from tests.support.processes import REPOSITORY
+from tests.support.waiting import wait_until
 
 
 def test_a_batch_has_the_items_of_each_series_side_by_side(tmp_path: Path) -> None:
     batches: list[Batch] = []
     journal = Journal(tmp_path, lambda: None, lambda _: None)
-    boiler, pump = journal.series(FRAME, head("boiler")), journal.series(FRAME, head("pump"))
+    boiler, pump = (
+        journal.series(GAUGE_FRAME, encode_attributes("boiler")),
+        journal.series(GAUGE_FRAME, encode_attributes("pump")),
+    )
     for time in (1, 2):
-        journal.add(boiler, item(time, 0.5))
-        journal.add(pump, item(time, 7.25))
+        journal.add(boiler, encode_point(time, 0.5))
+        journal.add(pump, encode_point(time, 7.25))
     assert journal.waiting() == 4
 
     journal.commit(batches.append)
     journal.commit(batches.append)  # nothing has come since
-    journal.extend([(pump, item(3, 8.5)), (boiler, item(3, 0.75))])
+    journal.extend([(pump, encode_point(3, 8.5)), (boiler, encode_point(3, 0.75))])
     journal.commit(batches.append)
     journal.close()
 
-    assert [points(each.request) for each in batches] == [
+    assert [decode_points(each.request) for each in batches] == [
         [("boiler", 1, 0.5), ("boiler", 2, 0.5), ("pump", 1, 7.25), ("pump", 2, 7.25)],
         [("boiler", 3, 0.75), ("pump", 3, 8.5)],
     ]
@@ -79,10 +50,10 @@ def test_a_batch_has_the_items_of_each_series_side_by_side(tmp_path: Path) -> No
 
 def test_a_device_that_comes_and_goes_does_not_fill_the_folder(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lambda _: None)
-    first = journal.series(FRAME, head("pump"))
+    first = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     used = sum(each.stat().st_size for each in tmp_path.iterdir())
 
-    again = [journal.series(FRAME, head("pump")) for _ in range(1000)]
+    again = [journal.series(GAUGE_FRAME, encode_attributes("pump")) for _ in range(1000)]
 
     assert {id(each) for each in again} == {id(first)}
     assert sum(each.stat().st_size for each in tmp_path.iterdir()) == used
@@ -93,23 +64,23 @@ def test_a_complete_batch_is_announced_and_requests_are_bounded(tmp_path: Path) 
     full: list[None] = []
     batches: list[Batch] = []
     journal = Journal(tmp_path, lambda: full.append(None), lambda _: None)
-    series = journal.series(FRAME, head("pump"))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for time in range(MAX_BATCH_ITEMS + 1):
-        journal.add(series, item(time, 1.0))
+        journal.add(series, encode_point(time, 1.0))
     assert full == [None]
 
     journal.commit(batches.append)
     journal.close()
 
     assert [each.items for each in batches] == [MAX_BATCH_ITEMS, 1]
-    found = [point for each in batches for point in points(each.request)]
+    found = [point for each in batches for point in decode_points(each.request)]
     assert found == [("pump", time, 1.0) for time in range(MAX_BATCH_ITEMS + 1)]
 
 
 def test_journal_overflow_is_counted(tmp_path: Path) -> None:
     lost: list[int] = []
     journal = Journal(tmp_path, lambda: None, lost.append)
-    series = journal.series(FRAME, head("pump"))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for _ in range(5):
         journal.add(series, bytes(500_000))
     assert (journal.waiting(), sum(lost)) == (4, 1)
@@ -122,7 +93,7 @@ def test_journal_overflow_is_counted(tmp_path: Path) -> None:
 def test_of_many_items_those_are_kept_that_fit(tmp_path: Path) -> None:
     lost: list[int] = []
     journal = Journal(tmp_path, lambda: None, lost.append)
-    series = journal.series(FRAME, head("pump"))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
 
     journal.extend([])
     journal.extend([(series, bytes(500_000))] * 6)
@@ -147,14 +118,14 @@ def test_a_kill_between_two_writes_brings_back_no_earlier_items(tmp_path: Path) 
             self.memory[at], self.memory = data, None
 
     journal = Journal(tmp_path, lambda: None, lambda _: None)
-    series = journal.series(FRAME, head("pump"))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for _ in range(2):  # both halves
-        journal.extend([(series, item(at, 1.0)) for at in range(9)])
+        journal.extend([(series, encode_point(at, 1.0)) for at in range(9)])
         journal.commit(lambda _: None)
     memory = journal._active.memory
     journal._active.memory = MemoryBuffer(memory)
     with pytest.raises(Killed):
-        journal.extend([(series, item(at, 2.0)) for at in range(3)])
+        journal.extend([(series, encode_point(at, 2.0)) for at in range(3)])
 
     assert list(read_journals(tmp_path, remove=False)) == []
     journal._active.memory = memory
@@ -172,7 +143,7 @@ def test_code_that_adds_faster_than_items_are_packed_waits_for_room(tmp_path: Pa
         return not is_full() and emptied() == before + 1
 
     journal = Journal(tmp_path, lambda: None, lost.append, wait=wait)
-    series = journal.series(FRAME, head("pump"))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for _ in range(10):
         journal.add(series, bytes(500_000))
     journal.commit(batches.append)
@@ -187,25 +158,26 @@ def test_without_a_folder_it_works_in_the_process(tmp_path: Path) -> None:
     for folder in (None, tmp_path / "absent"):
         batches: list[Batch] = []
         journal = Journal(folder, lambda: None, lambda _: None)
-        journal.add(journal.series(FRAME, head("pump")), item(1, 2.0))
+        journal.add(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 2.0))
         journal.commit(batches.append)
         journal.close()
-        assert points(batches[0].request) == [("pump", 1, 2.0)]
+        assert decode_points(batches[0].request) == [("pump", 1, 2.0)]
 
 
 KILLED = """
     import itertools, os, sys, threading, time
     from heliograph._util.files import filesystems as _mounts
     from heliograph.store import Keep, Store, segment_files
-    from tests.store.test_journal import FRAME, head, item
+    from tests.store.gauge_points import GAUGE_FRAME, encode_attributes, encode_point
 
     segment_files.MAX_DIRTY_AGE_S = float(sys.argv[4])
     _mounts.filesystem = lambda _: sys.argv[5]
     store = Store(Keep(sys.argv[1], batch=0.02, journal=sys.argv[1] + "/memory"))
-    series = [store.journal.series(FRAME, head(each)) for each in ("boiler", "pump")]
+    devices = ("boiler", "pump")
+    series = [store.journal.series(GAUGE_FRAME, encode_attributes(name)) for name in devices]
     out = os.open(sys.argv[2], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     for number in itertools.count(int(sys.argv[3])):
-        store.journal.add(series[number % 2], item(number, number / 10))
+        store.journal.add(series[number % 2], encode_point(number, number / 10))
         os.write(out, b"%d\\n" % number)
 """
 
@@ -223,18 +195,23 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
     for _ in range(5):
         process = subprocess.Popen(
             [sys.executable, "-c", textwrap.dedent(KILLED), folder, notes, str(first), old, disk],
-            cwd=Path(__file__).parents[2],
+            cwd=REPOSITORY,
         )
-        size = notes.stat().st_size
-        while notes.stat().st_size < size + 5000 and process.poll() is None:
-            os.sched_yield()
-        process.send_signal(signal.SIGKILL)
+        target = notes.stat().st_size + 5000
+        try:
+            wait_until(
+                lambda size=target: notes.stat().st_size >= size, interval=0.001, process=process
+            )
+        finally:
+            process.kill()
         assert process.wait() == -signal.SIGKILL
         first = int(notes.read_text().split()[-1]) + 2  # one may be added, and not noted
 
     noted = {int(each) for each in notes.read_text().split()}
     seen = [
-        point for each in requests(folder, "metrics", folder / "memory") for point in points(each)
+        point
+        for each in requests(folder, "metrics", folder / "memory")
+        for point in decode_points(each)
     ]
     assert noted <= {time for _, time, _ in seen}
     assert sum(
@@ -242,11 +219,7 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
     ) == len(seen)
 
     store = Store(Keep(folder, journal=folder / "memory"))
-    found = []
-    while (next_ := store.next("metrics", live=False)) is not None:
-        entry, request = next_
-        found += points(gzip.decompress(request))
-        store.done("metrics", entry, entry.items)
+    found = [point for request in deliver_requests(store) for point in decode_points(request)]
     store.close()
 
     assert noted <= {time for _, time, _ in found}
@@ -256,13 +229,13 @@ def test_a_killed_process_loses_nothing_that_was_added(tmp_path: Path, old: str,
 
 def test_a_torn_journal_gives_what_is_whole(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lambda _: None)
-    series = journal.series(FRAME, head("pump"))
-    journal.add(series, item(1, 1.0))
+    series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
+    journal.add(series, encode_point(1, 1.0))
     (names,) = tmp_path.glob("*.series")
     with names.open("ab") as file:
         file.write(b"\x02\x09\0\0\0\xff\0\0\0torn")
 
     (batch,) = read_journals(tmp_path)
 
-    assert points(batch.request) == [("pump", 1, 1.0)]
+    assert decode_points(batch.request) == [("pump", 1, 1.0)]
     assert list(tmp_path.iterdir()) == []

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import gzip
 import os
 import re
 import tempfile
@@ -15,6 +14,7 @@ import pytest
 
 from heliograph.store import Frame, Keep, Store
 from heliograph.store.journal import Journal, read_journals
+from tests.store.support import deliver_requests
 
 FRAME = Frame(((1, b""),), 1)
 
@@ -81,10 +81,8 @@ def test_a_power_cut_costs_one_batch_at_most(
     for batch in range(11):
         left = Store(Keep(tmp_path / f"{batch}", journal=tmp_path / f"memory-{batch}"))
         found = []
-        while (next_ := left.next("metrics", live=False)) is not None:
-            entry, request = next_
-            found += re.findall(rb"<(\d+)>", gzip.decompress(request))
-            left.done("metrics", entry, entry.items)
+        for request in deliver_requests(left):
+            found += re.findall(rb"<(\d+)>", request)
         assert [int(each) for each in found] == list(range(10 * batch))
         assert left.dropped("metrics") == {}
         left.close()

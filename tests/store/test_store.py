@@ -4,18 +4,14 @@
 from __future__ import annotations
 
 import errno
-import gzip
 import math
 import os
 import random
 import shutil
-import subprocess
 import sys
 import tempfile
 import textwrap
-import time
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -27,6 +23,9 @@ from heliograph.store import segment as segments
 from heliograph.store import store as stores
 from heliograph.store.inspection import inspect_buffer, requests
 from heliograph.store.locations import StoreLocations
+from tests.store.support import drain, put_requests
+from tests.support.processes import REPOSITORY, fork_child, run_process, wait_for_child
+from tests.support.waiting import wait_until
 
 Open = Callable[..., Store]
 
@@ -50,31 +49,12 @@ def open_store(folder: Path) -> Iterator[Open]:
         store.close()
 
 
-def put(store: Store, *numbers: int, of: Any = "metrics", size: int = 0, time_ns: int = 1) -> None:
-    """Requests that differ, of as many items as their number's last digit says, and one."""
-    for number in numbers:
-        noise = random.Random(number).randbytes(size)
-        store.put(of, b"%d " % number + noise, number % 10 + 1, time_ns)
-
-
-def drain(
-    store: Store, of: Any = "metrics", *, live: bool = False, max_size: int = 1000
-) -> list[int]:
-    """The numbers of the requests that waited, in the order of delivery."""
-    found: list[int] = []
-    while len(found) < max_size and (next_ := store.next(of, live=live)) is not None:
-        entry, request = next_
-        found.append(int(gzip.decompress(request).split(b" ")[0]))
-        store.done(of, entry, entry.items)
-    return found
-
-
 def test_live_requests_are_told_from_the_backlog(open_store: Open) -> None:
     store = open_store()
-    put(store, 1, 2)
+    put_requests(store, 1, 2)
     assert store.next("metrics", live=False) is None
     store.interrupt("metrics", broken=True)
-    put(store, 3)
+    put_requests(store, 3)
     assert drain(store, live=True) == [3]
     assert drain(store) == [1, 2]
     assert store.waiting("metrics").items == 0
@@ -92,7 +72,7 @@ def test_promptly_delivered_data_never_reaches_the_disk(
     open_store: Open, folder: Path, memory: Path
 ) -> None:
     store = open_store(journal=memory, sync=60)
-    put(store, 1, 2, 3)
+    put_requests(store, 1, 2, 3)
     assert drain(store, live=True) == [1, 2, 3]
     store.commit()
     assert list(folder.glob("1/*.otlp")) == []
@@ -104,7 +84,7 @@ def test_a_request_may_go_to_the_disk_while_it_is_sent(
     open_store: Open, folder: Path, memory: Path
 ) -> None:
     store = open_store(journal=memory, sync=0)
-    put(store, 1, 2, 3)
+    put_requests(store, 1, 2, 3)
     sent = store.next("metrics", live=True)
     assert sent is not None
     store.done("metrics", sent[0], 2)
@@ -130,12 +110,12 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     """What has not come to the disk yet is newer than what has, whatever its files are called."""
     store = open_store(journal=memory, sync=0)
     for number in range(1, 9, 2):
-        put(store, number, number + 1)
+        put_requests(store, number, number + 1)
         store.commit()  # both go to the disk
         store._rotate_files(math.inf)
-    put(store, 9)
+    put_requests(store, 9)
     store._rotate_files(math.inf)
-    put(store, 10)
+    put_requests(store, 10)
     store.places.claim.release()  # as if it had been killed
 
     waiting = [int(each.split()[0]) for each in requests(store.keep.folder, "metrics", memory)]
@@ -143,28 +123,28 @@ def test_files_that_are_used_again_keep_the_order(open_store: Open, memory: Path
     (contents,) = inspect_buffer(store.keep.folder, memory)
     assert contents.waiting["metrics"] == store.waiting("metrics")
     store = open_store(journal=memory, sync=60)
-    put(store, 11)
+    put_requests(store, 11)
     store.interrupt("metrics", broken=False)
     assert drain(store) == [*range(1, 12)]
 
 
 def test_in_the_order_of_time_there_are_no_live_requests(open_store: Open) -> None:
     store = open_store(order="time")
-    put(store, 1, 2)
+    put_requests(store, 1, 2)
     store.interrupt("metrics", broken=True)
-    put(store, 3)
+    put_requests(store, 3)
     assert drain(store, live=True) == []
     assert drain(store) == [1, 2, 3]
 
 
 def test_the_next_process_goes_on_in_order_whatever_the_clock_says(open_store: Open) -> None:
     store = open_store()
-    put(store, 1, 2, time_ns=4_000_000_000_000_000_000)  # in the year 2096
-    put(store, 3, time_ns=5)  # in 1970
+    put_requests(store, 1, 2, time_ns=4_000_000_000_000_000_000)  # in the year 2096
+    put_requests(store, 3, time_ns=5)  # in 1970
     store.close()
 
     store = open_store(age=3600)
-    put(store, 4, time_ns=1_800_000_000_000_000_000)
+    put_requests(store, 4, time_ns=1_800_000_000_000_000_000)
     store.interrupt("metrics", broken=False)
     store._expire()
 
@@ -176,8 +156,8 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     open_store: Open, folder: Path
 ) -> None:
     first, second = open_store(), open_store()
-    put(first, 1)
-    put(second, 2, 3)
+    put_requests(first, 1)
+    put_requests(second, 2, 3)
     second.journal.add(second.journal.series(Frame(((1, b""),), 1), b""), b"")
     first.inherit()
     first.interrupt("metrics", broken=False)
@@ -189,25 +169,25 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
 
     assert second.waiting("metrics").items == 3 + 4 + 1
     assert first.waiting("metrics").items == 2 + 3 + 4 + 1
-    assert drain(first, max_size=2) == [2, 3]
+    assert drain(first, max_requests=2) == [2, 3]
 
 
 @pytest.mark.medium
 def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> None:
     parent = open_store()
-    put(parent, 1)
+    put_requests(parent, 1)
     series = parent.journal.series(Frame(((1, b""),), 1), b"")
     ready, go_on = os.pipe(), os.pipe()
-    child = os.fork()
-    if child == 0:  # pragma: no cover - in the child, where nothing is measured
-        with suppress(BaseException):
-            journal = parent.journal
-            parent.restart()
-            journal.add(series, b"")  # what an old reference does is not the parent's
-            put(parent, 2)
-            os.write(ready[1], b"%d" % parent.places.claim.number)
-            os.read(go_on[0], 1)
-        os._exit(0)
+
+    def restart_store() -> None:  # pragma: no cover - in the child, where nothing is measured
+        journal = parent.journal
+        parent.restart()
+        journal.add(series, b"")  # what an old reference does is not the parent's
+        put_requests(parent, 2)
+        os.write(ready[1], b"%d" % parent.places.claim.number)
+        os.read(go_on[0], 1)
+
+    child = fork_child(restart_store)
     assert os.read(ready[0], 1) == b"2"
     assert parent.journal.waiting() == 0
     parent.close()
@@ -216,16 +196,16 @@ def test_the_child_of_a_fork_holds_nothing_of_its_parent(open_store: Open) -> No
     assert store.places.claim.number == 1  # though the child lives
     assert drain(store) == [1]
     os.write(go_on[1], b".")
-    os.waitpid(child, 0)
+    assert wait_for_child(child) == 0
     store.inherit()
     assert drain(store) == [2]
 
 
 def test_the_oldest_spans_make_room_before_log_events_and_readings(open_store: Open) -> None:
     store = open_store(size=1024**2)
-    put(store, *range(5), of="traces", size=70_000)
-    put(store, *range(5), of="logs", size=70_000)
-    put(store, *range(14), size=70_000)
+    put_requests(store, *range(5), signal="traces", size=70_000)
+    put_requests(store, *range(5), signal="logs", size=70_000)
+    put_requests(store, *range(14), size=70_000)
     store.interrupt("metrics", broken=False)
 
     assert store.dropped("traces") == {"store_full": 1 + 2 + 3 + 4 + 5}
@@ -235,8 +215,8 @@ def test_the_oldest_spans_make_room_before_log_events_and_readings(open_store: O
     assert found == list(range(14 - len(found), 14))  # the newest ones
     assert sum(each % 10 + 1 for each in range(14)) == dropped + store.delivered("metrics")
 
-    put(store, 1, size=900_000)
-    put(store, 7, of="traces", size=200_000)  # no span displaces a reading
+    put_requests(store, 1, size=900_000)
+    put_requests(store, 7, signal="traces", size=200_000)  # no span displaces a reading
     assert store.dropped("traces") == {"store_full": 15 + 8}
 
 
@@ -244,10 +224,10 @@ def test_expired_data_is_dropped_and_counted(
     open_store: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = open_store(age=100)
-    put(store, 1)
+    put_requests(store, 1)
     uptime = clock.uptime()
     monkeypatch.setattr(clock, "uptime", lambda: uptime + 101)
-    put(store, 2, of="logs")
+    put_requests(store, 2, signal="logs")
     store._expire()
     assert (store.dropped("metrics"), store.dropped("logs")) == ({"too_old": 2}, {})
 
@@ -257,8 +237,8 @@ def test_after_a_kill_what_was_delivered_last_is_sent_again_if_wanted(
     again: float, open_store: Open
 ) -> None:
     store = open_store(again=again)
-    put(store, 1, 2, 3)
-    assert drain(store, live=True, max_size=2) == [1, 2]
+    put_requests(store, 1, 2, 3)
+    assert drain(store, live=True, max_requests=2) == [1, 2]
     store.places.claim.release()  # as if it had been killed
 
     store = open_store(again=again)
@@ -273,7 +253,7 @@ def test_after_a_kill_only_the_last_files_are_read_whole(
     open_store: Open, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store = open_store(size=2 * 1024**2)
-    put(store, *range(31), size=50_000)
+    put_requests(store, *range(31), size=50_000)
     store.places.claim.release()
     read: list[Any] = []
     scan = segments.Segment._scan
@@ -309,7 +289,7 @@ def test_a_damaged_file_costs_what_is_damaged(kind: str, open_store: Open, folde
     chance = random.Random(kind)
     for _ in range(15):
         store = open_store()
-        put(store, *range(100), size=300)
+        put_requests(store, *range(100), size=300)
         store.close()
         (path,) = folder.glob("1/*.otlp")
         damage(path, kind, chance)
@@ -344,13 +324,13 @@ def test_a_file_of_a_newer_version_is_left_alone(
     with monkeypatch.context() as patched:
         patched.setattr(segments, "VERSION", 2)
         store = open_store()
-        put(store, 1)
+        put_requests(store, 1)
         store.close()
     (path,) = folder.glob("1/*.otlp")
     before = path.read_bytes()
 
     store = open_store()
-    put(store, 2)
+    put_requests(store, 2)
     store.interrupt("metrics", broken=False)
 
     assert drain(store) == [2]
@@ -371,13 +351,8 @@ def in_a_small_disk(script: str, tmp_path: Path, mebibytes: int = 2) -> None:
     disk, memory = tmp_path / "disk", tmp_path / "memory"
     disk.mkdir()
     memory.mkdir()
-    done = subprocess.run(
-        ["unshare", "-rm", "sh", "-c", mount, "sh", disk, sys.executable, program, memory],
-        cwd=Path(__file__).parents[2],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    shell = ["unshare", "-rm", "sh", "-c", mount, "sh"]
+    done = run_process(*shell, disk, sys.executable, program, memory, cwd=REPOSITORY)
     assert done.returncode == 0, done.stderr
 
 
@@ -388,13 +363,13 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         import os, signal, sys
         from pathlib import Path
         from heliograph.store import Keep, Store, locations
-        from tests.store.test_store import drain, put
+        from tests.store.support import drain, put_requests
 
         disk, memory = Path(sys.argv[1]), sys.argv[2]
         keep = Keep(disk / "kept", journal=memory, batch=60, sync=0)
         if os.fork() == 0:
             store = Store(keep)
-            put(store, *range(10), size=50_000)
+            put_requests(store, *range(10), size=50_000)
             store.commit()
             assert store.problem is None
             with (disk / "other").open("wb", buffering=0) as other:
@@ -403,7 +378,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
                         other.write(bytes(10_000))
                 except OSError:
                     pass
-            put(store, *range(10, 20), size=50_000)
+            put_requests(store, *range(10, 20), size=50_000)
             store.commit()
             assert "No space left on device" in store.problem, store.problem
             os.kill(os.getpid(), signal.SIGKILL)
@@ -415,7 +390,7 @@ def test_a_full_disk_takes_nothing_new_and_can_be_drained(tmp_path: Path) -> Non
         assert drain(store) == list(range(20))
         store.commit()  # removes what is delivered
         assert store.problem is None
-        put(store, 20, 21, size=50_000)
+        put_requests(store, 20, 21, size=50_000)
         assert drain(store, live=True) == [20, 21]
         assert store.dropped("metrics") == {}
         store.close()
@@ -465,7 +440,7 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         import subprocess, sys
         from pathlib import Path
         from heliograph.store import Keep, Store, locations
-        from tests.store.test_store import drain, put
+        from tests.store.support import drain, put_requests
 
         def mount(how):
             subprocess.run(["mount", "-o", f"remount,{how}", sys.argv[1]], check=True)
@@ -473,21 +448,21 @@ def test_a_disk_that_becomes_read_only_costs_nothing(tmp_path: Path) -> None:
         locations._DISK_RETRY_DELAY_S = 0
         keep = Keep(Path(sys.argv[1]) / "kept", journal=sys.argv[2], batch=60)
         store = Store(keep)
-        put(store, 1, 2)
+        put_requests(store, 1, 2)
         store.close()
         mount("ro")
         store = Store(keep)
-        put(store, 3, 4)
+        put_requests(store, 3, 4)
         assert "Read-only file system" in store.problem, store.problem
         assert drain(store) == [1, 2]
         assert drain(store, live=True) == [3, 4]
-        put(store, 5)
+        put_requests(store, 5)
         store.commit()
         store.close()
         mount("rw")
         store = Store(keep)
         assert sorted(drain(store)) == [1, 2, 5]  # nobody could note that two were delivered
-        put(store, 6)
+        put_requests(store, 6)
         assert store.problem is None
         store.close()
         """,
@@ -506,9 +481,7 @@ def test_a_full_disk_is_seen_soon_while_little_is_written(
     store = open_store(batch=0.02, sync=10_000)
     store.interrupt("metrics", broken=False)
     monkeypatch.setattr(locations, "check_free_space", full)
-    end = time.monotonic() + 30
-    while store.problem is None and time.monotonic() < end:
-        time.sleep(0.01)
+    wait_until(lambda: store.problem is not None)
     assert "No space left on device" in str(store.problem)
 
 
@@ -518,7 +491,7 @@ def test_memory_is_bounded_while_the_disk_takes_nothing(
     monkeypatch.setattr(retention, "MAX_IN_MEMORY_BYTES", 500_000)
     folder.write_text("a file where a folder should be")
     store = open_store(size=2 * 1024**2)
-    put(store, *range(20), size=50_000)
+    put_requests(store, *range(20), size=50_000)
     store.interrupt("metrics", broken=False)
     found = drain(store)
     assert found == list(range(20 - len(found), 20))
@@ -538,9 +511,9 @@ def test_data_held_in_memory_is_saved_or_counted(
     with monkeypatch.context() as patch:
         patch.setattr(StoreLocations, "_create_segment", full)
         patch.setattr(StoreLocations, "_create_page_cache_segment", full)
-        put(store, 1, 2)
+        put_requests(store, 1, 2)
     store.places.retry_at = 0.0  # some seconds later
-    put(store, 3)
+    put_requests(store, 3)
     store.commit()
     store.places.claim.release()  # as if it had been killed
 
@@ -549,7 +522,7 @@ def test_data_held_in_memory_is_saved_or_counted(
     with monkeypatch.context() as patch:
         patch.setattr(StoreLocations, "_create_segment", full)
         patch.setattr(StoreLocations, "_create_page_cache_segment", full)
-        put(store, 4, of="logs")
+        put_requests(store, 4, signal="logs")
         store.close()
     assert store.dropped("logs") == {"shutdown": 5}
     assert store.waiting("logs").items == 0
@@ -560,7 +533,7 @@ def test_a_folder_that_cannot_be_used_is_reported_once(
 ) -> None:
     folder.write_text("a file where a folder should be")
     store = open_store()
-    put(store, 1, 2)
+    put_requests(store, 1, 2)
     store.interrupt("metrics", broken=False)
     assert store.problem is not None
     assert drain(store) == [1, 2]
@@ -575,7 +548,7 @@ def test_a_store_can_do_without_a_folder_in_memory(
     store = open_store(journal=tmp_path / "file")
     store.journal.add(store.journal.series(Frame(((1, b""),), 1), b""), b"")
     store._reopen()
-    put(store, 1)
+    put_requests(store, 1)
     assert store.problem is None
     assert caplog.messages == []
     store.places.claim.release()  # as if it had been killed
@@ -597,13 +570,13 @@ def test_a_folder_is_used_as_soon_as_it_can_be(
     folder.write_text("a file where a folder should be")
     store = open_store(journal=folder / "journal")  # as in a container
     series = store.journal.series(Frame(((1, b""),), 1), b"")
-    put(store, 1, 2)
+    put_requests(store, 1, 2)
     store.commit()
     assert store.problem is not None
     folder.unlink()
 
     store._reopen()
-    put(store, 3)
+    put_requests(store, 3)
     store.commit()
     for _ in range(3):  # the journal goes to its file with the next batch
         store.journal.add(series, b"")
@@ -623,11 +596,11 @@ def test_a_folder_that_is_removed_is_made_again(
 ) -> None:
     monkeypatch.setattr(locations, "_DISK_RETRY_DELAY_S", 0)
     store = open_store(sync=0)
-    put(store, 1)
+    put_requests(store, 1)
     shutil.rmtree(folder)
     store.commit()
     assert "No such file or directory" in str(store.problem)
-    put(store, 2)
+    put_requests(store, 2)
 
     store._reopen()
     store.commit()
@@ -641,7 +614,7 @@ def with_closed_files(open_store: Open) -> Store:
     """A store whose requests 1 and 2 are in a file each, which it has not opened."""
     for number in (1, 2):
         before = open_store(sync=0)
-        put(before, number)
+        put_requests(before, number)
         before.close()
     return open_store(sync=0)
 
@@ -656,7 +629,7 @@ def test_closed_files_of_a_removed_folder_are_counted_as_lost_at_once(
 
     assert store.dropped("metrics") == {"damaged": 2 + 3}
     assert store.waiting("metrics").items == 0
-    put(store, 3)
+    put_requests(store, 3)
     store.interrupt("metrics", broken=False)
     assert drain(store) == [3]
 
@@ -688,43 +661,42 @@ def test_a_removed_folder_is_made_again_long_before_the_next_sync(
     monkeypatch.setattr(stores, "_STEPS_PER_ROTATION", 1000)
     store = open_store(sync=3600)
     store.away.add("metrics")
-    put(store, 1)
+    put_requests(store, 1)
     shutil.rmtree(folder)
-    end = time.monotonic() + 20
-    while store.places.disk is None or not store.places.disk.exists():
-        assert time.monotonic() < end
-        time.sleep(0.01)
+    wait_until(lambda: (disk := store.places.disk) is not None and disk.exists())
 
 
 @pytest.mark.medium
 def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_path: Path) -> None:
     program = textwrap.dedent(
         """
-        import logging, os, sys, time
+        import logging, os, sys
         from pathlib import Path
         from heliograph.store import Keep, Store, locations
-        from tests.store.test_store import drain, put
+        from heliograph.store import store as stores
+        from tests.store.support import drain, put_requests
+        from tests.support.waiting import wait_until
 
         logging.basicConfig(format="%(message)s", stream=sys.stdout)
         locations._DISK_RETRY_DELAY_S = 0
+        stores._STEPS_PER_ROTATION = 1000
         folder = Path(sys.argv[1], "kept")
         store = Store(Keep(folder, journal=sys.argv[1] + "/memory", batch=60, sync=0))
-        put(store, 1)
+        put_requests(store, 1)
         store.commit()
         os.chmod(folder, 0)
         for number in range(2, 9):
-            put(store, number)
+            put_requests(store, number)
             store.commit()
         assert "Permission denied" in store.problem, store.problem
         os.chmod(folder, 0o700)
-        put(store, 9)
+        put_requests(store, 9)
         store.commit()
         assert store.problem is None, store.problem
         assert drain(store, live=True) == list(range(1, 10))
 
         os.chmod(store.places.disk, 0o500)  # nothing waits, so nothing is written
-        while store.problem is None:
-            time.sleep(0.01)
+        wait_until(lambda: store.problem is not None)
         assert "Permission denied" in store.problem, store.problem
         os.chmod(store.places.disk, 0o700)
         store.close()
@@ -732,12 +704,13 @@ def test_a_folder_without_rights_is_named_once_and_used_when_it_has_them(tmp_pat
     )
     # Root may do everything, unless this is taken away.
     rights = ["setpriv", "--bounding-set", "-dac_override,-dac_read_search"]
-    done = subprocess.run(
-        [*(rights if os.geteuid() == 0 else ()), sys.executable, "-c", program, tmp_path],
-        cwd=Path(__file__).parents[2],
-        capture_output=True,
-        text=True,
-        check=False,
+    done = run_process(
+        *(rights if os.geteuid() == 0 else ()),
+        sys.executable,
+        "-c",
+        program,
+        tmp_path,
+        cwd=REPOSITORY,
     )
     assert done.returncode == 0, done.stderr
     kept = tmp_path / "kept"
@@ -753,7 +726,7 @@ def test_a_request_beyond_every_limit_is_counted(
 ) -> None:
     monkeypatch.setattr(stores, "_MAX_REQUEST_BYTES", 10)
     store = open_store()
-    put(store, 3, size=10)
+    put_requests(store, 3, size=10)
     store.put("metrics", b"", 0, 1)
     assert store.dropped("metrics") == {"unencodable": 4}
     assert store.waiting("metrics").items == 0
@@ -761,10 +734,10 @@ def test_a_request_beyond_every_limit_is_counted(
 
 def test_data_added_after_close_is_counted(open_store: Open, folder: Path) -> None:
     store = open_store()
-    put(store, 1)
+    put_requests(store, 1)
     store.close()
     files = {each: each.read_bytes() for each in folder.glob("1/*")}
-    put(store, 2)
+    put_requests(store, 2)
     store.close()
     assert store.dropped("metrics") == {"shutdown": 3}
     assert {each: each.read_bytes() for each in folder.glob("1/*")} == files
