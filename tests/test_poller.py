@@ -6,11 +6,10 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import math
-import os
 import random
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
-from functools import partial
+from functools import cached_property, partial
 from itertools import pairwise
 from types import MappingProxyType
 from typing import Any, Never
@@ -29,55 +28,40 @@ from heliograph.poller import (
     Schedule,
 )
 from heliograph.stream import Snapshot, events
+from tests.support.processes import run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import is_virtual, run_in_virtual_time
 
 SECOND = 1_000_000_000
 
 
-class ManualClock:
-    """A clock that stands still until it is advanced, from a task of the poller's loop."""
+class VirtualPollerClock:
+    """The poller's default clock on virtual time, but starting at zero and rounded down.
+
+    Every read advances virtual time a little. Rounding hides that, so tests can compare exactly.
+    """
+
+    RESOLUTION_NS = 100_000
 
     def __init__(self) -> None:
-        self.time = 0
-        self.alarms: dict[asyncio.Future[None], int] = {}
+        self._clock = MonotonicClock()
+
+    @cached_property
+    def _origin_ns(self) -> int:
+        assert is_virtual()
+        return self._clock.now()
 
     def now(self) -> int:
-        return self.time
+        origin_ns = self._origin_ns
+        elapsed_ns = self._clock.now() - origin_ns
+        return elapsed_ns - elapsed_ns % self.RESOLUTION_NS
 
     async def wait(self, until: int | None, future: asyncio.Future[Any] | None = None) -> None:
-        futures = set() if future is None else {future}
-        alarm = asyncio.get_running_loop().create_future()
-        if until is not None:
-            futures.add(alarm)
-            self.alarms[alarm] = until
-            self.ring()
-        try:
-            await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            self.alarms.pop(alarm, None)
+        await self._clock.wait(None if until is None else self._origin_ns + until, future)
 
-    def ring(self) -> None:
-        for alarm, until in self.alarms.items():
-            if until <= self.time and not alarm.done():
-                alarm.set_result(None)
-
-    async def advance(self, seconds: float) -> None:
-        """Let time pass from one alarm to the next, and what each wakes run as far as it can."""
-        end = self.time + round(seconds * SECOND)
-        while True:
-            await settle()
-            ahead = [until for until in self.alarms.values() if until <= end]
-            if not ahead:
-                break
-            self.time = max(self.time, min(ahead))
-            self.ring()
-        self.time = end
-
-
-async def settle() -> None:
-    """Let every task run until it waits; no chain of wake-ups here is longer than this."""
-    for _ in range(25):
-        await asyncio.sleep(0)
+    async def sleep(self, seconds: float) -> None:
+        """Sleep for `seconds`, and then until the tasks that are due at that time have run."""
+        await self.wait(self.now() + round(seconds * SECOND) + self.RESOLUTION_NS // 2)
 
 
 def pollers_threads() -> list[threading.Thread]:
@@ -85,13 +69,19 @@ def pollers_threads() -> list[threading.Thread]:
 
 
 @pytest.fixture
-def clock() -> ManualClock:
-    return ManualClock()
+def clock() -> VirtualPollerClock:
+    return VirtualPollerClock()
 
 
 @pytest.fixture
-def poller(telemetry: Telemetry, clock: ManualClock) -> Poller:
-    """One without jitter, at a clock that the test advances."""
+def poller(telemetry: Telemetry) -> Poller:
+    """A poller on real time. Its period is long, because it is also the default timeout."""
+    return Poller(WAIT_TIMEOUT_S, jitter=0, telemetry=telemetry)
+
+
+@pytest.fixture
+def virtual_poller(telemetry: Telemetry, clock: VirtualPollerClock) -> Poller:
+    """A poller for `run_in_virtual_time`, with a period of one second and no jitter."""
     return Poller(1.0, jitter=0, telemetry=telemetry, clock=clock, grace=0.05)
 
 
@@ -176,7 +166,7 @@ class TestSchedule:
 
     def test_a_seed_repeats_the_jitter(self, telemetry: Telemetry) -> None:
         async def times(seed: int) -> list[int]:
-            clock = ManualClock()
+            clock = VirtualPollerClock()
             poller = Poller(
                 1.0, jitter=0.5, telemetry=telemetry, clock=clock, rng=random.Random(seed)
             )
@@ -187,10 +177,10 @@ class TestSchedule:
 
             poller.add("a.b", measure)
             async with poller:
-                await clock.advance(5)
+                await clock.sleep(5)
             return taken
 
-        first, again, other = (asyncio.run(times(seed)) for seed in (1, 1, 2))
+        first, again, other = (run_in_virtual_time(partial(times, seed)) for seed in (1, 1, 2))
         assert first == again != other
         assert [time // SECOND for time in first] == [0, 1, 2, 3, 4]
         assert len({time % SECOND for time in first}) == 5
@@ -198,7 +188,7 @@ class TestSchedule:
 
     @pytest.mark.parametrize("jitter", [0, 0.9])
     def test_lie_in_milliseconds_of_their_own(
-        self, telemetry: Telemetry, clock: ManualClock, jitter: float
+        self, telemetry: Telemetry, clock: VirtualPollerClock, jitter: float
     ) -> None:
         """A database that keeps times in milliseconds has one value for each."""
         poller = Poller(1.0, jitter=jitter, telemetry=telemetry, clock=clock, grace=0.05)
@@ -206,15 +196,15 @@ class TestSchedule:
 
         async def measure() -> None:
             if len(ends) % 2 == 0:  # it ends just before the next one may be due
-                await clock.wait((clock.time // SECOND + 1) * SECOND - 300_000)
-            ends.append(clock.time)
+                await clock.wait((clock.now() // SECOND + 1) * SECOND - 300_000)
+            ends.append(clock.now())
 
         async def main() -> None:
             poller.add("a.b", measure)
             async with poller:
-                await clock.advance(100)
+                await clock.sleep(100)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert len(ends) > 40
         assert min(after - before for before, after in pairwise(ends)) > 10**6
 
@@ -297,7 +287,7 @@ class TestWhatIsExecuted:
         assert thread_names == ["heliograph-poller:a.b"]
 
     def test_run_emits_its_duration_and_outcome(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def slow() -> None:
             await clock.wait(clock.now() + SECOND // 4)
@@ -306,12 +296,12 @@ class TestWhatIsExecuted:
             await clock.wait(clock.now() + 3 * SECOND // 2)
 
         async def main() -> None:
-            poller.add("a.slow", slow)
-            poller.add("a.late", too_slow, timeout=math.inf)
-            async with poller:
-                await clock.advance(1.9)
+            virtual_poller.add("a.slow", slow)
+            virtual_poller.add("a.late", too_slow, timeout=math.inf)
+            async with virtual_poller:
+                await clock.sleep(1.9)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert named(seen, POLLER_MEASUREMENT.name) == [
             ({"duration": SECOND // 4}, {"name": "a.slow", "outcome": "ok"}),
             ({"duration": SECOND // 4}, {"name": "a.slow", "outcome": "ok"}),
@@ -336,7 +326,7 @@ class TestWhatIsExecuted:
 
 class TestTiming:
     def test_measurement_runs_immediately_and_then_once_per_period(
-        self, poller: Poller, clock: ManualClock
+        self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         taken: list[tuple[str, float]] = []
 
@@ -347,17 +337,17 @@ class TestTiming:
             return measure
 
         async def main() -> None:
-            poller.add("each.second", at("second"))
-            poller.add("each.other", at("other"), period=2.5)
-            async with poller:
-                await clock.advance(5)
+            virtual_poller.add("each.second", at("second"))
+            virtual_poller.add("each.other", at("other"), period=2.5)
+            async with virtual_poller:
+                await clock.sleep(5)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert [time for name, time in taken if name == "second"] == [0, 1, 2, 3, 4, 5]
         assert [time for name, time in taken if name == "other"] == [0, 2.5, 5]
 
     def test_a_slow_measurement_delays_no_other_and_skips_what_it_missed(
-        self, poller: Poller, clock: ManualClock
+        self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         slow, quick = [], []
 
@@ -369,36 +359,36 @@ class TestTiming:
             quick.append(clock.now() / SECOND)
 
         async def main() -> None:
-            poller.add("a.slow", take_long, timeout=math.inf)
-            poller.add("a.quick", be_quick)
-            async with poller:
-                await clock.advance(6)
+            virtual_poller.add("a.slow", take_long, timeout=math.inf)
+            virtual_poller.add("a.quick", be_quick)
+            async with virtual_poller:
+                await clock.sleep(6)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert quick == [0, 1, 2, 3, 4, 5, 6]
         assert slow == [0, 3, 6]
 
     def test_measurements_can_be_added_and_removed_while_it_runs(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def main() -> None:
-            async with poller:
-                await clock.advance(10)
-                poller.add("a.b", measuring())
-                await clock.advance(1.5)
+            async with virtual_poller:
+                await clock.sleep(10)
+                virtual_poller.add("a.b", measuring())
+                await clock.sleep(1.5)
                 assert len(named(seen, "a.b")) == 2
-                poller.remove("a.b")
-                await clock.advance(5)
+                virtual_poller.remove("a.b")
+                await clock.sleep(5)
                 assert len(named(seen, "a.b")) == 2
-                poller.add("a.b", measuring())
-                poller.remove("a.b")
-                await clock.advance(5)
+                virtual_poller.add("a.b", measuring())
+                virtual_poller.remove("a.b")
+                await clock.sleep(5)
                 assert len(named(seen, "a.b")) == 2
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
 
     def test_removing_cancels_a_coroutine_under_way(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         left = []
 
@@ -409,14 +399,14 @@ class TestTiming:
                 left.append(True)
 
         async def main() -> None:
-            poller.add("a.b", measure, timeout=math.inf)
-            async with poller:
-                await clock.advance(1)
-                poller.remove("a.b")
-                await clock.advance(1)
+            virtual_poller.add("a.b", measure, timeout=math.inf)
+            async with virtual_poller:
+                await clock.sleep(1)
+                virtual_poller.remove("a.b")
+                await clock.sleep(1)
                 assert left == [True]
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert seen == []
 
     def test_the_default_clock_sleeps_until_a_time_or_a_future(self) -> None:
@@ -433,7 +423,7 @@ class TestTiming:
             await clock.wait(None, done)
             await clock.wait(None)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
 
 
 class TestFailing:
@@ -458,16 +448,20 @@ class TestFailing:
         assert [info.name for info in poller.measurements()] == ["a.b"]
 
     def test_failing_measurement_is_removed_by_policy(
-        self, poller: Poller, clock: ManualClock, seen: Seen, caplog: pytest.LogCaptureFixture
+        self,
+        virtual_poller: Poller,
+        clock: VirtualPollerClock,
+        seen: Seen,
+        caplog: pytest.LogCaptureFixture,
     ) -> None:
         async def main() -> None:
-            poller.add("a.b", measuring(ValueError("x")), on_failure="remove")
-            async with poller:
-                await clock.advance(5)
+            virtual_poller.add("a.b", measuring(ValueError("x")), on_failure="remove")
+            async with virtual_poller:
+                await clock.sleep(5)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert [metadata["policy"] for _, metadata in failures(seen)] == ["remove"]
-        assert poller.measurements() == []
+        assert virtual_poller.measurements() == []
         assert [record.message for record in caplog.records] == [
             "measurement 'a.b' failed; it was removed"
         ]
@@ -553,7 +547,7 @@ class TestFailing:
         assert len(named(seen, "a.b")) == 1
 
     def test_exception_that_escapes_a_handler_stops_the_poller(
-        self, telemetry: Telemetry, poller: Poller, clock: ManualClock
+        self, telemetry: Telemetry, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         class Stop(BaseException):
             pass
@@ -562,13 +556,13 @@ class TestFailing:
             raise Stop
 
         async def main() -> None:
-            poller.add("a.b", measuring())
+            virtual_poller.add("a.b", measuring())
             telemetry.attach("stop", "a.b", handler)
             with pytest.raises(Stop):
-                await asyncio.gather(poller.run(), clock.advance(0))
-            assert not poller.running
+                await asyncio.gather(virtual_poller.run(), clock.sleep(0))
+            assert not virtual_poller.running
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
 
 
 def fail(error: BaseException) -> Never:
@@ -581,7 +575,7 @@ def no_more_threads(*args: object) -> Never:
 
 class TestTakingTooLong:
     def test_a_coroutine_is_cancelled_reported_and_tried_again_when_next_due(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         started = []
 
@@ -591,11 +585,11 @@ class TestTakingTooLong:
             return {"n": 1}
 
         async def main() -> None:
-            poller.add("a.b", measure, timeout=0.5)
-            async with poller:
-                await clock.advance(1.4)
+            virtual_poller.add("a.b", measure, timeout=0.5)
+            async with virtual_poller:
+                await clock.sleep(1.4)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert started == [0, 1]
         ((_, metadata),) = failures(seen)
         assert isinstance(metadata["reason"], TimeoutError)
@@ -606,22 +600,22 @@ class TestTakingTooLong:
         assert named(seen, "a.b") == []
 
     def test_the_time_out_is_the_period_unless_given(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def measure() -> None:
             await clock.wait(clock.now() + 10 * SECOND)
 
         async def main() -> None:
-            poller.add("a.b", measure)
-            async with poller:
-                await clock.advance(1)
+            virtual_poller.add("a.b", measure)
+            async with virtual_poller:
+                await clock.sleep(1)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert str(failures(seen)[0][1]["reason"]).endswith("longer than 1 s")
 
     @pytest.mark.parametrize("policy", ["keep", "remove"])
     def test_a_thread_is_not_started_again_before_it_has_returned(
-        self, telemetry: Telemetry, poller: Poller, clock: ManualClock, policy: Any
+        self, telemetry: Telemetry, virtual_poller: Poller, clock: VirtualPollerClock, policy: Any
     ) -> None:
         release = threading.Event()
         begun = threading.Semaphore(0)
@@ -635,20 +629,20 @@ class TestTakingTooLong:
 
         async def main() -> list[Mapping[str, Any]]:
             values = events("a.b", telemetry=telemetry)
-            poller.add("a.b", measure, timeout=0.5, on_failure=policy)
-            async with poller:
-                await settle()
+            virtual_poller.add("a.b", measure, timeout=0.5, on_failure=policy)
+            async with virtual_poller:
+                await clock.sleep(0)
                 await asyncio.to_thread(begun.acquire)
-                await clock.advance(3.2)
-                listed = poller.measurements()
+                await clock.sleep(3.2)
+                listed = virtual_poller.measurements()
                 assert [info.running for info in listed] == ([True] if policy == "keep" else [])
-                assert await poller.poll_async() == {}
+                assert await virtual_poller.poll_async() == {}
                 assert len(runs) == 1
                 release.set()
                 await landing()
-                await clock.advance(0.7)
+                await clock.sleep(0.7)
                 assert len(pollers_threads()) == 0
-                await clock.advance(0.2)
+                await clock.sleep(0.2)
                 if policy == "keep":
                     await asyncio.to_thread(begun.acquire)
                     await landing()
@@ -660,14 +654,14 @@ class TestTakingTooLong:
             """Wait until the threads have returned and the loop knows it."""
             for thread in pollers_threads():
                 await asyncio.to_thread(thread.join)
-            await settle()
+            await clock.sleep(0)
 
-        values = asyncio.run(main())
+        values = run_in_virtual_time(main)
         # What a run returns after its time-out is dropped.
         assert values == ([{"run": 2}] if policy == "keep" else [])
 
     def test_a_coroutine_that_ignores_its_cancellation_is_not_doubled(
-        self, poller: Poller, clock: ManualClock
+        self, virtual_poller: Poller, clock: VirtualPollerClock
     ) -> None:
         started: list[float] = []
 
@@ -681,77 +675,79 @@ class TestTakingTooLong:
                     continue
 
         async def main() -> None:
-            poller.add("a.b", measure, timeout=0.5)
-            async with poller:
-                await clock.advance(3.6)
-                poller.remove("a.b")
-                await clock.advance(5)
+            virtual_poller.add("a.b", measure, timeout=0.5)
+            async with virtual_poller:
+                await clock.sleep(3.6)
+                virtual_poller.remove("a.b")
+                await clock.sleep(5)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert started == [0, 3]
 
 
 class TestRunningInAsyncio:
     def test_run_goes_on_until_it_is_cancelled(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def main() -> None:
-            poller.add("a.b", measuring())
+            virtual_poller.add("a.b", measuring())
             async with asyncio.TaskGroup() as group:
-                task = group.create_task(poller.run())
-                await clock.advance(2)
-                states = [poller.running]
+                task = group.create_task(virtual_poller.run())
+                await clock.sleep(2)
+                states = [virtual_poller.running]
                 task.cancel()
-            assert [*states, poller.running] == [True, False]
+            assert [*states, virtual_poller.running] == [True, False]
             assert len(asyncio.all_tasks()) == 1
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert len(named(seen, "a.b")) == 3
 
     def test_stop_ends_run_and_it_can_run_again(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def main() -> None:
-            poller.add("a.b", measuring())
+            virtual_poller.add("a.b", measuring())
             for _ in range(2):
                 async with asyncio.TaskGroup() as group:
-                    group.create_task(poller.run())
-                    await clock.advance(0.5)
-                    poller.stop()
-                    poller.stop()
+                    group.create_task(virtual_poller.run())
+                    await clock.sleep(0.5)
+                    virtual_poller.stop()
+                    virtual_poller.stop()
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert len(named(seen, "a.b")) == 2
 
-    def test_poller_cannot_run_twice_concurrently(self, poller: Poller, clock: ManualClock) -> None:
+    def test_poller_cannot_run_twice_concurrently(
+        self, virtual_poller: Poller, clock: VirtualPollerClock
+    ) -> None:
         async def main() -> None:
-            async with poller:
-                for again in (poller.run, poller.__aenter__):
+            async with virtual_poller:
+                for again in (virtual_poller.run, virtual_poller.__aenter__):
                     with pytest.raises(RuntimeError, match="the poller is already running"):
                         await again()
                 with pytest.raises(RuntimeError, match="the poller is already running"):
-                    poller.start()
-                assert poller.running
+                    virtual_poller.start()
+                assert virtual_poller.running
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
 
     def test_leaving_cancels_a_coroutine_under_way_and_leaves_no_task(
-        self, poller: Poller, clock: ManualClock, seen: Seen
+        self, virtual_poller: Poller, clock: VirtualPollerClock, seen: Seen
     ) -> None:
         async def measure() -> None:
             await clock.wait(clock.now() + 100 * SECOND)
 
         async def main() -> None:
-            poller.add("a.b", measure, timeout=math.inf)
-            async with poller:
-                await clock.advance(1)
+            virtual_poller.add("a.b", measure, timeout=math.inf)
+            async with virtual_poller:
+                await clock.sleep(1)
             assert len(asyncio.all_tasks()) == 1
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert seen == []
 
     def test_leaving_waits_for_a_thread_under_way_but_not_for_ever(
-        self, poller: Poller, clock: ManualClock, caplog: pytest.LogCaptureFixture
+        self, virtual_poller: Poller, clock: VirtualPollerClock, caplog: pytest.LogCaptureFixture
     ) -> None:
         release = threading.Event()
 
@@ -759,11 +755,11 @@ class TestRunningInAsyncio:
             release.wait()
 
         async def main() -> None:
-            poller.add("a.b", measure, timeout=math.inf)
-            async with poller:
-                await clock.advance(1)
+            virtual_poller.add("a.b", measure, timeout=math.inf)
+            async with virtual_poller:
+                await clock.sleep(1)
 
-        asyncio.run(main())
+        run_in_virtual_time(main)
         assert [record.message for record in caplog.records] == [
             "measurements still running in their threads after 0.05 s: a.b"
         ]
@@ -771,7 +767,7 @@ class TestRunningInAsyncio:
         release.set()
         for thread in pollers_threads():
             thread.join()
-        assert [info.running for info in poller.measurements()] == [False]
+        assert [info.running for info in virtual_poller.measurements()] == [False]
 
     def test_async_with_without_asyncio_names_the_other_way(self, poller: Poller) -> None:
         async def main() -> None:
@@ -815,7 +811,7 @@ class TestRunningInAThread:
         async def main() -> Snapshot:
             async with events("a.b", telemetry=telemetry) as stream:
                 with poller:
-                    poller.add("a.b", lambda: {"n": 1})
+                    poller.add("a.b", lambda: {"n": 1}, timeout=math.inf)
                     return await anext(stream)
 
         assert trio.run(main).measurements == {"n": 1}
@@ -875,19 +871,16 @@ class TestRunningInAThread:
 
     def test_a_forked_child_starts_afresh(self, poller: Poller) -> None:
         poller.add("a.b", lambda: None, period=1000)
+
+        def restart_in_child() -> None:
+            assert not poller.running
+            ran = threading.Event()
+            poller.add("c.d", ran.set)
+            with poller:
+                assert ran.wait(WAIT_TIMEOUT_S)
+
         with poller:
-            child = os.fork()
-            if child == 0:
-                try:
-                    assert not poller.running
-                    ran = threading.Event()
-                    poller.add("c.d", ran.set)
-                    with poller:
-                        assert ran.wait(WAIT_TIMEOUT_S)
-                except BaseException:  # noqa: BLE001 - the child must not go on with the parent's tests
-                    os._exit(1)
-                os._exit(0)
-        assert os.waitpid(child, 0)[1] == 0
+            assert run_in_child(restart_in_child) == 0
 
 
 class TestPollingOnce:
@@ -1001,7 +994,8 @@ class TestBadInput:
             poller.remove("x.y")
 
 
-def test_measurements_are_listed_with_what_was_said_of_them(poller: Poller) -> None:
+def test_measurements_are_listed_with_what_was_said_of_them(telemetry: Telemetry) -> None:
+    poller = Poller(1.0, jitter=0, telemetry=telemetry)
     measure = measuring()
     poller.add("a.b", measure, event="c.d", metadata={"k": 1}, period=2, timeout=math.inf)
     poller.add("e.f", measure, timeout=0.5, on_failure="remove")
@@ -1040,6 +1034,6 @@ def test_poller_thread_does_not_inherit_the_context() -> None:
     poller.add("shop.queue.depth", measure)
     request.set("A-17")
     with poller:
-        assert measured.wait(60)
+        assert measured.wait(WAIT_TIMEOUT_S)
 
     assert seen[0] == "none"
