@@ -12,6 +12,8 @@ import pytest
 
 from heliograph._util import name_lookup
 from heliograph._util.name_lookup import addresses
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 LOCAL = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", 502))]
 
@@ -24,7 +26,7 @@ def silent(monkeypatch):
     def getaddrinfo(host, *_):
         asked.append(host)
         if host.endswith(".silent.example"):
-            answered.wait(60)
+            answered.wait(3 * WAIT_TIMEOUT_S)
             raise socket.gaierror(socket.EAI_AGAIN, "Temporary failure in name resolution")
         return LOCAL
 
@@ -39,10 +41,11 @@ def test_silent_names_delay_no_other_name_and_no_work_in_threads(silent):
     async def main():
         names = [f"meter{n}.silent.example" for n in range(50)] * 2
         tasks = [asyncio.create_task(addresses(name, 502)) for name in names]
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(WAIT_TIMEOUT_S):
             assert await addresses("meter.example", 502) == LOCAL
             assert await addresses("127.0.0.1", 502) == LOCAL
             assert await asyncio.to_thread(len, "disk") == 4
+        await async_wait_until(lambda: len(asked) >= 52)
         assert len(asked) == 52  # one thread for each name, however many ask
         tasks.pop().cancel()  # an impatient caller
         answered.set()
