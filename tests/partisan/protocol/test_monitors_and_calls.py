@@ -27,9 +27,19 @@ from heliograph.partisan.wire.messages import (
     RpcResponse,
 )
 from heliograph.partisan.wire.refs import RefFormat, RemoteRef
-from tests.partisan.protocol.playing import DATA, N1, N2, S1, S2, Play, members, of, written
+from tests.partisan.protocol.support import (
+    DATA_CHANNEL,
+    N1,
+    N2,
+    S1,
+    S2,
+    CoreDriver,
+    make_members,
+    of_type,
+    written_messages,
+)
 
-BOTH = members(S1, S2)
+BOTH = make_members(S1, S2)
 HERE = RemoteRef(N1, "pid", "0.9.0")
 THERE = RemoteRef(N2, "pid", "0.8.0")
 TAG = RemoteRef(N2, "ref", "0.1.2.3", alias=True).term()
@@ -37,18 +47,18 @@ FROM = (THERE.term(), TAG)
 KILLED = Atom("killed")
 
 
-def play(config: ProtocolConfig | None = None) -> Play:
-    node = Play(known=BOTH, config=config)
+def play(config: ProtocolConfig | None = None) -> CoreDriver:
+    node = CoreDriver(members=BOTH, config=config)
     node.connect_all(N2)
     node.core.remote.processes.add("0.9.0")
     return node
 
 
-def replies(node: Play, message: Message) -> list[Any]:
+def replies(node: CoreDriver, message: Message) -> list[Any]:
     """Return what a node answers to a call of the process there."""
-    effects = node.hear(node.accept(N2), message)
+    effects = node.receive(node.accept(N2), message)
     answers = []
-    for each in written(effects):
+    for each in written_messages(effects):
         if isinstance(each, Forward):
             assert each.to == THERE.target.term()
             assert isinstance(each.message, tuple)
@@ -61,23 +71,23 @@ def replies(node: Play, message: Message) -> list[Any]:
 class TestMonitorsOfOthers:
     def test_the_end_of_a_process_is_told_where_the_monitor_asked_for(self) -> None:
         node = play()
-        options: list[Term] = [Atom("odd"), (Atom("channel"), DATA)]
+        options: list[Term] = [Atom("odd"), (Atom("channel"), DATA_CHANNEL)]
 
         ((ok, reference),) = replies(node, Monitor(FROM, HERE.term(), options))
         assert ok == "ok"
         assert len(node.core.remote) == 1
-        effects = node.do(inputs.EndProcess("0.9.0", KILLED))
+        effects = node.handle(inputs.EndProcess("0.9.0", KILLED))
 
         down = Down(reference, Atom("process"), HERE.term(), KILLED)
-        assert written(effects, node.core.route(N2, DATA)[0]) == [down]
-        assert node.do(inputs.EndProcess("0.9.0", KILLED)) == []
+        assert written_messages(effects, node.core.route(N2, DATA_CHANNEL)[0]) == [down]
+        assert node.handle(inputs.EndProcess("0.9.0", KILLED)) == []
 
     def test_a_monitor_can_be_ended(self) -> None:
         node = play()
         ((_, reference),) = replies(node, Monitor(FROM, HERE.term(), []))
 
         assert replies(node, Demonitor(FROM, reference, [])) == [(Atom("ok"), True)]
-        assert node.do(inputs.EndProcess("0.9.0", KILLED)) == []
+        assert node.handle(inputs.EndProcess("0.9.0", KILLED)) == []
 
     @pytest.mark.parametrize("form", ["improper_list", "tuple", "uri"])
     def test_names_are_monitored_too_in_any_format(self, form: RefFormat) -> None:
@@ -105,9 +115,9 @@ class TestMonitorsOfOthers:
         node = play()
         target = RemoteRef(N1, "pid", "0.7.0").term()
 
-        effects = node.hear(node.accept(N2), Monitor(FROM, target, []))
+        effects = node.receive(node.accept(N2), Monitor(FROM, target, []))
 
-        answer, down = written(effects)
+        answer, down = written_messages(effects)
         assert isinstance(answer, Forward)
         assert isinstance(down, Down)
         assert answer.message == Reply(TAG, (Atom("ok"), down.reference)).term()
@@ -125,7 +135,7 @@ class TestMonitorsOfOthers:
         replies(node, Monitor(FROM, HERE.term(), []))
         for numbers in list(node.core.routes.values()):
             for number in numbers:
-                node.do(inputs.Disconnected(number, "failure"))
+                node.handle(inputs.Disconnected(number, "failure"))
 
         assert len(node.core.remote) == 0
 
@@ -143,13 +153,15 @@ class TestMonitorsOfOthers:
     def test_request_with_an_invalid_caller_gets_no_reply(self, message: Message) -> None:
         node = play()
 
-        assert node.hear(node.accept(N2), message) == []
+        assert node.receive(node.accept(N2), message) == []
 
 
 class TestOwnMonitors:
-    def ask(self, node: Play, channel: Atom | None = None) -> Term:
+    def ask(self, node: CoreDriver, channel: Atom | None = None) -> Term:
         """Ask for a monitor and return the tag that the answer needs."""
-        (asked,) = written(node.do(inputs.Monitor(N2, HERE.term(), THERE.term(), channel)))
+        (asked,) = written_messages(
+            node.handle(inputs.Monitor(N2, HERE.term(), THERE.term(), channel))
+        )
         assert isinstance(asked, Monitor)
         assert asked.target == THERE.term()
         assert asked.options == ([] if channel is None else [(Atom("channel"), channel)])
@@ -158,17 +170,17 @@ class TestOwnMonitors:
         assert caller == HERE.term()
         return tag
 
-    def answer(self, node: Play, tag: Term, answer: Term) -> list[Monitored]:
+    def answer(self, node: CoreDriver, tag: Term, answer: Term) -> list[Monitored]:
         reply = Forward(HERE.target.term(), Reply(tag, answer).term())
-        return of(Monitored, node.hear(node.accept(N2), reply))
+        return of_type(Monitored, node.receive(node.accept(N2), reply))
 
     def test_the_end_of_the_process_is_told(self) -> None:
         node = play()
-        tag = self.ask(node, DATA)
+        tag = self.ask(node, DATA_CHANNEL)
 
         held = Monitored(N2, HERE.term(), THERE.term(), TAG)
         assert self.answer(node, tag, (Atom("ok"), TAG)) == [held]
-        effects = node.hear(node.accept(N2), Down(TAG, Atom("process"), THERE.term(), KILLED))
+        effects = node.receive(node.accept(N2), Down(TAG, Atom("process"), THERE.term(), KILLED))
 
         notice = (Atom("DOWN"), TAG, Atom("process"), THERE.term(), KILLED)
         assert effects == [Deliver(HERE.term(), notice, N2)]
@@ -185,7 +197,7 @@ class TestOwnMonitors:
         node = play()
         self.answer(node, self.ask(node), (Atom("ok"), TAG))
 
-        (asked,) = written(node.do(inputs.Demonitor(N2, HERE.term(), TAG)))
+        (asked,) = written_messages(node.handle(inputs.Demonitor(N2, HERE.term(), TAG)))
 
         assert isinstance(asked, Demonitor)
         assert (asked.reference, asked.options) == (TAG, [Atom("flush")])
@@ -198,17 +210,17 @@ class TestOwnMonitors:
         effects = []
         for numbers in list(node.core.routes.values()):
             for number in numbers:
-                effects += node.do(inputs.Disconnected(number, "failure"))
+                effects += node.handle(inputs.Disconnected(number, "failure"))
 
         notice = (Atom("DOWN"), TAG, Atom("process"), THERE.term(), Atom("noconnection"))
-        assert of(Deliver, effects) == [Deliver(HERE.term(), notice, N2)]
-        assert of(Monitored, effects) == [Monitored(N2, HERE.term(), THERE.term(), None)]
+        assert of_type(Deliver, effects) == [Deliver(HERE.term(), notice, N2)]
+        assert of_type(Monitored, effects) == [Monitored(N2, HERE.term(), THERE.term(), None)]
 
     def test_another_message_of_two_elements_is_for_its_process(self) -> None:
         node = play()
         self.ask(node)
 
-        effects = node.hear(node.accept(N2), Forward(HERE.target.term(), (1, 2)))
+        effects = node.receive(node.accept(N2), Forward(HERE.target.term(), (1, 2)))
 
         assert effects == [Deliver(HERE.target.term(), (1, 2), N2)]
 
@@ -218,32 +230,32 @@ class TestCalls:
         node = play()
         call = inputs.Call(N2, HERE.term(), Atom("erlang"), Atom("abs"), [-5], 1_000)
 
-        (asked,) = written(node.do(call))
+        (asked,) = written_messages(node.handle(call))
 
         origin = (Atom("origin"), HERE.term())
         assert asked == RpcCall(Atom("erlang"), Atom("abs"), [-5], 1_000, origin)
         response = RpcResponse(5).term()
-        effects = node.hear(node.accept(N2), Forward(HERE.target.term(), response))
+        effects = node.receive(node.accept(N2), Forward(HERE.target.term(), response))
         assert effects == [Deliver(HERE.target.term(), response, N2)]
 
     def test_a_call_of_another_is_answered_by_the_application(self) -> None:
         node = play()
         call = RpcCall(Atom("m"), Atom("f"), [1], 5_000, (Atom("origin"), THERE.term()))
 
-        (asked,) = of(CallRequested, node.hear(node.accept(N2), call))
+        (asked,) = of_type(CallRequested, node.receive(node.accept(N2), call))
         assert (asked.peer, asked.module, asked.function) == (N2, "m", "f")
         assert (asked.arguments, asked.timeout_ms, asked.channel) == ([1], 5_000, UNDEFINED)
-        effects = node.do(inputs.AnswerCall(asked.peer, asked.caller, 2, asked.channel))
+        effects = node.handle(inputs.AnswerCall(asked.peer, asked.caller, 2, asked.channel))
 
-        assert written(effects) == [Forward(THERE.target.term(), RpcResponse(2).term())]
+        assert written_messages(effects) == [Forward(THERE.target.term(), RpcResponse(2).term())]
 
     def test_call_fails_without_a_connection(self) -> None:
-        node = Play(known=BOTH)
+        node = CoreDriver(members=BOTH)
 
         with pytest.raises(NotConnectedError):
-            node.do(inputs.Call(N2, HERE.term(), Atom("m"), Atom("f"), []))
+            node.handle(inputs.Call(N2, HERE.term(), Atom("m"), Atom("f"), []))
         with pytest.raises(NotConnectedError):
-            node.do(inputs.Monitor(N2, HERE.term(), THERE.term()))
+            node.handle(inputs.Monitor(N2, HERE.term(), THERE.term()))
 
 
 def test_no_reference_is_made_twice() -> None:

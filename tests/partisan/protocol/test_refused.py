@@ -17,36 +17,45 @@ from heliograph.partisan.protocol.effects import Refused, Transmit
 from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream, sender_retries
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import UNDEFINED, Ack, Clock, Forward
-from tests.partisan.protocol.playing import N1, N2, S1, S2, Play, identity, members, of
+from tests.partisan.protocol.support import (
+    N1,
+    N2,
+    S1,
+    S2,
+    CoreDriver,
+    make_identity,
+    make_members,
+    of_type,
+)
 
 JOBS, OTHERS = Atom("jobs"), Atom("others")
 
 
-def sending(*names: Atom, **delivery: Any) -> tuple[Play, int, int]:
+def sending(*names: Atom, **delivery: Any) -> tuple[CoreDriver, int, int]:
     """Return a node that has sent a message to each name, a connection, and the first's number."""
     config = ProtocolConfig(delivery=DeliveryConfig(**delivery))
-    node = Play(known=members(S1, S2), config=config)
+    node = CoreDriver(members=make_members(S1, S2), config=config)
     node.connect_all(N2)
     number = node.accept(N2)
     send(node, *names)
     return node, number, next(node.core.delivery.streams()).base + 1
 
 
-def send(node: Play, *names: Atom) -> None:
+def send(node: CoreDriver, *names: Atom) -> None:
     for at, name in enumerate(names):
-        node.do(inputs.Send(N2, name, at, ack=True, size=10))
+        node.handle(inputs.Send(N2, name, at, ack=True, size=10))
 
 
-def refuse(node: Play, connection: int, number: int) -> list[Any]:
-    return node.hear(connection, Forward(NAMES, (REFUSED, number)))
+def refuse(node: CoreDriver, connection: int, number: int) -> list[Any]:
+    return node.receive(connection, Forward(NAMES, (REFUSED, number)))
 
 
-def acknowledge(node: Play, connection: int, number: int) -> list[Any]:
-    return node.hear(connection, Ack(Clock(UNDEFINED, ((N1, number),))))
+def acknowledge(node: CoreDriver, connection: int, number: int) -> list[Any]:
+    return node.receive(connection, Ack(Clock(UNDEFINED, ((N1, number),))))
 
 
 def sent(effects: list[Any]) -> list[list[Any]]:
-    return [[payload for _, payload in each.messages] for each in of(Transmit, effects)]
+    return [[payload for _, payload in each.messages] for each in of_type(Transmit, effects)]
 
 
 def test_others_are_sent_again_and_the_first_refused_one_is_tried() -> None:
@@ -54,7 +63,7 @@ def test_others_are_sent_again_and_the_first_refused_one_is_tried() -> None:
 
     effects = refuse(node, connection, first + 1)  # which acknowledges the first
 
-    assert of(Refused, effects) == [Refused(N2, UNDEFINED, [JOBS], 0)]
+    assert of_type(Refused, effects) == [Refused(N2, UNDEFINED, [JOBS], 0)]
     assert sent(effects) == [[(OTHERS, 2)], [(JOBS, 1)]]
     assert refuse(node, connection, first + 1) == []  # it came twice
     (_, apart) = node.core.delivery.streams()
@@ -91,7 +100,7 @@ def test_more_for_a_name_joins_what_waits() -> None:
 def test_too_many_names_lose_what_is_refused() -> None:
     node, connection, first = sending(JOBS, OTHERS, names_apart=0)
     effects = refuse(node, connection, first)
-    assert of(Refused, effects) == [Refused(N2, UNDEFINED, [], 1)]
+    assert of_type(Refused, effects) == [Refused(N2, UNDEFINED, [], 1)]
     assert sent(effects) == [[(OTHERS, 1)]]
 
 
@@ -112,8 +121,8 @@ def test_without_a_connection_it_waits() -> None:
     _, apart = node.core.delivery.streams()
     for number, each in [*node.core.connections.items()]:
         if each.dialled:
-            node.do(inputs.Disconnected(number))
-    assert of(Transmit, acknowledge(node, connection, apart.base + 1)) == []
+            node.handle(inputs.Disconnected(number))
+    assert of_type(Transmit, acknowledge(node, connection, apart.base + 1)) == []
     assert len(apart) == 1
 
 
@@ -121,7 +130,7 @@ def test_messages_that_were_never_sent_wait_with_the_refused_one() -> None:
     node, connection, first = sending(JOBS)
     for number, each in [*node.core.connections.items()]:
         if each.dialled:
-            node.do(inputs.Disconnected(number))
+            node.handle(inputs.Disconnected(number))
     send(node, JOBS, OTHERS)
 
     refuse(node, connection, first)
@@ -140,7 +149,7 @@ def test_a_refusal_of_what_was_never_sent_is_ignored() -> None:
 def test_a_receiver_takes_nothing_behind_what_it_refused() -> None:
     config = DeliveryConfig()
     for apart in (False, True):
-        base = identity(1).stream(1, apart=apart)
+        base = make_identity(1).stream(1, apart=apart)
         stream: IncomingStream[int] = IncomingStream(N1, UNDEFINED, base, config)
         assert stream.accept(base + 2, 2) is Verdict.HELD
         assert stream.upcoming is None

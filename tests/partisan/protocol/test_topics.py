@@ -21,11 +21,9 @@ from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.wire import Atom, decode
 from heliograph.partisan.wire.messages import UNDEFINED, Broadcast, Graft, IHave, Prune, parse
-from tests.partisan.protocol.playing import N1, N2, N3, of
-from tests.partisan.protocol.test_broadcast_trees import Part
+from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS, TreesDriver, of_type
 
-SECOND = 1_000_000_000
-HOUR = 3_600 * SECOND
+HOUR = 3_600 * SECOND_NS
 CHAT, OTHER, DATA = Atom("chat"), Atom("other"), Atom("data")
 
 
@@ -33,7 +31,7 @@ def stamp(sequence, sender=b"sender"):
     return Stamp(MESSAGE, sender, 1, sequence, sequence, sequence - 1)
 
 
-class Relay(Part, topics.Listener):
+class Relay(TreesDriver, topics.Listener):
     """A node with two neighbors that records what its topics deliver."""
 
     def __init__(self, **settings):
@@ -42,10 +40,10 @@ class Relay(Part, topics.Listener):
         self.topics.listener = self
         self.gaps = []
         self.blocked = False
-        self.reached()
+        self.connect_neighbors()
 
     def deliver(self, topic, encoded, message_id, stamp):
-        self.got.append(decode(encoded))
+        self.delivered.append(decode(encoded))
 
     def missed(self, topic, missed):
         self.gaps.append(missed.total)
@@ -91,13 +89,13 @@ def test_stream_with_too_many_holes_reports_the_oldest(monkeypatch):
 
 def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_after_the_gap():
     node = Relay()
-    node.ours = {N3}
+    node.heliograph_peers = {N3}
     node.hear(stamp(3).pack(), 3)
     node.blocked = True
-    assert not of(Write, node.fire("repair", times=10))
+    assert not of_type(Write, node.fire("repair", times=10))
     node.blocked = False
 
-    requests = of(Write, node.fire("repair", times=2))
+    requests = of_type(Write, node.fire("repair", times=2))
     node.hear(stamp(1).pack(), 1)
     node.fire("repair", times=5)
     assert node.gaps == []
@@ -107,7 +105,7 @@ def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_a
     assert requests == [
         Write(3, Graft(RepairRequest(b"sender", 1, 1, 2, 0).pack(), CHAT, 0, N1, N1))
     ]
-    assert (node.gaps, node.got) == ([1], [3, 1, 2])
+    assert (node.gaps, node.delivered) == ([1], [3, 1, 2])
 
 
 @pytest.mark.parametrize(("peer", "topic"), [(Atom("stranger"), CHAT), (N3, OTHER)])
@@ -122,7 +120,7 @@ def test_request_from_a_stranger_or_for_an_unknown_topic_is_ignored(peer, topic)
 def test_cached_message_is_not_affected_by_changes_to_the_original():
     node = Relay()
     message = {"text": ["hello"]}
-    [pushed] = of(WriteAll, node.trees.broadcast(CHAT, message, 0, b"context"))
+    [pushed] = of_type(WriteAll, node.trees.broadcast(CHAT, message, 0, b"context"))
     message["text"].clear()
     graft = Graft(pushed.message.id, CHAT, 0, N1, N2)
     [again] = node.trees.received(N2, graft, UNDEFINED, 0)
@@ -141,7 +139,7 @@ def test_foreign_id_is_deduplicated_after_its_message_has_expired(message_id):
     node.fire("topics", HOUR)
     node.hear(message_id, now=HOUR)
 
-    assert (node.got, node.topics.size) == ([0], 0)
+    assert (node.delivered, node.topics.size) == ([0], 0)
 
 
 @pytest.mark.parametrize("new_id", [int, lambda each: stamp(1, b"%6d" % each).pack()])
@@ -156,12 +154,14 @@ def test_records_are_evicted_from_the_largest_topic(monkeypatch, new_id):
         node.hear(new_id(0), "again", topic)
 
     assert node.trees.plumtree.handlers[CHAT].records <= 16
-    assert (node.got.count("again"), node.topics.size) == (1, size)
+    assert (node.delivered.count("again"), node.topics.size) == (1, size)
 
 
 def test_idle_stream_is_replaced_and_idle_topic_is_released():
     node = Relay()
-    sent = [of(WriteAll, node.trees.broadcast(CHAT, 0, at))[0] for at in (0, SECOND, 2 * HOUR)]
+    sent = [
+        of_type(WriteAll, node.trees.broadcast(CHAT, 0, at))[0] for at in (0, SECOND_NS, 2 * HOUR)
+    ]
     assert [parse_stamp(each.message.id).sequence for each in sent] == [1, 2, 1]
     assert {each for _, each in node.topics.offer(0, None)} == {sent[2].message.id}
     node.fire("topics", 3 * HOUR)
@@ -200,15 +200,15 @@ def test_heads_are_offered_again_after_announcements_were_evicted():
     node.trees.lost(N2)
     node.trees.congested = lambda _: True
     node.trees.broadcast(CHAT, 0, 0)
-    node.fire("topics", SECOND)
+    node.fire("topics", SECOND_NS)
     for _ in range(4):
-        node.trees.broadcast(OTHER, 0, 2 * SECOND)
+        node.trees.broadcast(OTHER, 0, 2 * SECOND_NS)
     node.trees.congested = lambda _: False
-    node.fire("topics", 3 * SECOND, times=2)
+    node.fire("topics", 3 * SECOND_NS, times=2)
 
     announced = set()
     for _ in range(3):
-        for each in of(WriteAll, node.fire("lazy", 4 * SECOND)):
+        for each in of_type(WriteAll, node.fire("lazy", 4 * SECOND_NS)):
             header = each.message
             announced.add(header.module)
             node.trees.received(N3, IHave(header.id, header.module, 0, N1, N3), UNDEFINED, 0)
@@ -221,9 +221,9 @@ def test_absences_are_bounded():
         node.trees.broadcast(CHAT, 0, 0)
     node.trees.lost(N2, 0)
     node.trees.lost(N3, 0)
-    node.reached()
+    node.connect_neighbors()
 
-    announced = [each.connections for each in of(WriteAll, node.fire("lazy"))]
+    announced = [each.connections for each in of_type(WriteAll, node.fire("lazy"))]
     assert [sum(number in each for each in announced) for number in (2, 3)] == [16, 20]
 
 

@@ -2,9 +2,6 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 from typing import Any
 from xml.etree import ElementTree as ET
 
@@ -15,6 +12,7 @@ from heliograph.partisan.simulator.experiments import Result, run
 from heliograph.partisan.simulator.plots import svg
 from heliograph.partisan.simulator.report import document, markdown, table
 from heliograph.partisan.simulator.scenario import parse
+from tests.support.processes import run_python
 
 pytestmark = pytest.mark.slow
 
@@ -192,16 +190,7 @@ def test_the_report_is_the_same_whatever_the_seed_of_hashes() -> None:
         "    result = run(parse({'kind': kind, **small, 'levels': [70], 'latency': [5, 20]}))\n"
         "    print(json.dumps(document(result)))\n"
     )
-    reports = {
-        subprocess.run(
-            [sys.executable, "-c", program],
-            env={**os.environ, "PYTHONHASHSEED": seed},
-            capture_output=True,
-            check=True,
-            text=True,
-        ).stdout
-        for seed in ("0", "1", "4711")
-    }
+    reports = {run_python("-c", program, PYTHONHASHSEED=seed) for seed in ("0", "1", "4711")}
 
     assert len(reports) == 1
     assert json.loads(reports.pop().splitlines()[0])["rows"][0]["living"] == 30

@@ -8,7 +8,7 @@ from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream, V
 from heliograph.partisan.protocol.streams_by_peer import Delivery
 from heliograph.partisan.simulator import Network, Weather, run_schedule
 from heliograph.partisan.wire import Atom
-from tests.partisan.protocol.playing import N1, N2, N3, S1, S2, S3, SECOND, SINK, spec
+from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, SINK, node_spec
 
 
 def cluster(weather: Weather | None = None) -> Network:
@@ -17,7 +17,7 @@ def cluster(weather: Weather | None = None) -> Network:
         network.start(each)
     for name in (N2, N3):
         network.tell(name, inputs.Join(N1, S1.listen_addrs))
-    network.run(5 * SECOND)
+    network.run(5 * SECOND_NS)
     return network
 
 
@@ -46,9 +46,9 @@ class TestClusters:
         network = cluster()
         network.crash(N2)
         assert send(network, N1, N2, "early")
-        network.run(SECOND)
+        network.run(SECOND_NS)
         network.start(S2)
-        network.run(20 * SECOND)
+        network.run(20 * SECOND_NS)
 
         assert network.nodes[N2].received == [(2, N1, "early")]
 
@@ -56,9 +56,9 @@ class TestClusters:
         network = cluster(Weather(half_open=1.0))
         network.crash(N2)
         assert send(network, N1, N2, "early")
-        network.run(200 * SECOND)
+        network.run(200 * SECOND_NS)
         network.start(S2)
-        network.run(20 * SECOND)
+        network.run(20 * SECOND_NS)
 
         assert contents(network, N2) == ["early"]
 
@@ -67,39 +67,39 @@ class TestClusters:
         network.partition([N1], [N2, N3])
         assert send(network, N1, N2, "held back")
         assert send(network, N3, N2, "near")
-        network.run(30 * SECOND)
+        network.run(30 * SECOND_NS)
         assert contents(network, N2) == ["near"]
 
         network.heal()
-        network.run(20 * SECOND)
+        network.run(20 * SECOND_NS)
         assert contents(network, N2) == ["near", "held back"]
 
     def test_frames_in_flight_arrive_after_the_partition_heals(self) -> None:
         network = cluster()
         assert send(network, N1, N2, "on its way")
         network.partition([N1], [N2, N3])
-        network.run(SECOND // 2)
+        network.run(SECOND_NS // 2)
         assert contents(network, N2) == []
 
         network.heal()
-        network.run(SECOND // 4)
+        network.run(SECOND_NS // 4)
         assert contents(network, N2) == ["on its way"]
 
     def test_a_stopped_node_is_a_member_still(self) -> None:
         network = cluster()
         network.stop(N3)
-        network.run(5 * SECOND)
+        network.run(5 * SECOND_NS)
 
         assert network.nodes[N1].members == [N1, N2, N3]
         assert not network.tell(N3, inputs.Leave())
         network.cut(0)
-        network.run(30 * SECOND)
+        network.run(30 * SECOND_NS)
         assert network.nodes[N1].members == [N1, N2, N3]
 
     def test_a_node_without_memory_starts_alone(self) -> None:
         network = cluster()
         network.crash(N3)
-        network.start(spec("n3", 10_099), remember=False)
+        network.start(node_spec("n3", 10_099), remember=False)
 
         assert network.nodes[N3].members == [N3]
 
@@ -107,20 +107,20 @@ class TestClusters:
         network = cluster()
         network.partition([N3], [N1, N2])
         network.tell(N1, inputs.Leave(N3))
-        network.run(20 * SECOND)
+        network.run(20 * SECOND_NS)
         assert network.nodes[N3].members == [N1, N2, N3]
 
         network.heal()
-        network.run(200 * SECOND)
+        network.run(200 * SECOND_NS)
         assert network.nodes[N3].members == [N3]
         assert network.nodes[N3].left == 1
 
     def test_cut_without_connections_has_no_effect(self) -> None:
         network = Network(1)
         network.cut(5)
-        network.run(SECOND)
+        network.run(SECOND_NS)
 
-        assert network.now == SECOND
+        assert network.now == SECOND_NS
 
     def test_a_node_refuses_what_cannot_be(self) -> None:
         network = Network(1)

@@ -1,17 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from heliograph.partisan.simulator import run_schedule
+from tests.support.processes import run_python
 
 pytestmark = pytest.mark.slow
 
-# More of them: `python -m tests.partisan.simulator.many --count 5000`.
+# To run more: `python -m tests.partisan.simulator.run_schedules --count 5000`.
 SCHEDULES = 200
 BATCH = 50
 
@@ -32,16 +29,7 @@ def test_a_run_depends_on_its_seed_alone() -> None:
         "from heliograph.partisan.simulator import run_schedule\n"
         "print([run_schedule(seed).digest for seed in (1, 2)])"
     )
-    digests = {
-        subprocess.run(
-            [sys.executable, "-c", program],
-            env=os.environ | {"PYTHONHASHSEED": seed},
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout
-        for seed in ("0", "1", "2")
-    }
+    digests = {run_python("-c", program, PYTHONHASHSEED=seed) for seed in ("0", "1", "2")}
 
     assert digests == {f"{[run_schedule(seed).digest for seed in (1, 2)]}\n"}
     assert run_schedule(1).digest != run_schedule(2).digest

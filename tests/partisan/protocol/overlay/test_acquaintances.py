@@ -27,10 +27,19 @@ from heliograph.partisan.wire.messages import (
     Shuffle,
     ShuffleReply,
 )
-from tests.partisan.protocol.overlay.pool import SECOND, Pool, sent, spec, told
-from tests.partisan.protocol.overlay.test_hyparview import connected, names, receive, settle
+from tests.partisan.protocol.overlay.support import (
+    OverlayNetwork,
+    is_connected,
+    neighbor_changes,
+    node_numbers,
+    node_spec,
+    receive,
+    sent_messages,
+    settle,
+)
+from tests.partisan.protocol.support import SECOND_NS
 
-ME = spec(0)
+ME = node_spec(0)
 NEVER = Disconnection(1, 0)
 
 
@@ -49,10 +58,10 @@ def node(
         config=HyParViewConfig(
             **{"active": 2, "passive": room, "restless": 0, "look_over": False, **options}
         ),
-        neighbors=[spec(each) for each in neighbors],
-        passive=[spec(each) for each in passive],
-        acquaintances=[spec(each) for each in known],
-        seeds=[spec(each) for each in seeds],
+        neighbors=[node_spec(each) for each in neighbors],
+        passive=[node_spec(each) for each in passive],
+        acquaintances=[node_spec(each) for each in known],
+        seeds=[node_spec(each) for each in seeds],
     )
 
 
@@ -69,7 +78,7 @@ def asked(effects: list[on.Effect]) -> list[tuple[int, str]]:
 
 
 def lose(views: HyParView, number: int, now: int = 0) -> list[tuple[int, str]]:
-    return asked(views.handle(on.Lost(spec(number).name), now))
+    return asked(views.handle(on.Lost(node_spec(number).name), now))
 
 
 # --- who is remembered ---
@@ -79,25 +88,25 @@ def test_shuffled_out_peer_is_evicted_and_becomes_an_acquaintance() -> None:
     teller = node(1, passive=range(10, 14))
     teller.handle(on.Fired("shuffle"), 0)
 
-    receive(teller, 1, ShuffleReply((spec(20), spec(21)), spec(1)))
+    receive(teller, 1, ShuffleReply((node_spec(20), node_spec(21)), node_spec(1)))
 
     assert len(remembered(teller)) == 2
-    assert {*remembered(teller)} | names(teller.passive) == {10, 11, 12, 13, 20, 21}
+    assert {*remembered(teller)} | node_numbers(teller.passive) == {10, 11, 12, 13, 20, 21}
 
 
 def test_randomly_evicted_passive_peer_becomes_an_acquaintance() -> None:
     swapper = node(1, 2, passive=range(10, 14))
 
-    receive(swapper, 3, Shuffle((spec(3), spec(20)), 0, spec(3)))
+    receive(swapper, 3, Shuffle((node_spec(3), node_spec(20)), 0, node_spec(3)))
 
     assert len(remembered(swapper)) == 2
-    assert {*remembered(swapper)} | names(swapper.passive) == {3, 10, 11, 12, 13, 20}
+    assert {*remembered(swapper)} | node_numbers(swapper.passive) == {3, 10, 11, 12, 13, 20}
 
 
 def test_passive_peer_displaced_by_an_evicted_neighbor_becomes_an_acquaintance() -> None:
     contact = node(1, 2, passive=range(10, 14))
 
-    receive(contact, 3, Join(spec(3), UNDEFINED, 1))
+    receive(contact, 3, Join(node_spec(3), UNDEFINED, 1))
 
     assert len(remembered(contact)) == 1
     assert remembered(contact)[0] in range(10, 14)
@@ -107,7 +116,7 @@ def test_so_many_are_remembered_and_no_more() -> None:
     swapper = node(1, 2, passive=range(10, 14), acquaintances=3)
 
     for number in range(20, 40, 2):
-        receive(swapper, 3, Shuffle((spec(number), spec(number + 1)), 0, spec(3)))
+        receive(swapper, 3, Shuffle((node_spec(number), node_spec(number + 1)), 0, node_spec(3)))
 
     assert len(remembered(swapper)) == 3
 
@@ -116,7 +125,7 @@ def test_so_many_are_remembered_and_no_more() -> None:
 def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
     swapper = node(1, 2, passive=range(10, 14), known=(5,), **options)
 
-    receive(swapper, 3, Shuffle((spec(20), spec(21)), 0, spec(3)))
+    receive(swapper, 3, Shuffle((node_spec(20), node_spec(21)), 0, node_spec(3)))
 
     assert remembered(swapper) == []
 
@@ -141,9 +150,11 @@ def test_isolated_node_tries_one_acquaintance_per_free_slot() -> None:
     assert {number for number, _ in calls} <= {*range(10, 20)}
 
     living = calls[2][0]
-    exchange = (spec(living), spec(30))
-    effects = receive(lonely, living, NeighborAccepted(spec(living), UNDEFINED, NEVER, exchange))
-    assert told(effects) == [(spec(living).name, "up")]
+    exchange = (node_spec(living), node_spec(30))
+    effects = receive(
+        lonely, living, NeighborAccepted(node_spec(living), UNDEFINED, NEVER, exchange)
+    )
+    assert neighbor_changes(effects) == [(node_spec(living).name, "up")]
     assert lose(lonely, calls[3][0]) == [(30, LOW)]  # it knows others again
     assert lonely.statistics.recalled == 4
 
@@ -161,11 +172,11 @@ def test_not_while_a_replacement_may_answer() -> None:
     waiting = node(1, passive=(5,), known=(10, 11))
 
     assert lose(waiting, 1) == [(5, HIGH)]
-    receive(waiting, 5, NeighborRejected(spec(5), (spec(5),)))
+    receive(waiting, 5, NeighborRejected(node_spec(5), (node_spec(5),)))
 
     assert waiting.statistics.recalled == 0  # it has answered, so it lives
-    assert asked(waiting.handle(on.Fired("promotion"), 5 * SECOND)) == [(5, HIGH)]
-    assert {number for number, _ in lose(waiting, 5, 6 * SECOND)} == {10, 11}
+    assert asked(waiting.handle(on.Fired("promotion"), 5 * SECOND_NS)) == [(5, HIGH)]
+    assert {number for number, _ in lose(waiting, 5, 6 * SECOND_NS)} == {10, 11}
 
 
 def test_half_full_node_sends_low_priority_requests() -> None:
@@ -180,8 +191,8 @@ def test_acquaintances_are_tried_once_per_probe_interval() -> None:
     for number in (10, 11):
         assert lose(lonely, number) == []
 
-    assert asked(lonely.handle(on.Fired("promotion"), 29 * SECOND)) == []
-    again = asked(lonely.handle(on.Fired("promotion"), 30 * SECOND))
+    assert asked(lonely.handle(on.Fired("promotion"), 29 * SECOND_NS)) == []
+    again = asked(lonely.handle(on.Fired("promotion"), 30 * SECOND_NS))
     assert {number for number, _ in again} == {10, 11}
 
 
@@ -190,8 +201,8 @@ def test_a_node_that_nobody_answers_forgets_nobody() -> None:
     lose(lonely, 1)
     for rounds in range(1, 4):
         for number in (10, 11):
-            lose(lonely, number, rounds * 30 * SECOND - 15 * SECOND)
-        lonely.handle(on.Fired("promotion"), rounds * 30 * SECOND)
+            lose(lonely, number, rounds * 30 * SECOND_NS - 15 * SECOND_NS)
+        lonely.handle(on.Fired("promotion"), rounds * 30 * SECOND_NS)
 
     assert {*remembered(lonely)} == {10, 11}
 
@@ -201,10 +212,10 @@ def test_unresponsive_acquaintance_is_removed_if_others_respond() -> None:
     calls = lose(few, 1)
     (silent, _), (rejecting, _), (accepting, _), *_ = calls
     lose(few, silent)
-    receive(few, rejecting, NeighborRejected(spec(rejecting), ()))
-    receive(few, accepting, NeighborAccepted(spec(accepting), UNDEFINED, NEVER, ()))
+    receive(few, rejecting, NeighborRejected(node_spec(rejecting), ()))
+    receive(few, accepting, NeighborAccepted(node_spec(accepting), UNDEFINED, NEVER, ()))
 
-    few.handle(on.Fired("promotion"), 40 * SECOND)
+    few.handle(on.Fired("promotion"), 40 * SECOND_NS)
 
     left = {*remembered(few)}
     assert silent not in left
@@ -222,9 +233,9 @@ def test_a_late_answer_does_not_revive_who_did_not_answer_in_time() -> None:
     lose(lonely, 1)
     lose(lonely, 10)
 
-    effects = receive(lonely, 10, NeighborAccepted(spec(10), UNDEFINED, NEVER, ()))
+    effects = receive(lonely, 10, NeighborAccepted(node_spec(10), UNDEFINED, NEVER, ()))
 
-    assert sent(effects) == [(spec(10).name, "Disconnect")]
+    assert sent_messages(effects) == [(node_spec(10).name, "Disconnect")]
     assert not lonely.neighbors
     assert lonely.statistics.stale == 1
 
@@ -234,12 +245,12 @@ def test_departed_acquaintance_is_not_tried() -> None:
     calls = lose(lonely, 1)
     ((first, _),) = calls
     left = next(each for each in (10, 11, 12) if each != first)
-    farewell = Disconnect(spec(left), Disconnection(1, LEAVING))
+    farewell = Disconnect(node_spec(left), Disconnection(1, LEAVING))
     receive(lonely, left, farewell)
 
     calls += lose(lonely, first)
     calls += lose(lonely, calls[-1][0])
-    calls += asked(lonely.handle(on.Fired("promotion"), 700 * SECOND))
+    calls += asked(lonely.handle(on.Fired("promotion"), 700 * SECOND_NS))
 
     assert {number for number, _ in calls} == {10, 11, 12} - {left}
     assert left not in remembered(lonely)
@@ -257,9 +268,9 @@ def test_a_seed_is_joined_through_while_acquaintances_do_not_answer() -> None:
     lonely = node(1, known=(10, 11), seeds=(5,))
     assert {number for number, _ in lose(lonely, 1)} == {10, 11}
 
-    effects = lonely.handle(on.Fired("promotion"), SECOND)
+    effects = lonely.handle(on.Fired("promotion"), SECOND_NS)
 
-    assert sent(effects) == [(spec(5).name, "Join")]
+    assert sent_messages(effects) == [(node_spec(5).name, "Join")]
 
 
 def test_shuffle_with_an_acquaintance_discovers_another_component() -> None:
@@ -267,17 +278,17 @@ def test_shuffle_with_an_acquaintance_discovers_another_component() -> None:
 
     (_, effect) = islander.handle(on.Fired("probe"), 0)
     assert isinstance(effect, on.Send)
-    assert effect.to == (spec(10),)
+    assert effect.to == (node_spec(10),)
     assert isinstance(effect.message, Shuffle)
 
-    reply = ShuffleReply((spec(20), spec(21)), spec(10))
+    reply = ShuffleReply((node_spec(20), node_spec(21)), node_spec(10))
     assert asked(receive(islander, 10, reply)) == [(10, HIGH)]
 
 
 # --- many nodes ---
 
 
-def parted(pool: Pool) -> bool:
+def parted(pool: OverlayNetwork) -> bool:
     """Whether somebody is alone that remembers one who lives."""
     living = pool.views().keys()
     return any(
@@ -287,13 +298,13 @@ def parted(pool: Pool) -> bool:
     )
 
 
-def scattered(seed: int, acquaintances: int, living: int = 6) -> Pool:
+def scattered(seed: int, acquaintances: int, living: int = 6) -> OverlayNetwork:
     """A hundred nodes with small views, most of which fail at once."""
     config = HyParViewConfig(active=3, passive=6, acquaintances=acquaintances)
-    pool = Pool(lambda mine, chance: HyParView(mine, random=chance, config=config), seed)
+    pool = OverlayNetwork(lambda mine, chance: HyParView(mine, random=chance, config=config), seed)
     contact = pool.add(0)
     for number in range(1, 100):
-        pool.do(pool.add(number).name, on.Join(contact))
+        pool.handle(pool.add(number).name, on.Join(contact))
     settle(pool, 12)
     for overlay in pool.nodes.values():
         assert isinstance(overlay, HyParView)
@@ -305,7 +316,7 @@ def scattered(seed: int, acquaintances: int, living: int = 6) -> Pool:
         if name in spared:
             for other in [*pool.nodes[name].neighbors]:
                 if other in pool.dead:
-                    pool.do(name, on.Lost(other))
+                    pool.handle(name, on.Lost(other))
     return pool
 
 
@@ -328,7 +339,7 @@ def test_scattered_nodes_come_together_that_do_not_without_a_memory() -> None:
         for seed in range(10):
             pool = scattered(seed, most)
             settle(pool, 4)
-            together[most] += connected(pool)
+            together[most] += is_connected(pool)
 
     assert together[128] == 10
     assert together[0] < 8
@@ -342,7 +353,9 @@ class Lives(RuleBasedStateMachine):
     def __init__(self) -> None:
         super().__init__()
         config = HyParViewConfig(active=2, passive=3, acquaintances=self.MOST)
-        self.pool = Pool(lambda mine, chance: HyParView(mine, random=chance, config=config))
+        self.pool = OverlayNetwork(
+            lambda mine, chance: HyParView(mine, random=chance, config=config)
+        )
         self.left: set[Atom] = set()
         self.pool.add(0)
         for number in range(1, 12):
@@ -357,13 +370,13 @@ class Lives(RuleBasedStateMachine):
         return [name for name in self.pool.nodes if name not in self.pool.dead | self.left]
 
     def joins(self, number: int, through: int) -> None:
-        mine, contact = spec(number), spec(through)
+        mine, contact = node_spec(number), node_spec(through)
         if mine.name in self.pool.dead or contact.name not in self.living():
             return
         if mine.name not in self.pool.nodes:
             self.pool.add(number)
         self.left.discard(mine.name)
-        self.pool.do(mine.name, on.Join(contact))
+        self.pool.handle(mine.name, on.Join(contact))
 
     numbers = st.integers(0, 20)
 
@@ -373,19 +386,19 @@ class Lives(RuleBasedStateMachine):
 
     @rule(number=numbers)
     def fail(self, number: int) -> None:
-        if len(self.living()) > 2 and spec(number).name in self.living():
-            self.pool.kill(spec(number).name)
+        if len(self.living()) > 2 and node_spec(number).name in self.living():
+            self.pool.kill(node_spec(number).name)
 
     @rule(number=numbers)
     def leave(self, number: int) -> None:
-        name = spec(number).name
+        name = node_spec(number).name
         if len(self.living()) > 2 and name in self.living():
             self.left.add(name)
-            self.pool.do(name, on.Leave())
+            self.pool.handle(name, on.Leave())
 
     @rule()
     def time_passes(self) -> None:
-        self.pool.now += 10 * SECOND
+        self.pool.now += 10 * SECOND_NS
         self.pool.fire("shuffle", "promotion", "probe")
 
     @invariant()

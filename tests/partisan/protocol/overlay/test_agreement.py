@@ -16,7 +16,8 @@ from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.simulator.graphs import components
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import Disconnect
-from tests.partisan.protocol.overlay.pool import SECOND, spec
+from tests.partisan.protocol.overlay.support import node_spec
+from tests.partisan.protocol.support import SECOND_NS
 
 NODES = 24
 CONFIG = HyParViewConfig(active=3, passive=8)
@@ -42,9 +43,9 @@ class Slow:
         self.ghosts: list[tuple[Atom, Atom]] = []
         """Who has taken for a neighbor of whom it knew that."""
         for number in range(NODES):
-            mine = spec(number)
+            mine = node_spec(number)
             self.nodes[mine.name] = HyParView(
-                mine, random=self.random, config=CONFIG, seeds=[spec(0), spec(1)]
+                mine, random=self.random, config=CONFIG, seeds=[node_spec(0), node_spec(1)]
             )
 
     def at(self, when: int, what: Callable[[], None]) -> None:
@@ -102,7 +103,7 @@ class Slow:
         self._later(other, on.Lost(one))
 
     def _send(self, sender: Atom, to: Atom, happened: on.Input) -> None:
-        when = self.now + self.random.randrange(1, SECOND // 4)
+        when = self.now + self.random.randrange(1, SECOND_NS // 4)
         when = max(when, self._last.get((sender, to), 0) + 1)
         self._last[sender, to] = when
 
@@ -115,7 +116,7 @@ class Slow:
         self.at(when, arrive)
 
     def _later(self, name: Atom, happened: on.Input) -> None:
-        when = self.now + self.random.randrange(1, SECOND // 4)
+        when = self.now + self.random.randrange(1, SECOND_NS // 4)
         self.at(when, lambda: self.do(name, happened))
 
 
@@ -125,11 +126,11 @@ def turbulent(seed: int) -> tuple[Slow, set[Atom]]:
     chance = slow.random
     names = [*slow.nodes]
     for at, name in enumerate(names):
-        slow.at(at * SECOND // 10, lambda name=name: slow.do(name, on.Start()))  # type: ignore[misc]
+        slow.at(at * SECOND_NS // 10, lambda name=name: slow.do(name, on.Start()))  # type: ignore[misc]
         if at:
-            contact = spec(chance.randrange(min(at, 2)))
+            contact = node_spec(chance.randrange(min(at, 2)))
             join = on.Join(contact)
-            slow.at(at * SECOND // 10, lambda name=name, join=join: slow.do(name, join))  # type: ignore[misc]
+            slow.at(at * SECOND_NS // 10, lambda name=name, join=join: slow.do(name, join))  # type: ignore[misc]
     gone: set[Atom] = set()
 
     def happen() -> None:
@@ -142,13 +143,13 @@ def turbulent(seed: int) -> tuple[Slow, set[Atom]]:
             slow.do(name, on.Leave())
         elif kind == 2:
             gone.discard(name)
-            slow.do(name, on.Join(spec(chance.randrange(2))))
+            slow.do(name, on.Join(node_spec(chance.randrange(2))))
         elif slow.nodes[name].neighbors:
             slow.reset(name, chance.choice([*slow.nodes[name].neighbors]))
 
     for _ in range(60):
-        slow.at(3 * SECOND + chance.randrange(60 * SECOND), happen)
-    slow.run(63 * SECOND)
+        slow.at(3 * SECOND_NS + chance.randrange(60 * SECOND_NS), happen)
+    slow.run(63 * SECOND_NS)
     return slow, gone
 
 
@@ -156,9 +157,9 @@ def turbulent(seed: int) -> tuple[Slow, set[Atom]]:
 @pytest.mark.parametrize("seed", range(25))
 def test_views_eventually_agree_after_any_faults(seed: int) -> None:
     slow, gone = turbulent(seed)
-    slow.run(150 * SECOND)
+    slow.run(150 * SECOND_NS)
     slow.calm = True
-    slow.run(160 * SECOND)
+    slow.run(160 * SECOND_NS)
     living = {name: node for name, node in slow.nodes.items() if name not in slow.dead | gone}
 
     for name, node in living.items():

@@ -21,10 +21,10 @@ from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
 from heliograph.partisan.wire import Atom, messages
 from heliograph.partisan.wire.messages import Disconnection, Message
-from tests.partisan.protocol.overlay.pool import spec
+from tests.partisan.protocol.overlay.support import node_spec
 
-ME = spec(0)
-PEOPLE = [spec(number) for number in range(12)]
+ME = node_spec(0)
+PEOPLE = [node_spec(number) for number in range(12)]
 MODULE = Atom("module")
 
 peers = st.sampled_from(PEOPLE)
@@ -35,8 +35,8 @@ VALUES: dict[str, st.SearchStrategy[Any]] = {
     "NodeSpec": peers,
     "NodeSpec | None": peers | st.none(),
     "tuple[NodeSpec, ...]": st.lists(peers, max_size=20).map(tuple)
-    | st.just((spec(3),) * 5_000)
-    | st.just(tuple(spec(number) for number in range(100, 160))),
+    | st.just((node_spec(3),) * 5_000)
+    | st.just(tuple(node_spec(number) for number in range(100, 160))),
     "Disconnection": st.builds(Disconnection, numbers, numbers),
     "Term": st.sampled_from([1, b"x", True, False, Atom("undefined"), (), [1]]),
 }
@@ -108,7 +108,10 @@ def check(overlay: on.Overlay, inputs: list[on.Input], most: int) -> None:
 def test_partial_views_bear_whatever_peers_say(inputs: list[on.Input], seed: int) -> None:
     config = HyParViewConfig(active=3, passive=6, xbot=XBotConfig(), disconnections=8, denied=4)
     overlay = HyParView(
-        ME, random=random.Random(seed), config=config, distance=lambda spec: len(spec.name) % 3
+        ME,
+        random=random.Random(seed),
+        config=config,
+        distance=lambda spec: len(spec.name) % 3,
     )
 
     check(overlay, inputs, 3)

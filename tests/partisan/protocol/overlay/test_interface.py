@@ -7,13 +7,13 @@ from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.interface import Custom, Effect, Input, Overlay
 from heliograph.partisan.wire import Atom, NodeSpec, Term, decode, encode
 from heliograph.partisan.wire.messages import FORWARD, MANAGER, Unknown, parse
-from tests.partisan.protocol.overlay.pool import spec
+from tests.partisan.protocol.overlay.support import node_spec
 
 
 class Hermit(Overlay):
     """Wants no neighbors, and says what it is told."""
 
-    spec = spec(0)
+    spec = node_spec(0)
     neighbors: Mapping[Atom, NodeSpec] = {}
 
     def handle(self, happened: Input, now: int) -> list[Effect]:
@@ -30,7 +30,9 @@ class Hermit(Overlay):
 def test_a_message_given_directly_is_handled_as_any() -> None:
     message = Custom(Atom("hello"))
 
-    assert Hermit().received(spec(1).name, message, 0) == [on.Hangup(spec(1).name, "refused")]
+    assert Hermit().received(node_spec(1).name, message, 0) == [
+        on.Hangup(node_spec(1).name, "refused")
+    ]
 
 
 def test_a_custom_message_comes_as_it_was_sent() -> None:

@@ -14,26 +14,31 @@ from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HIGH, HyParView
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, NodeSpec, Term
-from tests.partisan.protocol.overlay.pool import SECOND, Pool, spec
-from tests.partisan.protocol.overlay.test_hyparview import connected, symmetric
-from tests.partisan.protocol.overlay.test_probes import requests
+from tests.partisan.protocol.overlay.support import (
+    OverlayNetwork,
+    is_connected,
+    is_symmetric,
+    neighbor_requests,
+    node_spec,
+)
+from tests.partisan.protocol.support import SECOND_NS
 
 STATE = Atom("state")
 
 
 def view(*numbers: int, epoch: int = 1) -> Term:
     """What a node says of itself that has these in its view; an Erlang node unless told."""
-    return STATE, term_map([(spec(each).term(), []) for each in numbers]), epoch
+    return STATE, term_map([(node_spec(each).term(), []) for each in numbers]), epoch
 
 
 def node(*neighbors: int, passive: tuple[int, ...] = (), **options: Any) -> HyParView:
     given: dict[str, Any] = {"active": 2, "island": 5, **options}
     return HyParView(
-        spec(0),
+        node_spec(0),
         random=random.Random(1),
         config=HyParViewConfig(**given),
-        neighbors=[spec(each) for each in neighbors],
-        passive=[spec(each) for each in passive],
+        neighbors=[node_spec(each) for each in neighbors],
+        passive=[node_spec(each) for each in passive],
     )
 
 
@@ -58,8 +63,8 @@ def test_island_found_twice_triggers_a_request_to_an_outside_node() -> None:
     islander = node(1, 2, passive=(3,))
 
     first = look(islander, RING)
-    assert first == [on.SetTimer("survey", 5 * SECOND)]
-    assert requests(look(islander, RING)) == [(spec(3).name, HIGH)]
+    assert first == [on.SetTimer("survey", 5 * SECOND_NS)]
+    assert neighbor_requests(look(islander, RING)) == [(node_spec(3).name, HIGH)]
     assert islander.statistics.islands == 1
 
 
@@ -68,7 +73,7 @@ def test_some_are_only_known_by_neighbors() -> None:
     islander = node(1, passive=(3,))
 
     look(islander, views)
-    assert requests(look(islander, views)) == [(spec(3).name, HIGH)]
+    assert neighbor_requests(look(islander, views)) == [(node_spec(3).name, HIGH)]
 
 
 def test_large_component_is_not_an_island() -> None:
@@ -86,10 +91,10 @@ def test_survey_without_known_outside_nodes() -> None:
 
 def test_seeds_and_whom_it_knew_are_beyond_too() -> None:
     islander = node(1, 2)
-    islander.acquaintances.append(spec(5))
+    islander.acquaintances.append(node_spec(5))
 
     look(islander, RING)
-    assert requests(look(islander, RING)) == [(spec(5).name, HIGH)]
+    assert neighbor_requests(look(islander, RING)) == [(node_spec(5).name, HIGH)]
 
 
 @pytest.mark.parametrize(
@@ -106,7 +111,7 @@ def test_whoever_says_nothing_of_use_ends_the_look(state: Term) -> None:
     look(islander, RING)
 
     assert look(islander, {1: state, 2: state}) == []
-    assert look(islander, RING) == [on.SetTimer("survey", 5 * SECOND)]  # it begins anew
+    assert look(islander, RING) == [on.SetTimer("survey", 5 * SECOND_NS)]  # it begins anew
 
 
 def test_while_neighbors_change_nothing_is_concluded() -> None:
@@ -114,16 +119,16 @@ def test_while_neighbors_change_nothing_is_concluded() -> None:
     look(islander, RING)
 
     (asked,) = looked_at(islander.handle(on.Fired("survey"), 0))
-    islander.handle(on.Lost(spec(2).name), 0)
+    islander.handle(on.Lost(node_spec(2).name), 0)
     assert islander.handle(on.Peeked(Atom(asked), RING[1]), 0) == []
 
 
 def test_an_answer_that_nobody_waits_for_is_nothing() -> None:
     islander = node(1, 2, passive=(3,))
 
-    assert islander.handle(on.Peeked(spec(1).name, RING[1]), 0) == []
+    assert islander.handle(on.Peeked(node_spec(1).name, RING[1]), 0) == []
     islander.handle(on.Leave(), 0)
-    assert islander.handle(on.Peeked(spec(1).name, RING[1]), 0) == []
+    assert islander.handle(on.Peeked(node_spec(1).name, RING[1]), 0) == []
 
 
 @pytest.mark.medium
@@ -135,7 +140,7 @@ def test_of_several_of_our_kind_one_is_drawn_by_lot() -> None:
         islander = node(1, 2, passive=(3,))
         islander.random = random.Random(seed)
         look(islander, ours)
-        asked += bool(requests(look(islander, ours)))
+        asked += bool(neighbor_requests(look(islander, ours)))
 
     assert 60 < asked < 140
 
@@ -167,22 +172,22 @@ def test_rings_find_each_other(sizes: tuple[int, ...], seed: int) -> None:
             mine,
             random=chance,
             config=HyParViewConfig(active=2, restless=0, look_over=False),
-            neighbors=[spec(each) for each in rings[number]],
-            passive=[spec(each) for each in others],
+            neighbors=[node_spec(each) for each in rings[number]],
+            passive=[node_spec(each) for each in others],
         )
 
-    pool = Pool(make, seed)
+    pool = OverlayNetwork(make, seed)
     for number in rings:
         pool.add(number)
-    assert not connected(pool)
+    assert not is_connected(pool)
 
     for _ in range(12):
-        pool.now += 30 * SECOND
+        pool.now += 30 * SECOND_NS
         pool.fire("survey", "survey", "promotion", "probe")
-        if connected(pool):
+        if is_connected(pool):
             break
 
-    assert connected(pool)
+    assert is_connected(pool)
     pool.fire("promotion", "promotion")
-    assert connected(pool)
-    assert symmetric(pool)
+    assert is_connected(pool)
+    assert is_symmetric(pool)

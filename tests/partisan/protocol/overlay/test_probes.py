@@ -14,22 +14,26 @@ from heliograph.partisan.wire.messages import (
     UNDEFINED,
     Disconnection,
     NeighborAccepted,
-    NeighborRequest,
     Shuffle,
     ShuffleReply,
 )
-from tests.partisan.protocol.overlay.pool import SECOND, Pool, sent, spec, told
-from tests.partisan.protocol.overlay.test_hyparview import (
-    connected,
-    joined,
+from tests.partisan.protocol.overlay.support import (
+    OverlayNetwork,
+    hyparview_network,
+    is_connected,
+    is_symmetric,
+    neighbor_changes,
+    neighbor_requests,
+    node_spec,
     receive,
+    sent_messages,
     settle,
-    symmetric,
 )
+from tests.partisan.protocol.support import SECOND_NS
 
 pytestmark = pytest.mark.slow
 
-ME = spec(0)
+ME = node_spec(0)
 NEVER = Disconnection(1, 0)
 
 
@@ -38,18 +42,10 @@ def node(*neighbors: int, passive: Any = (), seeds: Any = (), **options: Any) ->
         ME,
         random=random.Random(1),
         config=HyParViewConfig(**{"active": 2, "restless": 0, **options}),
-        neighbors=[spec(each) for each in neighbors],
-        passive=[spec(each) for each in passive],
-        seeds=[spec(each) for each in seeds],
+        neighbors=[node_spec(each) for each in neighbors],
+        passive=[node_spec(each) for each in passive],
+        seeds=[node_spec(each) for each in seeds],
     )
-
-
-def requests(effects: list[on.Effect]) -> list[tuple[str, str]]:
-    return [
-        (each.to[0].name, each.message.priority)
-        for each in effects
-        if isinstance(each, on.Send) and isinstance(each.message, NeighborRequest)
-    ]
 
 
 # --- one node ---
@@ -61,55 +57,59 @@ def test_an_isolated_node_joins_again_through_a_seed(timer: str) -> None:
 
     effects = lonely.handle(on.Fired(timer), 0)
 
-    assert sent(effects) == [(spec(1).name, "Join")]
+    assert sent_messages(effects) == [(node_spec(1).name, "Join")]
     assert lonely.statistics.probes == 1
 
 
 def test_not_while_it_waits_for_an_answer() -> None:
     lonely = node(passive=(2,), seeds=(1,))
 
-    assert sent(lonely.handle(on.Fired("promotion"), 0)) == [(spec(2).name, "NeighborRequest")]
+    assert sent_messages(lonely.handle(on.Fired("promotion"), 0)) == [
+        (node_spec(2).name, "NeighborRequest")
+    ]
 
 
 def test_a_lost_neighbor_is_asked_again_now_and_then() -> None:
     loser = node(1, 2, 3, active=3)
-    loser.handle(on.Lost(spec(1).name), 0)
+    loser.handle(on.Lost(node_spec(1).name), 0)
 
-    effects = loser.handle(on.Fired("probe"), 30 * SECOND)
-    again = loser.handle(on.Fired("probe"), 31 * SECOND)
+    effects = loser.handle(on.Fired("probe"), 30 * SECOND_NS)
+    again = loser.handle(on.Fired("probe"), 31 * SECOND_NS)
 
-    assert requests(effects) == [(spec(1).name, HIGH)]
-    assert requests(again) == []  # it has not answered yet
-    assert sent(node(1).handle(on.Fired("probe"), 0)) == []
+    assert neighbor_requests(effects) == [(node_spec(1).name, HIGH)]
+    assert neighbor_requests(again) == []  # it has not answered yet
+    assert sent_messages(node(1).handle(on.Fired("probe"), 0)) == []
 
 
 def test_probed_node_becomes_a_neighbor_even_if_the_view_is_full() -> None:
     loser = node(1, 2)
-    loser.handle(on.Lost(spec(1).name), 0)
-    receive(loser, 3, NeighborAccepted(spec(3), UNDEFINED, NEVER, ()))
-    loser.handle(on.Fired("probe"), 30 * SECOND)
+    loser.handle(on.Lost(node_spec(1).name), 0)
+    receive(loser, 3, NeighborAccepted(node_spec(3), UNDEFINED, NEVER, ()))
+    loser.handle(on.Fired("probe"), 30 * SECOND_NS)
 
-    answer = NeighborAccepted(spec(1), UNDEFINED, Disconnection(1, 1), ())
-    effects = receive(loser, 1, answer, 30 * SECOND)
+    answer = NeighborAccepted(node_spec(1), UNDEFINED, Disconnection(1, 1), ())
+    effects = receive(loser, 1, answer, 30 * SECOND_NS)
 
-    assert (spec(1).name, "up") in told(effects)
+    assert (node_spec(1).name, "up") in neighbor_changes(effects)
     assert len(loser.neighbors) == 2
 
 
 def test_node_with_few_neighbors_sends_a_high_priority_request() -> None:
     few, enough = node(1, passive=(2,), active=3), node(1, 3, passive=(2,), active=3)
 
-    assert requests(few.handle(on.Fired("probe"), 0)) == [(spec(2).name, HIGH)]
-    assert requests(enough.handle(on.Fired("probe"), 0)) == []
+    assert neighbor_requests(few.handle(on.Fired("probe"), 0)) == [(node_spec(2).name, HIGH)]
+    assert neighbor_requests(enough.handle(on.Fired("probe"), 0)) == []
 
 
 def test_full_node_rarely_sends_a_high_priority_request() -> None:
     restless = node(1, 3, passive=(2,), restless=20)
 
-    asked = [len(requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)]
+    asked = [len(neighbor_requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)]
     for number in range(1, 600):
-        restless.handle(on.Fired("promotion"), number * 10 * SECOND)
-        asked.append(len(requests(restless.handle(on.Fired("probe"), number * 10 * SECOND))))
+        restless.handle(on.Fired("promotion"), number * 10 * SECOND_NS)
+        asked.append(
+            len(neighbor_requests(restless.handle(on.Fired("probe"), number * 10 * SECOND_NS)))
+        )
 
     assert 10 <= sum(asked) <= 60  # 30 are expected
 
@@ -120,11 +120,11 @@ def test_node_with_a_small_passive_view_shuffles_with_a_seed() -> None:
     (_, effect) = member.handle(on.Fired("probe"), 0)
 
     assert isinstance(effect, on.Send)
-    assert effect.to == (spec(4),)
+    assert effect.to == (node_spec(4),)
     assert isinstance(effect.message, Shuffle)
     assert effect.message.ttl == 0
     full = node(1, 2, passive=range(10, 40), seeds=(4,))
-    assert sent(full.handle(on.Fired("probe"), 0)) == []
+    assert sent_messages(full.handle(on.Fired("probe"), 0)) == []
 
 
 @pytest.mark.parametrize(
@@ -137,22 +137,25 @@ def test_a_seed_that_knows_strangers_only_is_of_another_part(
     member = node(1, 2, passive=(3,), seeds=(4,))
     member.handle(on.Fired("probe"), 0)
 
-    reply = ShuffleReply(tuple(spec(each) for each in told_of), spec(4))
+    reply = ShuffleReply(tuple(node_spec(each) for each in told_of), node_spec(4))
     effects = receive(member, 4, reply)
 
-    assert requests(effects) == ([(spec(4).name, HIGH)] if asked else [])
+    assert neighbor_requests(effects) == ([(node_spec(4).name, HIGH)] if asked else [])
     assert receive(member, 4, reply) == []  # it was not asked again
 
 
 def test_shuffle_makes_an_isolated_node_send_requests_immediately() -> None:
     lonely = node()
 
-    effects = receive(lonely, 1, Shuffle((spec(1), spec(2)), 0, spec(1)))
+    effects = receive(lonely, 1, Shuffle((node_spec(1), node_spec(2)), 0, node_spec(1)))
 
-    assert {name for name, _ in requests(effects)} == {spec(1).name, spec(2).name}
+    assert {name for name, _ in neighbor_requests(effects)} == {
+        node_spec(1).name,
+        node_spec(2).name,
+    }
     assert ME.name not in lonely.passive
-    assert sent(receive(node(3, 4), 1, Shuffle((spec(1),), 0, spec(1)))) == [
-        (spec(1).name, "ShuffleReply")
+    assert sent_messages(receive(node(3, 4), 1, Shuffle((node_spec(1),), 0, node_spec(1)))) == [
+        (node_spec(1).name, "ShuffleReply")
     ]
 
 
@@ -172,7 +175,7 @@ def after_failures(**options: Any) -> tuple[HyParView, list[str]]:
     loser = node(*range(1, 6), passive=range(10, 20), active=5, **options)
     whom = []
     for number in (1, 2, 3):
-        whom += shuffled(loser.handle(on.Lost(spec(number).name), number * SECOND))
+        whom += shuffled(loser.handle(on.Lost(node_spec(number).name), number * SECOND_NS))
     return loser, whom
 
 
@@ -189,9 +192,9 @@ def test_mass_failure_triggers_a_sweep_of_the_passive_view() -> None:
     while True:
         last = number_of(whom[-1])
         effects = (
-            receive(loser, last, ShuffleReply((), spec(last)), 3 * SECOND)
+            receive(loser, last, ShuffleReply((), node_spec(last)), 3 * SECOND_NS)
             if answering
-            else loser.handle(on.Lost(spec(last).name), 3 * SECOND)
+            else loser.handle(on.Lost(node_spec(last).name), 3 * SECOND_NS)
         )
         answering = not answering
         more = shuffled(effects)
@@ -206,11 +209,11 @@ def test_mass_failure_triggers_a_sweep_of_the_passive_view() -> None:
 def test_sweep_waits_for_an_unresponsive_peer_until_the_next_promotion() -> None:
     loser, whom = after_failures()
 
-    more = shuffled(loser.handle(on.Fired("promotion"), 8 * SECOND))
+    more = shuffled(loser.handle(on.Fired("promotion"), 8 * SECOND_NS))
 
     assert len(more) == 1
     assert more != whom
-    assert receive(loser, 99, ShuffleReply((), spec(99)), 8 * SECOND) == []
+    assert receive(loser, 99, ShuffleReply((), node_spec(99)), 8 * SECOND_NS) == []
 
 
 def test_replacements_are_looked_over_by_option() -> None:
@@ -220,54 +223,56 @@ def test_replacements_are_looked_over_by_option() -> None:
 def test_losses_that_are_far_apart_are_no_mass_failure() -> None:
     loser = node(*range(1, 6), passive=range(10, 20), active=5)
     for number in (1, 2, 3):
-        assert shuffled(loser.handle(on.Lost(spec(number).name), number * 20 * SECOND)) == []
+        assert (
+            shuffled(loser.handle(on.Lost(node_spec(number).name), number * 20 * SECOND_NS)) == []
+        )
 
 
 def test_sweeps_do_not_overlap() -> None:
     loser, _ = after_failures()
 
     for number in (4, 5):
-        assert shuffled(loser.handle(on.Lost(spec(number).name), 4 * SECOND)) == []
+        assert shuffled(loser.handle(on.Lost(node_spec(number).name), 4 * SECOND_NS)) == []
 
 
 # --- many nodes ---
 
 
-def islands(pool: Pool, size: int) -> tuple[set[Atom], set[Atom]]:
+def islands(pool: OverlayNetwork, size: int) -> tuple[set[Atom], set[Atom]]:
     """Cut some nodes off from the others, and let them notice."""
     order = sorted(pool.nodes, key=str)
     parts = set(order[:size]), set(order[size:])
-    pool.cut = {frozenset({one, other}) for one in parts[0] for other in parts[1]}
+    pool.cut_links = {frozenset({one, other}) for one in parts[0] for other in parts[1]}
     for name in order:
         for other in [*pool.nodes[name].neighbors]:
-            if frozenset({name, other}) in pool.cut:
-                pool.do(name, on.Lost(other, "timeout"))
+            if frozenset({name, other}) in pool.cut_links:
+                pool.handle(name, on.Lost(other, "timeout"))
     settle(pool)
     return parts
 
 
-def parted(pool: Pool, parts: tuple[set[Atom], set[Atom]]) -> bool:
+def parted(pool: OverlayNetwork, parts: tuple[set[Atom], set[Atom]]) -> bool:
     return all(not view & parts[name in parts[0]] for name, view in pool.views().items())
 
 
-def heal(pool: Pool, probes: int) -> None:
-    pool.cut = set()
+def heal(pool: OverlayNetwork, probes: int) -> None:
+    pool.cut_links = set()
     for _ in range(probes):
-        pool.now += 30 * SECOND
+        pool.now += 30 * SECOND_NS
         pool.fire("probe")
         settle(pool, 3)
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_the_halves_of_a_partition_find_back_to_each_other(seed: int) -> None:
-    pool = joined(20, seed)
+    pool = hyparview_network(20, seed)
     parts = islands(pool, 10)
     assert parted(pool, parts)
 
     heal(pool, 2)
 
-    assert connected(pool)
-    assert symmetric(pool)
+    assert is_connected(pool)
+    assert is_symmetric(pool)
 
 
 @pytest.mark.parametrize("size", [1, 2, 5, 12])
@@ -275,7 +280,7 @@ def test_the_halves_of_a_partition_find_back_to_each_other(seed: int) -> None:
 def test_an_island_of_any_size_that_has_forgotten_all_finds_back_by_a_seed(
     size: int, seed: int
 ) -> None:
-    pool = joined(60, seed)
+    pool = hyparview_network(60, seed)
     parts = islands(pool, size)
     seed_of_all = pool.nodes[next(iter(parts[1]))]
     for name, overlay in pool.nodes.items():
@@ -288,16 +293,16 @@ def test_an_island_of_any_size_that_has_forgotten_all_finds_back_by_a_seed(
 
     for _ in range(80):
         heal(pool, 1)
-        if connected(pool):
+        if is_connected(pool):
             break
 
-    assert connected(pool)
-    assert symmetric(pool)
+    assert is_connected(pool)
+    assert is_symmetric(pool)
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_after_nine_of_ten_failed_a_seed_that_lives_brings_all_together(seed: int) -> None:
-    pool = joined(100, seed)
+    pool = hyparview_network(100, seed)
     order = sorted(pool.nodes, key=str)
     living = set(pool.random.sample(order, 10))
     keeper = pool.nodes[next(name for name in order if name in living)].spec
@@ -310,6 +315,6 @@ def test_after_nine_of_ten_failed_a_seed_that_lives_brings_all_together(seed: in
             pool.kill(name)
     settle(pool, 4)
 
-    assert connected(pool)
-    assert symmetric(pool)
+    assert is_connected(pool)
+    assert is_symmetric(pool)
     assert all(view <= living for view in pool.views().values())

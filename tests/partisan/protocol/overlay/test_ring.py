@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import importlib.util
 import random
-import subprocess
-import sys
 from pathlib import Path
 from types import ModuleType
 
@@ -16,7 +14,8 @@ from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.interface import Custom
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire.messages import parse
-from tests.partisan.protocol.overlay.pool import Pool, spec
+from tests.partisan.protocol.overlay.support import OverlayNetwork, node_spec
+from tests.support.processes import run_python
 
 RING = Path(__file__).parents[4] / "examples" / "cluster" / "ring.py"
 
@@ -37,9 +36,9 @@ def test_ring_overlay_is_short() -> None:
 
 @pytest.mark.thorough
 def test_the_program_prints_a_ring() -> None:
-    done = subprocess.run([sys.executable, RING], capture_output=True, text=True, check=True)
+    output = run_python(RING)
 
-    lines = [line.split(" is followed by ") for line in done.stdout.splitlines()]
+    lines = [line.split(" is followed by ") for line in output.splitlines()]
     follows = {name: followers.split(", ")[0] for name, followers in lines}
     walked = [lines[0][0]]
     while follows[walked[-1]] not in walked:
@@ -50,10 +49,10 @@ def test_the_program_prints_a_ring() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_every_node_is_connected_to_the_two_that_follow_it(ring: ModuleType, seed: int) -> None:
-    pool = Pool(lambda mine, chance: ring.Ring(mine), seed)
+    pool = OverlayNetwork(lambda mine, chance: ring.Ring(mine), seed)
     specs = [pool.add(number) for number in range(20)]
     for each in specs[1:]:
-        pool.do(each.name, on.Join(specs[0]))
+        pool.handle(each.name, on.Join(specs[0]))
     for each in random.Random(seed).sample(specs, 5):
         pool.kill(each.name)
     pool.fire("tell")
@@ -65,14 +64,14 @@ def test_every_node_is_connected_to_the_two_that_follow_it(ring: ModuleType, see
 
 
 def test_ring_messages_round_trip_and_invalid_ones_are_harmless(ring: ModuleType) -> None:
-    node = ring.Ring(spec(0))
-    (sent, *_) = node.handle(on.Join(spec(1)), 0)
+    node = ring.Ring(node_spec(0))
+    (sent, *_) = node.handle(on.Join(node_spec(1)), 0)
 
     over_the_wire = parse(decode(encode(sent.message.term())))
-    assert ring.Ring(spec(1)).handle(on.Received(spec(0).name, over_the_wire), 0)
+    assert ring.Ring(node_spec(1)).handle(on.Received(node_spec(0).name, over_the_wire), 0)
     nonsense: list[Term] = [7, (Atom("known"), [7]), (Atom("known"), [{}] * 1_001)]
     for content in nonsense:
-        assert node.handle(on.Received(spec(1).name, Custom(content)), 0) == []
+        assert node.handle(on.Received(node_spec(1).name, Custom(content)), 0) == []
     assert node.state()[0] == "ring"
     assert node.handle(on.Start(), 0)
     assert node.handle(on.Leave(), 0) == []

@@ -13,7 +13,6 @@ from heliograph.partisan.protocol.overlay.xbot import XBotConfig
 from heliograph.partisan.wire import NodeSpec
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
-    Message,
     Optimization,
     OptimizationReply,
     Replace,
@@ -21,7 +20,14 @@ from heliograph.partisan.wire.messages import (
     Switch,
     SwitchReply,
 )
-from tests.partisan.protocol.overlay.pool import SECOND, Pool, sent, spec, told
+from tests.partisan.protocol.overlay.support import (
+    OverlayNetwork,
+    neighbor_changes,
+    node_spec,
+    receive,
+    sent_messages,
+)
+from tests.partisan.protocol.support import SECOND_NS
 
 Distances = dict[frozenset[int], float]
 
@@ -40,17 +46,13 @@ def bot(
 ) -> HyParView:
     known = distances or {}
     return HyParView(
-        spec(mine),
+        node_spec(mine),
         random=random.Random(1),
         config=HyParViewConfig(active=active, xbot=XBotConfig(unbiased=unbiased)),
-        neighbors=[spec(each) for each in neighbors],
-        passive=[spec(each) for each in passive],
+        neighbors=[node_spec(each) for each in neighbors],
+        passive=[node_spec(each) for each in passive],
         distance=lambda other: known.get(frozenset({mine, number(other)})),
     )
-
-
-def receive(node: HyParView, sender: int, message: Message) -> list[on.Effect]:
-    return node.handle(on.Received(spec(sender).name, message), 0)
 
 
 FAR: Distances = {frozenset({0, 1}): 5.0, frozenset({0, 2}): 9.0, frozenset({0, 3}): 2.0}
@@ -61,10 +63,12 @@ def test_a_far_neighbor_but_the_farthest_is_to_be_swapped_for_a_nearer_replaceme
 
     effects = node.handle(on.Fired("xbot"), 0)
 
-    assert sent(effects)[0][1] == "Neighbor"
+    assert sent_messages(effects)[0][1] == "Neighbor"
     assert [effects[0], *effects[2:]] == [
-        on.SetTimer("xbot", 30 * SECOND),
-        on.Send((spec(3),), Optimization(UNDEFINED, spec(1), spec(0), spec(3), None)),
+        on.SetTimer("xbot", 30 * SECOND_NS),
+        on.Send(
+            (node_spec(3),), Optimization(UNDEFINED, node_spec(1), node_spec(0), node_spec(3), None)
+        ),
     ]
     assert node.statistics.optimizations == 1
 
@@ -96,7 +100,7 @@ def test_neighbors_are_not_swapped_without_benefit(
 ) -> None:
     effects = bot(0, neighbors, passive, distances).handle(on.Fired("xbot"), 0)
 
-    assert [kind for _, kind in sent(effects)] == ["Neighbor"]
+    assert [kind for _, kind in sent_messages(effects)] == ["Neighbor"]
 
 
 def test_a_replacement_of_no_known_distance_is_connected_to_which_measures_it() -> None:
@@ -104,7 +108,7 @@ def test_a_replacement_of_no_known_distance_is_connected_to_which_measures_it() 
 
     effects = bot(0, (1, 2), (3,), known).handle(on.Fired("xbot"), 0)
 
-    assert effects[2:] == [on.Connect((spec(3),))]
+    assert effects[2:] == [on.Connect((node_spec(3),))]
 
 
 def test_a_neighbor_that_has_given_this_node_up_silently_takes_it_again_or_says_no() -> None:
@@ -112,25 +116,27 @@ def test_a_neighbor_that_has_given_this_node_up_silently_takes_it_again_or_says_
     (_, effect) = one.handle(on.Fired("xbot"), 0)
     assert isinstance(effect, on.Send)
 
-    assert told(receive(other, 0, effect.message)) == [(spec(0).name, "up")]
-    assert told(receive(other, 0, effect.message)) == []  # now it is one
+    assert neighbor_changes(receive(other, 0, effect.message)) == [(node_spec(0).name, "up")]
+    assert neighbor_changes(receive(other, 0, effect.message)) == []  # now it is one
 
-    farewell = other.drop(spec(0), 0)[0]  # of which the one has not heard
+    farewell = other.drop(node_spec(0), 0)[0]  # of which the one has not heard
     assert isinstance(farewell, on.Send)
     (reminder,) = receive(other, 0, effect.message)
     assert isinstance(reminder, on.Send)
-    assert told(receive(one, 1, reminder.message)) == [(spec(1).name, "evicted")]
-    assert bot(0, ()).handle(on.Fired("xbot"), 0) == [on.SetTimer("xbot", 30 * SECOND)]
+    assert neighbor_changes(receive(one, 1, reminder.message)) == [(node_spec(1).name, "evicted")]
+    assert bot(0, ()).handle(on.Fired("xbot"), 0) == [on.SetTimer("xbot", 30 * SECOND_NS)]
 
 
 def test_a_node_that_starts_sets_the_timer() -> None:
     effects = bot(0, (1, 2)).handle(on.Start(), 0)
 
-    assert on.SetTimer("xbot", 30 * SECOND) in effects
+    assert on.SetTimer("xbot", 30 * SECOND_NS) in effects
 
 
 def test_without_distances_there_is_nothing_to_optimize() -> None:
-    plain = HyParView(spec(0), random=random.Random(1), config=HyParViewConfig(xbot=XBotConfig()))
+    plain = HyParView(
+        node_spec(0), random=random.Random(1), config=HyParViewConfig(xbot=XBotConfig())
+    )
 
     assert plain.handle(on.Fired("xbot"), 0) == []
 
@@ -138,20 +144,24 @@ def test_without_distances_there_is_nothing_to_optimize() -> None:
 def test_a_candidate_with_room_takes_the_initiator() -> None:
     candidate = bot(3, (4,))
 
-    effects = receive(candidate, 0, Optimization(UNDEFINED, spec(2), spec(0), spec(3), None))
+    effects = receive(
+        candidate, 0, Optimization(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), None)
+    )
 
-    assert told(effects) == [(spec(0).name, "up")]
-    assert sent(effects) == [(spec(0).name, "OptimizationReply")]
+    assert neighbor_changes(effects) == [(node_spec(0).name, "up")]
+    assert sent_messages(effects) == [(node_spec(0).name, "OptimizationReply")]
 
 
 def test_a_full_candidate_refuses_an_initiator_that_is_farther_than_all() -> None:
     distances = {frozenset({3, 4}): 1.0, frozenset({3, 5}): 2.0, frozenset({3, 0}): 5.0}
     candidate = bot(3, (4, 5), distances=distances)
 
-    effects = receive(candidate, 0, Optimization(UNDEFINED, spec(2), spec(0), spec(3), None))
+    effects = receive(
+        candidate, 0, Optimization(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), None)
+    )
 
-    reply = OptimizationReply(False, spec(2), spec(0), spec(3), None)
-    assert effects == [on.Send((spec(0),), reply)]
+    reply = OptimizationReply(False, node_spec(2), node_spec(0), node_spec(3), None)
+    assert effects == [on.Send((node_spec(0),), reply)]
     initiator = bot(0, (1, 2))
     assert receive(initiator, 3, reply) == []
     assert initiator.statistics.unoptimized == 1
@@ -161,68 +171,82 @@ def test_the_candidates_neighbor_refuses_if_the_old_one_is_farther_for_it() -> N
     distances = {frozenset({4, 3}): 1.0, frozenset({4, 2}): 5.0}
     given_up = bot(4, (3, 6), distances=distances)
 
-    effects = receive(given_up, 3, Replace(UNDEFINED, spec(2), spec(0), spec(3), spec(4)))
+    effects = receive(
+        given_up, 3, Replace(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    )
 
-    reply = ReplaceReply(False, spec(2), spec(0), spec(3), spec(4))
-    assert effects == [on.Send((spec(3),), reply)]
+    reply = ReplaceReply(False, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    assert effects == [on.Send((node_spec(3),), reply)]
     refusal = receive(bot(3, (4, 5)), 4, reply)
-    assert sent(refusal) == [(spec(0).name, "OptimizationReply")]
-    assert told(refusal) == []
+    assert sent_messages(refusal) == [(node_spec(0).name, "OptimizationReply")]
+    assert neighbor_changes(refusal) == []
 
 
 def test_an_old_neighbor_of_no_known_distance_is_connected_to_and_refused_this_time() -> None:
     given_up = bot(4, (3, 6), distances={frozenset({4, 3}): 1.0})
 
-    effects = receive(given_up, 3, Replace(UNDEFINED, spec(2), spec(0), spec(3), spec(4)))
+    effects = receive(
+        given_up, 3, Replace(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    )
 
-    assert sent(effects) == [(spec(3).name, "ReplaceReply")]
-    assert effects[1:] == [on.Connect((spec(2),))]
-    neighbor = receive(given_up, 3, Replace(UNDEFINED, spec(6), spec(0), spec(3), spec(4)))
+    assert sent_messages(effects) == [(node_spec(3).name, "ReplaceReply")]
+    assert effects[1:] == [on.Connect((node_spec(2),))]
+    neighbor = receive(
+        given_up, 3, Replace(UNDEFINED, node_spec(6), node_spec(0), node_spec(3), node_spec(4))
+    )
     assert len(neighbor) == 1  # it would lose two
 
 
 def test_the_old_neighbor_refuses_if_it_is_none_any_more() -> None:
     old = bot(2, (7, 8))
 
-    effects = receive(old, 4, Switch(UNDEFINED, spec(2), spec(0), spec(3), spec(4)))
+    effects = receive(
+        old, 4, Switch(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    )
 
-    reply = SwitchReply(False, spec(2), spec(0), spec(3), spec(4))
-    assert effects == [on.Send((spec(4),), reply)]
+    reply = SwitchReply(False, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    assert effects == [on.Send((node_spec(4),), reply)]
     refusal = receive(bot(4, (3, 6)), 2, reply)
-    assert sent(refusal) == [(spec(3).name, "ReplaceReply")]
-    assert told(refusal) == []
-    nobody = Switch(UNDEFINED, spec(2), spec(0), spec(3), None)
+    assert sent_messages(refusal) == [(node_spec(3).name, "ReplaceReply")]
+    assert neighbor_changes(refusal) == []
+    nobody = Switch(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), None)
     assert old.handle(on.Received(None, nobody), 0) == []
 
 
 def test_releasing_a_non_neighbor_has_no_effect() -> None:
     node = bot(0, (1, 2))
 
-    effects = receive(node, 3, OptimizationReply(True, spec(9), spec(0), spec(3), spec(4)))
+    effects = receive(
+        node, 3, OptimizationReply(True, node_spec(9), node_spec(0), node_spec(3), node_spec(4))
+    )
 
-    assert (spec(3).name, "up") in told(effects)
+    assert (node_spec(3).name, "up") in neighbor_changes(effects)
     assert len(node.neighbors) == 2
 
 
 def test_failed_node_is_not_adopted() -> None:
     node = bot(0, (2, 3))
-    node.handle(on.Lost(spec(3).name), 0)
+    node.handle(on.Lost(node_spec(3).name), 0)
 
-    effects = receive(node, 3, OptimizationReply(True, spec(2), spec(0), spec(3), spec(4)))
+    effects = receive(
+        node, 3, OptimizationReply(True, node_spec(2), node_spec(0), node_spec(3), node_spec(4))
+    )
 
-    assert told(effects) == [(spec(2).name, "evicted")]
+    assert neighbor_changes(effects) == [(node_spec(2).name, "evicted")]
 
 
 def test_forged_messages_are_dropped() -> None:
     node = bot(2, (0, 8))
 
-    dropped = on.Dropped(spec(9).name, "switch", "forged")
-    for other in (spec(4), None):
-        assert receive(node, 9, Switch(UNDEFINED, spec(2), spec(0), spec(3), other)) == [dropped]
+    dropped = on.Dropped(node_spec(9).name, "switch", "forged")
+    for other in (node_spec(4), None):
+        assert receive(
+            node, 9, Switch(UNDEFINED, node_spec(2), node_spec(0), node_spec(3), other)
+        ) == [dropped]
     assert node.statistics.forged == 2
 
 
-def cost(pool: Pool, distances: Distances) -> float:
+def cost(pool: OverlayNetwork, distances: Distances) -> float:
     return sum(
         distances[frozenset({number(overlay.spec), number(other)})]
         for overlay in pool.nodes.values()
@@ -249,16 +273,16 @@ def test_links_become_shorter_and_views_stay_full_and_symmetric(seed: int) -> No
             distance=lambda other: distances[frozenset({number(mine), number(other)})],
         )
 
-    pool = Pool(make, seed)
+    pool = OverlayNetwork(make, seed)
     contact = pool.add(0)
     for each in range(1, 40):
-        pool.do(pool.add(each).name, on.Join(contact))
+        pool.handle(pool.add(each).name, on.Join(contact))
     for _ in range(6):
         pool.fire("shuffle", "promotion")
     before = cost(pool, distances)
 
     for _ in range(20):
-        pool.now += SECOND
+        pool.now += SECOND_NS
         pool.fire("shuffle", "xbot")
 
     assert cost(pool, distances) < 0.8 * before

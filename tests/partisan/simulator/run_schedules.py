@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Run many random schedules: `python -m tests.partisan.simulator.many --count 5000`."""
+"""Runs random schedules: `python -m tests.partisan.simulator.run_schedules --count 5000`."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ from heliograph.partisan.simulator import run_schedule
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run them, print what they came to, and return 0 if nothing was violated."""
+    """Run the schedules, print their totals, and return 1 if any violated an invariant."""
     parser = argparse.ArgumentParser(
-        prog="python -m tests.partisan.simulator.many", description=__doc__
+        prog="python -m tests.partisan.simulator.run_schedules", description=__doc__
     )
-    parser.add_argument("--count", type=int, default=1_000, help="how many (default: 1000)")
+    parser.add_argument(
+        "--count", type=int, default=1_000, help="number of schedules (default: 1000)"
+    )
     parser.add_argument("--start", type=int, default=0, help="the first seed (default: 0)")
     options = parser.parse_args(arguments)
     totals: Counter[str] = Counter()
     violated = 0
     for seed in range(options.start, options.start + options.count):
         outcome = run_schedule(seed)
-        for what in outcome.violations:
-            print(f"seed {seed}: {what}", flush=True)
+        for violation in outcome.violations:
+            print(f"seed {seed}: {violation}", flush=True)
         violated += bool(outcome.violations)
         totals.update(outcome.steps)
         for name in ("accepted", "acknowledged", "delivered", "retransmitted", "duplicates"):
