@@ -36,8 +36,8 @@ from heliograph.partisan.wire.messages import (
     ShuffleReply,
     State,
 )
-from tests.partisan.player import Now, OverlayPlayer
-from tests.partisan.recorded import NOBODY, Failure, Record
+from tests.partisan.player import OverlayPlayer, PlayerState
+from tests.partisan.recording import ANONYMOUS_NODE, Record, ReplayError
 
 __all__ = ["HyParViewPlayer"]
 
@@ -97,7 +97,7 @@ class _Recorded(HyParView):
     def _choose_eviction(self) -> NodeSpec:
         to, _ = self.plan.next(Disconnect)
         if to not in self.neighbors:
-            raise Failure(f"our node gives up a neighbor, the recorded one gives up {to}")
+            raise ReplayError(f"our node gives up a neighbor, the recorded one gives up {to}")
         return self.neighbors[to]
 
     def _choose_promotions(self, replacements: list[NodeSpec], count: int) -> list[NodeSpec]:
@@ -119,17 +119,17 @@ class _Recorded(HyParView):
         _, message = self.plan.next(self.telling)
         if message is None:
             return (self.spec,)
-        told: tuple[NodeSpec, ...] = message.exchange
+        exchanged: tuple[NodeSpec, ...] = message.exchange
         known = {each.name: each for each in (self.spec, *self.neighbors.values())}
         known.update(self.passive)
         config = self.config
         if (
-            self.spec not in told
-            or any(known.get(each.name) != each for each in told)
-            or len(told) > 1 + config.shuffle_active + config.shuffle_passive
+            self.spec not in exchanged
+            or any(known.get(each.name) != each for each in exchanged)
+            or len(exchanged) > 1 + config.shuffle_active + config.shuffle_passive
         ):
             return (self.spec,)
-        return told
+        return exchanged
 
 
 class HyParViewPlayer(OverlayPlayer):
@@ -137,7 +137,7 @@ class HyParViewPlayer(OverlayPlayer):
 
     channels = (UNDEFINED,)
 
-    def make(self) -> HyParView:
+    def make_machine(self) -> HyParView:
         self.plan = _Plan()
         self.views: list[frozenset[Atom]] = [frozenset({self.name})]
         self.said: list[tuple[Record, frozenset[Atom]]] = []
@@ -146,7 +146,7 @@ class HyParViewPlayer(OverlayPlayer):
             for record in self.records
             if not record.ended
             for message in (record.message(),)
-            if record.sender != NOBODY
+            if record.sender != ANONYMOUS_NODE
         ]
         # What a file was recorded with is not in it: sizes and lengths of walks show in messages.
         states = [len(_view(each.state)) for each in own if isinstance(each, State)]
@@ -167,19 +167,19 @@ class HyParViewPlayer(OverlayPlayer):
 
     # --- a scene ---
 
-    def scene(self, records: Sequence[Record]) -> int:
+    def play_scene(self, records: Sequence[Record]) -> int:
         self.mine = [each for each in records if not each.ended and each.sender == self.name]
         self.views, self.said = [self._members()], []
         last = max((each.line for each in self.mine), default=0)
         self.scene_ends = records[-1].line if self._lives_on(records[-1].line) else last
         self.lost: set[int] = set()
         for record in records:
-            if record.sender == NOBODY and not record.ended:
-                raise Failure(f"line {record.line}: nobody is known to have sent it")
-        compared = super().scene(records)
+            if record.sender == ANONYMOUS_NODE and not record.ended:
+                raise ReplayError(f"line {record.line}: nobody is known to have sent it")
+        compared = super().play_scene(records)
         for record, view in self.said:
             if view not in self.views:
-                raise Failure(f"line {record.line}: our node never had the view {sorted(view)}")
+                raise ReplayError(f"line {record.line}: our node never had the view {sorted(view)}")
         return compared
 
     def _lives_on(self, line: int) -> bool:
@@ -190,7 +190,7 @@ class HyParViewPlayer(OverlayPlayer):
         mine = {each.connection for each in self.records if self.name in {each.client, each.server}}
         return not ends or not mine <= {each.connection for each in self.records if each.ended}
 
-    def ended(self, record: Record) -> None:
+    def on_disconnect(self, record: Record) -> None:
         """A connection is gone; it counts if our node has dialled it, as in the original."""
         if record.client != self.name or record.connection in self.lost:
             return
@@ -199,12 +199,12 @@ class HyParViewPlayer(OverlayPlayer):
         self.lost.add(record.connection)
         self.current.inbox.setdefault(record.connection, []).append(record)
 
-    def hear(self, current: Now, record: Record, message: Message | None) -> None:
+    def receive(self, current: PlayerState, record: Record, message: Message | None) -> None:
         self._look_ahead(record.line)
         if message is None:
-            self.do(on.Lost(record.server, "closed"), current)
+            self.handle(on.Lost(record.server, "closed"), current)
         elif not isinstance(message, Forward):
-            self.do(on.Received(record.sender, message), current)
+            self.handle(on.Received(record.sender, message), current)
 
     def _look_ahead(self, line: int) -> None:
         self.plan.ahead = [
@@ -213,40 +213,40 @@ class HyParViewPlayer(OverlayPlayer):
             if each.line >= line
         ]
 
-    def cause(self, record: Record, message: Message) -> None:
+    def trigger(self, record: Record, message: Message) -> None:
         self._look_ahead(record.line)
         overlay: _Recorded = self.current.machine
         match message:
             case Join():
-                self.do(on.Join(self.specs[record.server]))
+                self.handle(on.Join(self.specs[record.server]))
             case Shuffle(_, ttl, sender) if (
                 sender == overlay.spec and ttl == overlay.config.active_walk
             ):
                 overlay.to, overlay.telling = record.server, Shuffle
-                self.do(on.Fired("shuffle"))
+                self.handle(on.Fired("shuffle"))
             case NeighborRequest():
-                self.do(on.Fired("promotion"))
+                self.handle(on.Fired("promotion"))
             case Forward() if record.server in overlay.neighbors:
                 self.send(self.current, record.server, UNDEFINED, message)
             case _:
-                super().cause(record, message)
+                super().trigger(record, message)
 
-    def do(self, happened: on.Input, current: Now | None = None) -> None:
-        super().do(happened, current)
+    def handle(self, happened: on.Input, current: PlayerState | None = None) -> None:
+        super().handle(happened, current)
         machine = (current or self.current).machine
         self.views.append(frozenset({self.name, *machine.neighbors}))
 
     def _members(self) -> frozenset[Atom]:
         return frozenset({self.name, *self.current.machine.neighbors})
 
-    def as_written(self, record: Record, recorded: Term, ours: Term) -> bool:
+    def handshake_matches(self, record: Record, recorded: Term, ours: Term) -> bool:
         match recorded, ours:
             case ("state", tag, ("state", _, epoch)), ("state", own_tag, ("state", _, own_epoch)):
                 known = recorded[2]
                 self.said.append((record, frozenset(_view(known))))
                 return tag == own_tag and epoch == own_epoch
             case _:
-                return super().as_written(record, recorded, ours)
+                return super().handshake_matches(record, recorded, ours)
 
 
 def _is(effect: on.Effect, kind: type) -> bool:
@@ -258,4 +258,4 @@ def _view(state: Any) -> list[Atom]:
         case ("state", view, int()):
             return [NodeSpec.parse(key).name for key in [*view]]
         case _:
-            raise Failure(f"no state of HyParView: {state!r:.80}")
+            raise ReplayError(f"no state of HyParView: {state!r:.80}")

@@ -65,8 +65,8 @@ from heliograph.partisan.wire.messages import (
 )
 from heliograph.partisan.wire.refs import RemoteRef
 from tests.partisan.player import Player
-from tests.partisan.recorded import NOBODY, Failure, Record, Scene, as_sent
-from tests.partisan.renaming import Renaming
+from tests.partisan.recording import ANONYMOUS_NODE, Record, ReplayError, Scene, wire_term
+from tests.partisan.term_unifier import TermUnifier
 
 __all__ = ["MeshPlayer"]
 
@@ -91,7 +91,7 @@ def _tag(caller: Term) -> Term:
 class MeshPlayer(Player):
     """Plays each scene by a new node, since a scene implies all that its nodes knew before."""
 
-    def make(self) -> None:
+    def make_machine(self) -> None:
         """A scene makes its node."""
 
     def play(self, records: Sequence[Record]) -> int:
@@ -104,7 +104,7 @@ class _MeshNode:
     def __init__(self, scene: Scene, name: Atom) -> None:
         self.scene = scene
         self.name = name
-        self.names = Renaming()
+        self.names = TermUnifier()
         members = scene.start(name)
         chance = random.Random(1)
         state = MembershipState(new_identity(chance.randbytes).actor, members).term()
@@ -191,7 +191,7 @@ class _MeshNode:
             # The recording does not show the default channel, though it is always there.
             first = self._dial(name, UNDEFINED)
             if first is None:
-                raise Failure(f"our node does not dial {name}")
+                raise ReplayError(f"our node does not dial {name}")
             self._handshake(first)
         for _ in range(len(missing) * len(self.core.peers[name].channels()) + 1):
             for number in list(missing):
@@ -203,7 +203,7 @@ class _MeshNode:
             if not missing:
                 return
             self._fire("connect", name)
-        raise Failure(f"our node does not dial {name} for connection {missing[0]}")
+        raise ReplayError(f"our node does not dial {name} for connection {missing[0]}")
 
     def _handshake(self, dial: Dial) -> None:
         if dial in self.dials:
@@ -248,9 +248,11 @@ class _MeshNode:
             self._open(number)
 
     def _write(self, number: int, message: Message) -> None:
-        term = as_sent(message)
+        term = wire_term(message)
         connection = self.core.connections.get(number)
-        peer = None if connection is None else self.core.peers.get(connection.peer or NOBODY)
+        peer = (
+            None if connection is None else self.core.peers.get(connection.peer or ANONYMOUS_NODE)
+        )
         if peer is not None and peer.parallelism(MEMBERSHIP):
             gossip = self.gossip.setdefault(peer.name, [])
             match message:
@@ -313,7 +315,7 @@ class _MeshNode:
         if ours is None or ours not in self.core.connections:
             return
         if record.sender == self.name and self.left:
-            raise Failure(
+            raise ReplayError(
                 f"line {record.line}: our node has left, and connection {record.connection} is open"
             )
         self._do(inputs.Disconnected(ours, "closed"))
@@ -369,7 +371,9 @@ class _MeshNode:
             case _ if record.connection in self.waiting:
                 pass  # our node will dial that connection later than the original did
             case _:
-                raise Failure(f"line {record.line}: nothing has come yet that this would answer")
+                raise ReplayError(
+                    f"line {record.line}: nothing has come yet that this would answer"
+                )
 
     def _moved(self, record: Record) -> bool:
         """Take an answer that went by another connection of the channel: any of them will do."""
@@ -397,11 +401,11 @@ class _MeshNode:
         answer = parse_payload(content)
         if isinstance(answer, RpcResponse):
             if not self.calls:
-                raise Failure(f"line {record.line}: an answer to a call that did not come")
+                raise ReplayError(f"line {record.line}: an answer to a call that did not come")
             call = self.calls.pop(0)
             self._do(inputs.AnswerCall(call.peer, call.caller, answer.result, call.channel))
         elif self._answers_monitor(content):
-            raise Failure(f"line {record.line}: nothing has come yet that this would answer")
+            raise ReplayError(f"line {record.line}: nothing has come yet that this would answer")
         else:
             self._send(record, peer, to, content, ack=False)
 
@@ -449,7 +453,7 @@ class _MeshNode:
             start = self.matched.get((number, pings), 0)
             for record, ours in list(zip(recorded, sent, strict=False))[start:]:
                 if not self._same(record.term(), ours):
-                    raise Failure(
+                    raise ReplayError(
                         f"line {record.line}: recorded {_short(record.term())},"
                         f" our node sent {_short(ours)}"
                     )
@@ -472,14 +476,14 @@ class _MeshNode:
                 self._departed(number)
                 and all(self._is_own_ping(each.message()) for each in missing)
             ):
-                raise Failure(
+                raise ReplayError(
                     f"line {missing[0].line}: our node did not send {_short(missing[0].term())}"
                 )
         for number, ours in self.ours.items():
             for pings in (False, True):
                 more = self._sent(number, pings)[self.matched.get((number, pings), 0) :]
                 if more and not self._answers_last(number, more):
-                    raise Failure(f"connection {number}: our node also sent {_short(more[0])}")
+                    raise ReplayError(f"connection {number}: our node also sent {_short(more[0])}")
             assert ours not in self.waiting
         return sum(self.matched.values())
 

@@ -18,7 +18,7 @@ from typing import Any
 from heliograph.partisan.protocol.relay import Passed, Relays, Step
 from heliograph.partisan.wire import Atom, Term, exact
 from heliograph.partisan.wire.messages import UNDEFINED, Forward, Message, RawRelay, Relay
-from tests.partisan.recorded import Failure, Record
+from tests.partisan.recording import Record, ReplayError
 from tests.partisan.tree_replay import TreePlayer
 
 __all__ = ["RelayPlayer"]
@@ -27,7 +27,7 @@ __all__ = ["RelayPlayer"]
 class RelayPlayer(TreePlayer):
     """Our node in the place of one whose relayed messages were recorded."""
 
-    def scene(self, records: Sequence[Record]) -> int:
+    def play_scene(self, records: Sequence[Record]) -> int:
         near = {each.client for each in records} | {each.server for each in records}
         tree = self.current.machine
         for each in (*tree.neighbors,):
@@ -42,13 +42,13 @@ class RelayPlayer(TreePlayer):
             if not each.ended and each.scenario == records[0].scenario and _is_relay(each):
                 message: Any = each.message()
                 begun.setdefault(_contents(message.node, message.message), each.sender)
-        return _Relayed(self.name, relayed, begun).play() + super().scene(others)
+        return _Relayed(self.name, relayed, begun).play() + super().play_scene(others)
 
-    def cause(self, record: Record, message: Message) -> None:
+    def trigger(self, record: Record, message: Message) -> None:
         if isinstance(message, Forward):
             self.send(self.current, record.server, UNDEFINED, message)
         else:
-            super().cause(record, message)
+            super().trigger(record, message)
 
 
 class _Relayed:
@@ -74,18 +74,20 @@ class _Relayed:
                 continue
             if contents not in self.known:
                 if self.begun[contents] != self.name:
-                    raise Failure(f"line {record.line}: nothing has come that this would pass on")
+                    raise ReplayError(
+                        f"line {record.line}: nothing has come that this would pass on"
+                    )
                 self._begin(message, contents)
             sent = (_receiver(record), contents, message.ttl)
             if self.wanted[sent]:
                 self.wanted[sent] -= 1
                 compared += 1
             elif self.passed[sent] >= self.copies[contents, message.ttl + 1]:
-                raise Failure(f"line {record.line}: nothing has come that this would pass on")
+                raise ReplayError(f"line {record.line}: nothing has come that this would pass on")
             self.passed[sent] += 1
         left = [sent for sent, count in self.wanted.items() if count]
         if left:
-            raise Failure(
+            raise ReplayError(
                 f"after line {self.records[-1].line}: our node also relays to {left[0]!r:.200}"
             )
         return compared

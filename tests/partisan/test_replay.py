@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.partisan import replay
-from tests.partisan.recorded import Record
+from tests.partisan.recording import Record
 
 DATA = Path(__file__).parents[1] / "data" / "partisan"
 FULL_MESH = [
@@ -50,7 +50,7 @@ def test_our_node_sends_what_was_recorded_in_the_place_of_each_node(name: str) -
     outcomes = replay.replay(replay.load(DATA / f"{name}.jsonl"))
 
     assert outcomes
-    assert [each for each in outcomes if each.wrong is not None] == []
+    assert [each for each in outcomes if each.error is not None] == []
 
 
 @pytest.mark.slow
@@ -109,7 +109,7 @@ def test_a_frame_too_many_or_too_few_is_noticed(line: int, why: str) -> None:
     [record] = [each for each in _of(0) if each.line == line]
     changed = _of(line) if line == 14 else _of(line, record, record)
 
-    assert why in " ".join(each.wrong or "" for each in replay.replay(changed))
+    assert why in " ".join(each.error or "" for each in replay.replay(changed))
 
 
 def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> None:
@@ -120,7 +120,7 @@ def test_keep_alive_pings_are_sent_and_answered_as_recorded(tmp_path: Path) -> N
 
     outcomes = replay.replay(replay.load(conversation))
 
-    assert [each.wrong for each in outcomes] == [None, None, None]
+    assert [each.error for each in outcomes] == [None, None, None]
     assert sum(each.frames for each in outcomes) == len(pings)
 
 

@@ -25,12 +25,12 @@ from heliograph.partisan.wire.messages import (
     Prune,
     parse_payload,
 )
-from tests.partisan.player import Now, Player
-from tests.partisan.recorded import Failure, Record
+from tests.partisan.player import Player, PlayerState
+from tests.partisan.recording import Record, ReplayError
 
-__all__ = ["TREE", "CausalPlayer", "TreePlayer"]
+__all__ = ["TREE_MESSAGES", "CausalPlayer", "TreePlayer"]
 
-TREE = (Broadcast, Prune, IHave, IgnoredIHave, Graft)
+TREE_MESSAGES = (Broadcast, Prune, IHave, IgnoredIHave, Graft)
 _SECOND = 1_000_000_000
 
 
@@ -71,7 +71,7 @@ class _Values(BroadcastHandler):
 class TreePlayer(Player):
     channels = (UNDEFINED, Atom("partisan_membership"))
 
-    def make(self) -> Plumtree:
+    def make_machine(self) -> Plumtree:
         found: dict[Atom, Atom] = {}
         for record in self.records:
             message = None if record.ended else record.message()
@@ -87,11 +87,11 @@ class TreePlayer(Player):
             tree.neighbor_up(each, 0)
         return tree
 
-    def hear(self, current: Now, record: Record, message: Message) -> None:
-        if isinstance(message, TREE):
+    def receive(self, current: PlayerState, record: Record, message: Message) -> None:
+        if isinstance(message, TREE_MESSAGES):
             self._take(current, current.machine.received(record.sender, message, current.now))
 
-    def cause(self, record: Record, message: Message) -> None:
+    def trigger(self, record: Record, message: Message) -> None:
         current = self.current
         match message:
             case Broadcast(message_id, payload, module, 0, root) if root == self.name:
@@ -101,9 +101,9 @@ class TreePlayer(Player):
                 current.now += 2 * _SECOND
                 self._take(current, current.machine.lazy_tick(current.now))
             case _:
-                super().cause(record, message)
+                super().trigger(record, message)
 
-    def _take(self, current: Now, effects: Iterable[Any]) -> None:
+    def _take(self, current: PlayerState, effects: Iterable[Any]) -> None:
         for effect in effects:
             if isinstance(effect, Push):
                 for to in effect.to:
@@ -111,10 +111,10 @@ class TreePlayer(Player):
 
 
 class CausalPlayer(Player):
-    def make(self) -> dict[Atom, CausalOrder]:
+    def make_machine(self) -> dict[Atom, CausalOrder]:
         return {}
 
-    def hear(self, current: Now, record: Record, message: Message) -> None:
+    def receive(self, current: PlayerState, record: Record, message: Message) -> None:
         match message:
             case Forward(_, content):
                 causal = parse_payload(content)
@@ -126,9 +126,11 @@ class CausalPlayer(Player):
         if isinstance(causal, Causal):
             order = self._order(current, causal.label)
             if order.received(causal, current.now) != [causal]:
-                raise Failure(f"line {record.line}: our node holds back what the original delivers")
+                raise ReplayError(
+                    f"line {record.line}: our node holds back what the original delivers"
+                )
 
-    def cause(self, record: Record, message: Message) -> None:
+    def trigger(self, record: Record, message: Message) -> None:
         match message:
             case Forward(to, content):
                 causal = self._emitted(record, content)
@@ -139,14 +141,14 @@ class CausalPlayer(Player):
                 sent = AckedForward(self.name, label, to, causal.term())
                 self.send(self.current, record.server, UNDEFINED, sent)
             case _:
-                super().cause(record, message)
+                super().trigger(record, message)
 
     def _emitted(self, record: Record, content: Term) -> Causal:
         causal = parse_payload(content)
         if not isinstance(causal, Causal):
-            raise Failure(f"line {record.line}: no causal message")
+            raise ReplayError(f"line {record.line}: no causal message")
         order = self._order(self.current, causal.label)
         return order.emit(record.server, causal.to, causal.message)
 
-    def _order(self, current: Now, label: Atom) -> CausalOrder:
+    def _order(self, current: PlayerState, label: Atom) -> CausalOrder:
         return cast("CausalOrder", current.machine.setdefault(label, CausalOrder(self.name, label)))

@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Run vectors of the External Term Format: `python -m tests.partisan.vectors FILE...`.
+"""Checks External Term Format test vectors: `python -m tests.partisan.vectors FILE...`.
 
-A file has one JSON object a line: `hex` is what Erlang wrote, `term` what Erlang shows of it. A
-vector passes if the decoded bytes are that term, and still are after our own encoding. Where the
-term is cut, at `...`, what stands before it counts; pids, references, ports and funs count by
-their numbers, but for the number of their node, which only the node that shows it knows.
+A file has one JSON object per line, in which `hex` is the encoded term and `term` is how Erlang
+prints it. A vector passes if the bytes decode to that term, and still do after re-encoding. If the
+text is truncated with `...`, only the part before is compared. Pids, references, ports and funs are
+compared by their numbers, except for the node number, which is local to the node that printed it.
 
-Other objects, such as the end of a connection, have no `hex` and are passed over. `--self-test`
-breaks each vector in many ways, and fails if a broken one passes.
+Objects without `hex` are skipped. `--self-test` mutates each vector in many ways, and fails if a
+mutated one passes.
 """
 
 from __future__ import annotations
@@ -37,16 +37,16 @@ from heliograph.partisan.wire import (
     same,
 )
 
-__all__ = ["Vector", "broken", "check", "load", "main"]
+__all__ = ["Vector", "check", "load", "main", "mutations"]
 
-CUT = "..."
+ELLIPSIS = "..."
 _BINARY = re.compile(r'<<"(?:[^"\\]|\\.)*">>')
-"""A binary shown as a text: Erlang shows Latin-1 so, too, which we show as numbers."""
+"""A binary printed as a string. Erlang does that for Latin-1, where heliograph prints numbers."""
 
 
 @dataclass(frozen=True)
 class Vector:
-    """What Erlang wrote, and what it shows of it."""
+    """A term as Erlang encoded it, and as Erlang prints it."""
 
     name: str
     hex: str
@@ -54,13 +54,13 @@ class Vector:
 
 
 @dataclass(frozen=True)
-class Shown:
-    """A pid, reference, port or fun as text: its kind, and what is between the angle brackets."""
+class PrintedIdentifier:
+    """A printed pid, reference, port or fun: its kind, and the text in the angle brackets."""
 
     kind: str
     rest: str
 
-    def stands_for(self, term: Term) -> bool:
+    def matches(self, term: Term) -> bool:
         match self.kind, term:
             case "Pid", Pid():
                 return self._numbers() == [term.id, term.serial]
@@ -81,32 +81,32 @@ class Shown:
 
 
 @dataclass(frozen=True)
-class ShownMap:
-    """A map whose keys may be such text."""
+class PrintedMap:
+    """A printed map, whose keys may be printed identifiers."""
 
     pairs: tuple[tuple[Term, Term], ...]
 
-    def stands_for(self, term: Term) -> bool:
+    def matches(self, term: Term) -> bool:
         return (
             isinstance(term, Mapping)
             and len(term) == len(self.pairs)
-            and all(any(map(_each, repeat(pair), term.items())) for pair in self.pairs)
+            and all(any(map(_all_match, repeat(pair), term.items())) for pair in self.pairs)
         )
 
 
-class _Cut:
-    """What `...` stands for: anything."""
+class _Wildcard:
+    """A truncated part, printed as `...`, which matches any term."""
 
 
-class _ShownTerm(Parser):
+class _PrintedTermParser(Parser):
     def opaque(self, kind: str, rest: str) -> Term:
-        return Shown(kind, rest)
+        return PrintedIdentifier(kind, rest)
 
     def cut(self) -> Term:
-        return _Cut()
+        return _Wildcard()
 
     def mapping(self, pairs: list[tuple[Term, Term]]) -> Term:
-        return ShownMap(tuple(pairs))
+        return PrintedMap(tuple(pairs))
 
 
 def load(path: Path) -> Iterator[Vector]:
@@ -119,14 +119,14 @@ def load(path: Path) -> Iterator[Vector]:
 
 
 def check(vector: Vector) -> str | None:
-    """Say what is wrong with a vector, or None if it passes."""
+    """Return the reason why a vector fails, or None if it passes."""
     try:
         term = decode(bytes.fromhex(vector.hex))
     except PartisanError as error:
         return f"decode: {error}"
     except ValueError:
         return "the hex is none"
-    if not _shows(vector.shown, term):
+    if not _text_matches(vector.shown, term):
         return f"decoded {format_term(term, limit=200)}, expected {vector.shown[:200]}"
     for compression in (0, 6):
         again = decode(encode(term, compression=compression))
@@ -135,38 +135,38 @@ def check(vector: Vector) -> str | None:
     return None
 
 
-def _shows(text: str, term: Term) -> bool:
+def _text_matches(text: str, term: Term) -> bool:
     try:
-        shown = _ShownTerm(text).whole()
+        shown = _PrintedTermParser(text).whole()
     except TermSyntaxError:
         # Cut inside a string, a binary or a map.
-        start, cut, _ = text.partition(CUT)
+        start, cut, _ = text.partition(ELLIPSIS)
         start = _BINARY.sub(lambda found: format_term(Parser(found[0]).whole()), start)
         return bool(cut) and format_term(term).startswith(start.rstrip('|,"'))
-    return _stands_for(shown, term)
+    return _matches(shown, term)
 
 
-def _stands_for(shown: Term, term: Term) -> bool:
+def _matches(shown: Term, term: Term) -> bool:
     match shown, term:
-        case _Cut(), _:
+        case _Wildcard(), _:
             return True
-        case ((Shown() | ShownMap()), _):
-            return shown.stands_for(term)
-        case ImproperList(elements, _Cut()), list():
-            return len(term) >= len(elements) and _each(elements, term[: len(elements)])
-        case ImproperList(elements, _Cut()), ImproperList(others, _):
-            return len(others) >= len(elements) and _each(elements, others[: len(elements)])
-        case (*elements, _Cut()), tuple() if isinstance(shown, tuple):
-            return len(term) >= len(elements) and _each(elements, term[: len(elements)])
+        case ((PrintedIdentifier() | PrintedMap()), _):
+            return shown.matches(term)
+        case ImproperList(elements, _Wildcard()), list():
+            return len(term) >= len(elements) and _all_match(elements, term[: len(elements)])
+        case ImproperList(elements, _Wildcard()), ImproperList(others, _):
+            return len(others) >= len(elements) and _all_match(elements, others[: len(elements)])
+        case (*elements, _Wildcard()), tuple() if isinstance(shown, tuple):
+            return len(term) >= len(elements) and _all_match(elements, term[: len(elements)])
         case (list(), list()):
-            return _each(shown, term)
+            return _all_match(shown, term)
         case (tuple(), tuple()):
-            return _each(shown, term)
+            return _all_match(shown, term)
         case ImproperList(elements, tail), ImproperList(others, other_tail):
-            return _each(elements, others) and _stands_for(tail, other_tail)
+            return _all_match(elements, others) and _matches(tail, other_tail)
         case Export(), Export():
             return shown.arity == term.arity and all(
-                map(_may_be, (shown.module, shown.function), (term.module, term.function))
+                map(_names_match, (shown.module, shown.function), (term.module, term.function))
             )
         case ((tuple() | list() | ImproperList()), _):
             return False
@@ -174,7 +174,7 @@ def _stands_for(shown: Term, term: Term) -> bool:
             return same(shown, term)
 
 
-def _may_be(shown: str, name: str) -> bool:
+def _names_match(shown: str, name: str) -> bool:
     """Compare names in funs: what is not ASCII is shown by Erlang/OTP 25 as bytes or escaped."""
     return shown == name or (not name.isascii() and _ascii(shown) == _ascii(name))
 
@@ -183,12 +183,12 @@ def _ascii(text: str) -> str:
     return "".join([each for each in text if " " <= each <= "~"])
 
 
-def _each(shown: Sequence[Term], terms: Sequence[Term]) -> bool:
-    return len(shown) == len(terms) and all(map(_stands_for, shown, terms))
+def _all_match(shown: Sequence[Term], terms: Sequence[Term]) -> bool:
+    return len(shown) == len(terms) and all(map(_matches, shown, terms))
 
 
-def broken(vector: Vector, chance: random.Random) -> Iterator[tuple[str, Vector]]:
-    """Break a vector in many ways, each of which must be noticed."""
+def mutations(vector: Vector, rng: random.Random) -> Iterator[tuple[str, Vector]]:
+    """Yield mutated copies of a vector that must all fail, each with a description."""
     raw = bytes.fromhex(vector.hex)
     yield "cut hex", replace(vector, hex=raw[:-1].hex())
     yield "longer hex", replace(vector, hex=(raw + b"\0").hex())
@@ -198,17 +198,19 @@ def broken(vector: Vector, chance: random.Random) -> Iterator[tuple[str, Vector]
     yield "term in a tuple", replace(vector, shown=f"{{{vector.shown}}}")
 
     original = format_term(decode(raw))
-    seen = min(len(raw), 20) if CUT in vector.shown else len(raw)  # what follows a cut is not shown
-    for at in chance.sample(range(1, seen), min(seen - 1, 20)):
+    seen = (
+        min(len(raw), 20) if ELLIPSIS in vector.shown else len(raw)
+    )  # what follows a cut is not shown
+    for at in rng.sample(range(1, seen), min(seen - 1, 20)):
         flipped = bytearray(raw)
-        flipped[at] ^= 1 << chance.randrange(8)
+        flipped[at] ^= 1 << rng.randrange(8)
         # What nobody is shown, such as the creation of a pid, cannot be missed.
-        if _shown_or_none(bytes(flipped)) != original:
+        if _format_or_none(bytes(flipped)) != original:
             yield f"flipped bit of byte {at}", replace(vector, hex=flipped.hex())
 
-    text = vector.shown.partition(CUT)[0]
-    for at in chance.sample(range(len(text)), min(len(text), 20)):
-        if text[at].isalnum() and not _of_node(text, at):
+    text = vector.shown.partition(ELLIPSIS)[0]
+    for at in rng.sample(range(len(text)), min(len(text), 20)):
+        if text[at].isalnum() and not _is_node_digit(text, at):
             other = str((int(text[at]) + 5) % 10) if text[at].isdecimal() else "qz"[text[at] == "q"]
             shown = vector.shown[:at] + other + vector.shown[at + 1 :]
             # The least of all floats, 5.0e-324, is 5.5e-324, too.
@@ -216,15 +218,15 @@ def broken(vector: Vector, chance: random.Random) -> Iterator[tuple[str, Vector]
                 yield f"character {at} of the term", replace(vector, shown=shown)
 
 
-def _shown_or_none(raw: bytes) -> str | None:
+def _format_or_none(raw: bytes) -> str | None:
     try:
         return format_term(decode(raw))
     except PartisanError:
         return None
 
 
-def _of_node(text: str, at: int) -> bool:
-    """Tell whether the digit there is part of a node's number: `<8648.`, `#Ref<8648.`."""
+def _is_node_digit(text: str, at: int) -> bool:
+    """Return whether `text[at]` is a digit of a node number, as in `<8648.` or `#Ref<8648.`."""
     start = at
     while start and text[start - 1].isdecimal():
         start -= 1
@@ -234,7 +236,7 @@ def _of_node(text: str, at: int) -> bool:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the files; 1 if a vector fails, or a broken one passes."""
+    """Check the files, and return 1 if a vector fails or a mutated one passes."""
     parser = argparse.ArgumentParser(prog="python -m tests.partisan.vectors")
     parser.add_argument("files", nargs="+", type=Path, metavar="FILE")
     parser.add_argument("--self-test", action="store_true", help="break every vector, too")
@@ -252,7 +254,7 @@ def main(arguments: list[str] | None = None) -> int:
                 print(f"{path}: {vector.name}: {reason}")
             if not options.self_test or reason is not None:
                 continue
-            for what, bad in broken(vector, random.Random(vector.name)):
+            for what, bad in mutations(vector, random.Random(vector.name)):
                 if check(bad) is None:
                     missed += 1
                     print(f"{path}: {vector.name}: passes though broken: {what}")

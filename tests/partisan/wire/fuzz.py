@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Break recorded frames at random, and see that nothing but errors comes of it.
+"""Fuzzes the decoder with random mutations of recorded frames.
 
-`python -m tests.partisan.wire.fuzz [--cases 1000000] [--seed 0]`. Whatever the bytes, decoding
-gives a term or `DecodeError`, soon and in little memory; what decodes can be encoded, and is the
-same term again; the fast path agrees; messages, references and node specifications make of any
-term what they can, or say that they cannot.
+Run it as `python -m tests.partisan.wire.fuzz [--cases 1000000] [--seed 0]`. For any input, decoding
+must quickly return a term or raise `DecodeError`, and the fast path must agree. A decoded term must
+survive a round trip, and the parsers of messages, references and node specs must not crash.
 """
 
 from __future__ import annotations
@@ -13,12 +12,12 @@ import argparse
 import json
 import random
 import resource
+import time
 import zlib
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from struct import pack
-from time import perf_counter, process_time
 
 from heliograph.erlang.decode import _ATOM_CACHE
 from heliograph.erlang.text import format_term
@@ -38,119 +37,130 @@ from heliograph.partisan.wire import (
 )
 from heliograph.partisan.wire.refs import RemoteRef, target
 
-DATA = Path(__file__).parents[2] / "data" / "partisan"
-LONGEST = 2_000  # bytes of a recorded frame; the longer ones hold nothing that these do not
-TAGS = bytes([70, 77, 80, *range(88, 91), *range(97, 121), 131, 0, 1, 127, 128, 255])
-SMALL = Limits(depth=16, elements=200, inflated=1_000, integer=64)
+RECORDINGS = Path(__file__).parents[2] / "data" / "partisan"
+MAX_SEED_BYTES = 2_000  # longer frames contain no further kinds of terms
+INTERESTING_BYTES = bytes([70, 77, 80, *range(88, 91), *range(97, 121), 131, 0, 1, 127, 128, 255])
+SMALL_LIMITS = Limits(depth=16, elements=200, inflated=1_000, integer=64)
 
 
-def corpus() -> list[bytes]:
-    """What was recorded, each form once."""
+def load_corpus() -> list[bytes]:
+    """Return the distinct recorded frames."""
     found: dict[bytes, None] = {}
-    for path in sorted(DATA.glob("*.jsonl")):
+    for path in sorted(RECORDINGS.glob("*.jsonl")):
         for line in path.read_text(encoding="utf-8").splitlines():
             raw = bytes.fromhex(json.loads(line).get("hex", ""))
-            if 0 < len(raw) <= LONGEST:
+            if 0 < len(raw) <= MAX_SEED_BYTES:
                 found[raw] = None
     return list(found)
 
 
-def flip(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    raw[chance.randrange(len(raw))] ^= 1 << chance.randrange(8)
+def flip_bit(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    raw[rng.randrange(len(raw))] ^= 1 << rng.randrange(8)
 
 
-def retag(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    raw[chance.randrange(len(raw))] = chance.choice(TAGS)
+def replace_tag(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    raw[rng.randrange(len(raw))] = rng.choice(INTERESTING_BYTES)
 
 
-def cut(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    del raw[chance.randrange(len(raw)) :]
+def truncate(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    del raw[rng.randrange(len(raw)) :]
 
 
-def drop(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    start = chance.randrange(len(raw))
-    del raw[start : start + chance.randrange(1, 8)]
+def delete_bytes(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    start = rng.randrange(len(raw))
+    del raw[start : start + rng.randrange(1, 8)]
 
 
-def insert(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    at = chance.randrange(len(raw) + 1)
-    raw[at:at] = chance.randbytes(chance.randrange(1, 8))
+def insert_bytes(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    offset = rng.randrange(len(raw) + 1)
+    raw[offset:offset] = rng.randbytes(rng.randrange(1, 8))
 
 
-def splice(raw: bytearray, chance: random.Random, others: list[bytes]) -> None:
-    other = chance.choice(others)
-    start = chance.randrange(len(other))
-    at = chance.randrange(len(raw) + 1)
-    raw[at:at] = other[start : start + chance.randrange(1, 64)]
+def splice(raw: bytearray, rng: random.Random, corpus: list[bytes]) -> None:
+    other = rng.choice(corpus)
+    start = rng.randrange(len(other))
+    offset = rng.randrange(len(raw) + 1)
+    raw[offset:offset] = other[start : start + rng.randrange(1, 64)]
 
 
-def repeat(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    start = chance.randrange(len(raw))
-    piece = raw[start : start + chance.randrange(1, 8)]
-    raw[start:start] = piece * chance.randrange(1, 200)
+def repeat_bytes(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    start = rng.randrange(len(raw))
+    piece = raw[start : start + rng.randrange(1, 8)]
+    raw[start:start] = piece * rng.randrange(1, 200)
 
 
-def lengthen(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    at = chance.randrange(len(raw))
-    raw[at : at + 4] = pack(">I", chance.choice([0, 1, 255, 65_536, 2**31 - 1, 2**32 - 1]))
+def replace_length(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    offset = rng.randrange(len(raw))
+    raw[offset : offset + 4] = pack(">I", rng.choice([0, 1, 255, 65_536, 2**31 - 1, 2**32 - 1]))
 
 
-def deflate(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
+def compress(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
     packed = zlib.compress(raw[1:])
-    size = len(raw) - 1 if chance.random() < 0.8 else chance.randrange(2**32)
+    size = len(raw) - 1 if rng.random() < 0.8 else rng.randrange(2**32)
     raw[:] = b"\x83P" + pack(">I", size) + packed
 
 
-def noise(raw: bytearray, chance: random.Random, _: list[bytes]) -> None:
-    raw[1:] = bytes(chance.choices(TAGS, k=chance.randrange(1, 40)))
+def replace_body(raw: bytearray, rng: random.Random, _: list[bytes]) -> None:
+    raw[1:] = bytes(rng.choices(INTERESTING_BYTES, k=rng.randrange(1, 40)))
 
 
-BREAKS: tuple[Callable[[bytearray, random.Random, list[bytes]], None], ...] = (
-    *(flip, retag, cut, drop, insert, splice, repeat, lengthen, deflate, noise),
+MUTATIONS: tuple[Callable[[bytearray, random.Random, list[bytes]], None], ...] = (
+    *(
+        flip_bit,
+        replace_tag,
+        truncate,
+        delete_bytes,
+        insert_bytes,
+        splice,
+        repeat_bytes,
+        replace_length,
+        compress,
+        replace_body,
+    ),
 )
 
 
-def case(chance: random.Random, known: list[bytes]) -> bytes:
-    """Make one broken frame; now and then the damage is slight enough to leave a term."""
-    raw = bytearray(chance.choice(known))
-    for _ in range(chance.choice((1, 1, 1, 2, 3))):
+def generate_case(rng: random.Random, corpus: list[bytes]) -> bytes:
+    """Return a mutated frame, which occasionally is still a valid term."""
+    raw = bytearray(rng.choice(corpus))
+    for _ in range(rng.choice((1, 1, 1, 2, 3))):
         if raw:
-            chance.choice(BREAKS)(raw, chance, known)
+            rng.choice(MUTATIONS)(raw, rng, corpus)
     return bytes(raw)
 
 
-def attempt(raw: bytes) -> str:
-    """Decode and use what comes of it; say what came of it. Anything wrong is an exception."""
+def check_decoders(raw: bytes) -> str:
+    """Assert that all decoders agree on `raw`, and return "decoded" or "refused"."""
     term: Term = None
-    refused: DecodeError | None = None
+    decode_error: DecodeError | None = None
     try:
         term = decode(raw)
     except DecodeError as error:
-        refused = error
-    if refused is None:
-        use(term)
+        decode_error = error
+    if decode_error is None:
+        check_term(term)
     else:
-        # What is compressed is longer than what was given.
-        assert 0 <= refused.offset <= (len(raw) if raw[1:2] != b"P" else 64 * 1024 * 1024)
+        # In a compressed term, the offset refers to the decompressed data.
+        assert 0 <= decode_error.offset <= (len(raw) if raw[1:2] != b"P" else 64 * 1024 * 1024)
 
     try:
-        decode(raw, limits=SMALL)
+        decode(raw, limits=SMALL_LIMITS)
     except DecodeError:
-        pass  # it has more than these limits allow, or is no term
+        pass  # the term is invalid, or exceeds these limits
     else:
-        assert refused is None
+        assert decode_error is None
 
     found = None
-    quickly: DecodeError | None = None
+    fast_path_error: DecodeError | None = None
     try:
         found = decode_forward(b"before" + raw + b"after", 6, 6 + len(raw))
     except DecodeError as error:
-        quickly = error
-    if quickly is not None:
-        assert refused is not None
-        assert quickly.offset >= 0
+        fast_path_error = error
+    if fast_path_error is not None:
+        assert decode_error is not None
+        assert fast_path_error.offset >= 0
     elif found is not None:
-        assert refused is None
+        assert decode_error is None
         assert isinstance(term, tuple)
         assert same((term[1], term[2]), found)
 
@@ -166,11 +176,11 @@ def attempt(raw: bytes) -> str:
     except FrameError:
         frames = [raw]
     assert frames[0] == raw
-    return "decoded" if refused is None else "refused"
+    return "decoded" if decode_error is None else "refused"
 
 
-def use(term: Term) -> None:
-    """Do with a term what is done with terms."""
+def check_term(term: Term) -> None:
+    """Assert that a term can be encoded, compared, formatted and parsed."""
     again = decode(encode(term))
     assert same(again, term)
     assert compare(again, term) == 0
@@ -187,24 +197,24 @@ def use(term: Term) -> None:
 
 
 def run(cases: int, seed: int) -> Counter[str]:
-    """Try so many cases and count what came of them.
+    """Check `cases` mutated frames, and count the outcomes.
 
     Raises:
-        AssertionError: One did what none may do; the bytes are in the note of the exception.
+        AssertionError: A case failed. The exception's note contains its bytes.
     """
-    chance = random.Random(seed)
-    known = corpus()
+    rng = random.Random(seed)
+    corpus = load_corpus()
     counts: Counter[str] = Counter()
     for number in range(cases):
-        raw = case(chance, known)
-        began = process_time()
+        raw = generate_case(rng, corpus)
+        started_at = time.process_time()
         try:
-            counts[attempt(raw)] += 1
+            counts[check_decoders(raw)] += 1
         except Exception as error:
             error.add_note(f"case {number} of seed {seed}: {raw.hex()}")
             raise
-        took = process_time() - began
-        assert took < 5, f"case {number} of seed {seed} took {took} s: {raw.hex()}"
+        cpu_time_s = time.process_time() - started_at
+        assert cpu_time_s < 5, f"case {number} of seed {seed} took {cpu_time_s} s: {raw.hex()}"
     assert len(_ATOM_CACHE) <= 4096
     return counts
 
@@ -215,12 +225,13 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--cases", type=int, default=1_000_000)
     parser.add_argument("--seed", type=int, default=0)
     options = parser.parse_args(arguments)
-    began = perf_counter()
+    started_at = time.perf_counter()
     counts = run(options.cases, options.seed)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
+    elapsed_s = time.perf_counter() - started_at
     print(
         f"{options.cases} cases, seed {options.seed}: {counts['decoded']} decoded,"
-        f" {counts['refused']} refused; {perf_counter() - began:.0f} s, {peak} MiB at most"
+        f" {counts['refused']} refused; {elapsed_s:.0f} s, {peak} MiB at most"
     )
     return 0
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Erlang terms for hypothesis."""
+"""Hypothesis strategies that generate Erlang terms."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from heliograph.partisan.wire import (
 
 __all__ = ["atoms", "leaves", "terms"]
 
-u32 = st.integers(0, 2**32 - 1)
+uint32s = st.integers(0, 2**32 - 1)
 
 atoms = (
     st.text(st.characters(exclude_categories=["Cs"]), max_size=255)
@@ -30,9 +30,9 @@ atoms = (
     .map(Atom)
 )
 identifiers = st.one_of(
-    st.builds(Pid, atoms, u32, u32, u32),
-    st.builds(Port, atoms, st.integers(0, 2**64 - 1), u32),
-    st.builds(Reference, atoms, u32, st.lists(u32, min_size=1, max_size=5).map(tuple)),
+    st.builds(Pid, atoms, uint32s, uint32s, uint32s),
+    st.builds(Port, atoms, st.integers(0, 2**64 - 1), uint32s),
+    st.builds(Reference, atoms, uint32s, st.lists(uint32s, min_size=1, max_size=5).map(tuple)),
     st.builds(Export, atoms, atoms, st.integers(0, 255)),
 )
 leaves: st.SearchStrategy[Term] = st.one_of(
@@ -51,7 +51,7 @@ leaves: st.SearchStrategy[Term] = st.one_of(
 )
 
 
-def _improper(elements: Sequence[Term], tail: Term) -> Term:
+def _make_improper_list(elements: Sequence[Term], tail: Term) -> Term:
     if isinstance(tail, list):
         return [*elements, *tail]
     if isinstance(tail, ImproperList):
@@ -59,7 +59,7 @@ def _improper(elements: Sequence[Term], tail: Term) -> Term:
     return ImproperList(tuple(elements), tail)
 
 
-def _unlike(pairs: list[tuple[Term, Term]]) -> list[tuple[Term, Term]]:
+def _unique_by_key(pairs: list[tuple[Term, Term]]) -> list[tuple[Term, Term]]:
     return list({exact(key): (key, value) for key, value in pairs}.values())
 
 
@@ -67,8 +67,8 @@ def _containers(inner: st.SearchStrategy[Term]) -> st.SearchStrategy[Term]:
     return st.one_of(
         st.lists(inner, max_size=6).map(tuple),
         st.lists(inner, max_size=6),
-        st.builds(_improper, st.lists(inner, min_size=1, max_size=3), inner),
-        st.lists(st.tuples(inner, inner), max_size=6).map(_unlike).map(term_map),
+        st.builds(_make_improper_list, st.lists(inner, min_size=1, max_size=3), inner),
+        st.lists(st.tuples(inner, inner), max_size=6).map(_unique_by_key).map(term_map),
     )
 
 

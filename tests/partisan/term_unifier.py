@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Comparing terms up to what is random: references, tokens, numbers of messages."""
+"""Compares terms that differ only in their references, tokens and message IDs."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from typing import Any
 from heliograph.partisan.wire import Atom, ImproperList, Reference, Term, exact
 from heliograph.partisan.wire.refs import RemoteRef
 
-__all__ = ["Renaming"]
+__all__ = ["TermUnifier"]
 
 _TOKEN_LENGTH = 20
 
 
-class Renaming:
-    """Which of our references, tokens and numbers stand for which recorded ones."""
+class TermUnifier:
+    """Maps recorded references, tokens and message IDs to those of the node under test."""
 
     def __init__(self) -> None:
         self._ours: dict[Any, Term] = {}
         self._theirs: dict[Any, Term] = {}
 
     def unify(self, recorded: Term, ours: Term) -> bool:
-        """Tell whether a frame of ours is the recorded one, and learn what stands for what."""
+        """Return whether a frame matches the recorded one, and extend the mapping."""
         match recorded, ours:
             case ("ping", node, name, int()), ("ping", other, own, int()) if isinstance(
                 recorded, tuple
@@ -65,7 +65,7 @@ class Renaming:
     def _bind(self, recorded: Term, ours: Term) -> bool:
         key, own = exact(recorded), exact(ours)
         if _is_alias(recorded):
-            # A process of the original has one alias for all its calls, ours one for each.
+            # An Erlang process uses one alias for all its calls, but heliograph uses one per call.
             self._ours[key] = ours
             return _is_alias(ours)
         if key not in self._ours and own not in self._theirs:
@@ -74,7 +74,7 @@ class Renaming:
         return key in self._ours and exact(self._ours[key]) == own
 
     def translate(self, recorded: Term) -> Term:
-        """Return what a peer would have sent, had it met our node."""
+        """Return the term that the peer would have sent to the node under test."""
         if _is_random(recorded):
             return self._ours.get(exact(recorded), recorded)
         match recorded:

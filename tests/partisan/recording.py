@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recorded conversations between nodes, and what those of a full mesh imply of the time before."""
+"""Loads sessions recorded from Erlang nodes, and infers the initial state of a full mesh."""
 
 from __future__ import annotations
 
@@ -35,33 +35,33 @@ from heliograph.partisan.wire.messages import (
 )
 
 __all__ = [
-    "NOBODY",
-    "PAUSE",
-    "Failure",
+    "ANONYMOUS_NODE",
+    "SCENE_GAP_S",
     "Record",
+    "ReplayError",
     "Scene",
-    "as_sent",
     "is_forward",
     "load",
     "messages",
-    "named",
-    "segments",
-    "specified",
+    "node_names",
+    "node_specs",
+    "split_scenes",
+    "wire_term",
 ]
 
-NOBODY = Atom("")
-"""Who connected and never said who it is."""
-PAUSE = 0.1
-"""Seconds by which the time goes back where a new scene begins."""
+ANONYMOUS_NODE = Atom("")
+"""The name of a client that never sent its hello."""
+SCENE_GAP_S = 0.1
+"""A timestamp that goes back by more than this starts a new scene."""
 
 
-class Failure(Exception):
-    """Our node did not do what was recorded."""
+class ReplayError(Exception):
+    """The recording is invalid, or the node under test deviated from it."""
 
 
 @dataclass(frozen=True)
 class Record:
-    """A frame, or the end of a connection."""
+    """A recorded frame, or the closing of a connection."""
 
     line: int
     time: float
@@ -71,7 +71,7 @@ class Record:
     from_client: bool
     channel: Atom | None
     hex: str | None
-    """None for the end of the connection."""
+    """The encoded term, or None if the connection was closed."""
     shown: str = ""
     dropped: bool = False
     scenario: str = ""
@@ -93,7 +93,7 @@ class Record:
         return _parsed(self.hex)
 
 
-# A frame is looked at often, and by each node that is played; nobody changes what is found.
+# Each replayed node decodes the same frames repeatedly, and none of them modifies the result.
 @lru_cache(maxsize=8_192)
 def _decoded(payload: str) -> Term:
     return decode(bytes.fromhex(payload))
@@ -104,7 +104,7 @@ def _parsed(payload: str) -> Message:
     return parse(_decoded(payload))
 
 
-def as_sent(message: Message) -> Term:
+def wire_term(message: Message) -> Term:
     """Return a message as a peer would decode it."""
     return decode(encode(message.term()))
 
@@ -113,7 +113,7 @@ def load(path: Path) -> list[Record]:
     """Read a file's records.
 
     Raises:
-        Failure: A line is no record.
+        ReplayError: A line has an invalid direction.
     """
     records = []
     with path.open(encoding="utf-8") as lines:
@@ -123,14 +123,14 @@ def load(path: Path) -> list[Record]:
                 continue  # a note about the recording
             direction = entry["direction"]
             if direction not in {"client->server", "server->client"}:
-                raise Failure(f"line {number}: no direction: {direction!r}")
+                raise ReplayError(f"line {number}: no direction: {direction!r}")
             channel = entry.get("channel")
             records.append(
                 Record(
                     number,
                     float(entry["t"]),
                     entry["conn"],
-                    NOBODY if entry["client"] is None else Atom(entry["client"]),
+                    ANONYMOUS_NODE if entry["client"] is None else Atom(entry["client"]),
                     Atom(entry["server"]),
                     direction == "client->server",
                     None if channel is None else Atom(channel),
@@ -143,23 +143,23 @@ def load(path: Path) -> list[Record]:
     return records
 
 
-def segments(records: Sequence[Record]) -> list[list[Record]]:
-    """Split a file where its time or another scenario begins: scenes, with states of their own.
+def split_scenes(records: Sequence[Record]) -> list[list[Record]]:
+    """Split a recording into independent scenes, wherever the clock or the scenario restarts.
 
     Raises:
-        Failure: An application's message stands behind one that was sent later.
+        ReplayError: An application message is out of order according to its timestamp.
     """
     scenes: list[list[Record]] = []
     last: dict[tuple[int, bool], float] = {}
     for record in records:
         before = last.get((record.connection, record.from_client), 0.0)
-        if before > record.time >= PAUSE and not record.ended and is_forward(record):
-            raise Failure(f"line {record.line}: it was sent before the line above, by its time")
+        if before > record.time >= SCENE_GAP_S and not record.ended and is_forward(record):
+            raise ReplayError(f"line {record.line}: it was sent before the line above, by its time")
         last[record.connection, record.from_client] = record.time
         before_this = scenes[-1][-1] if scenes else None
         if (
             before_this is None
-            or record.time < before_this.time - PAUSE
+            or record.time < before_this.time - SCENE_GAP_S
             or record.scenario != before_this.scenario
         ):
             scenes.append([])
@@ -168,58 +168,61 @@ def segments(records: Sequence[Record]) -> list[list[Record]]:
 
 
 def messages(records: Iterable[Record]) -> Iterator[Message]:
-    """Yield all that was said."""
+    """Yield the message of each frame."""
     return (record.message() for record in records if not record.ended)
 
 
-def named(records: Sequence[Record]) -> list[Atom]:
-    """Return the nodes of a conversation that say who they are."""
-    return sorted({end for each in records for end in (each.client, each.server)} - {NOBODY})
+def node_names(records: Sequence[Record]) -> list[Atom]:
+    """Return the sorted names of the nodes in a recording, except for anonymous clients."""
+    return sorted(
+        {end for each in records for end in (each.client, each.server)} - {ANONYMOUS_NODE}
+    )
 
 
-def specified(records: Sequence[Record], names: Sequence[Atom]) -> dict[Atom, NodeSpec]:
-    """Return each node's specification, as the last message has it that names the node."""
+def node_specs(records: Sequence[Record], names: Sequence[Atom]) -> dict[Atom, NodeSpec]:
+    """Return each node's spec from the last message that contains it, or a default spec."""
     found = {
         name: NodeSpec(name, (ListenAddr("127.0.0.1", port),), ())
         for port, name in enumerate(names, 10_001)
     }
 
-    def look(value: object) -> None:
+    def collect(value: object) -> None:
         if isinstance(value, NodeSpec):
             found[value.name] = value
         elif isinstance(value, tuple | list):
             for each in value:
-                look(each)
+                collect(each)
         elif isinstance(value, Message):
             for each in fields(cast("Any", value)):
-                look(getattr(value, each.name))
+                collect(getattr(value, each.name))
         elif isinstance(value, dict) and "name" in value:
-            look(NodeSpec.parse(value))
+            collect(NodeSpec.parse(value))
         elif isinstance(value, dict | TermMap):
             for key in [*value]:
                 if isinstance(key, dict) and "name" in key:
-                    look(NodeSpec.parse(key))
+                    collect(NodeSpec.parse(key))
 
     for message in messages(records):
-        look(message)
+        collect(message)
     return found
 
 
 def is_forward(record: Record) -> bool:
+    """Return whether a frame is a valid application message."""
     try:
         return isinstance(record.message(), Forward | AckedForward)
     except (PartisanError, ValueError):
         return False
 
 
-def _set_in(message: Message) -> OrSet | None:
+def _membership_in(message: Message) -> OrSet | None:
     if isinstance(message, State | Gossip):
         return MembershipState.parse(message.state).members
     return None
 
 
 class Scene:
-    """What can be known of a scene before it is played."""
+    """The nodes, connections and membership that a scene implies before it is replayed."""
 
     def __init__(self, records: Sequence[Record]) -> None:
         self.records = records
@@ -233,7 +236,7 @@ class Scene:
         }
         for record in records:
             if self.ends[record.connection] != (record.client, record.server):
-                raise Failure(f"line {record.line}: the connection had other ends before")
+                raise ReplayError(f"line {record.line}: the connection had other ends before")
         self.channels: dict[int, Atom] = {}
         for record, message in zip(records, self.messages, strict=True):
             if isinstance(message, ClientHello):
@@ -243,12 +246,12 @@ class Scene:
         self.specs = self._specs()
         self.known = OrSet()
         for message in self.messages:
-            known = None if message is None else _set_in(message)
+            known = None if message is None else _membership_in(message)
             if known is not None:
                 self.known = self.known.merge(known)
 
     def standing(self, client: Atom) -> list[int]:
-        """Return the connections a node had dialled before the scene."""
+        """Return the connections that `client` opened before the scene."""
         return sorted(
             number
             for number, (dialler, _) in self.ends.items()
@@ -256,8 +259,8 @@ class Scene:
         )
 
     def _specs(self) -> dict[Atom, NodeSpec]:
-        """Return each node's specification: the recorded one, or one that fits the connections."""
-        found = specified(self.records, ())
+        """Return each node's recorded spec, or else one that matches its connections."""
+        found = node_specs(self.records, ())
         for port, name in enumerate(self.nodes, 10_001):
             if name not in found:
                 counts: dict[Atom, dict[Atom, int]] = {}
@@ -274,34 +277,34 @@ class Scene:
 
     def start(self, name: Atom) -> OrSet:
         """Return a node's membership before the scene."""
-        told = OrSet()  # what it was told before it first said what it knows
-        said: OrSet | None = None
+        received = OrSet()  # the membership that it received before it first sent its own
+        sent: OrSet | None = None
         removed: Atom | None = None
         for record, message in zip(self.records, self.messages, strict=True):
-            known = None if message is None else _set_in(message)
+            known = None if message is None else _membership_in(message)
             if known is None or name not in {record.client, record.server}:
                 continue
             if record.sender == name:
-                said = known
+                sent = known
                 if isinstance(message, Gossip):
-                    removed = self._removed(name, said, told)
+                    removed = self._removed(name, sent, received)
                 break
             if not record.dropped:
-                told = told.merge(known)
+                received = received.merge(known)
         near = self._neighbours(name)
         members = OrSet()
-        for spec, tokens in (self.known if said is None else said).entries():
+        for spec, tokens in (self.known if sent is None else sent).entries():
             for token, active in tokens.items():
-                was_told = told.tokens(spec).get(token)
-                if said is None:
+                received_active = received.tokens(spec).get(token)
+                if sent is None:
                     before = active or spec.name in near
-                elif was_told is not None and spec.name not in near:
-                    continue  # it was told of this node in the scene
+                elif received_active is not None and spec.name not in near:
+                    continue  # it learned of this node during the scene
                 else:
-                    before = active or was_told is False or spec.name == removed
+                    before = active or received_active is False or spec.name == removed
                 members = members.merge(OrSet({spec: {token: before}}))
-        named = {spec.name for spec, _ in members.entries()}
-        for node in near - named:  # of whom nothing was said in the scene, and who is connected
+        mentioned = {spec.name for spec, _ in members.entries()}
+        for node in near - mentioned:  # connected nodes that the scene never mentions
             members = members.add(self.specs[node], node.encode().ljust(20))
         return members
 
@@ -310,20 +313,20 @@ class Scene:
         standing = {ends for number, ends in self.ends.items() if number not in self.fresh}
         dialled = {self.ends[number] for number in self.fresh}
         near = {name} | {server for client, server in standing if client == name}
-        # Others were connected to it; it to them as well, unless it dials them only now: they are
-        # connected still although it had left.
+        # An inbound connection implies membership, unless the node dials that peer during the
+        # scene, in which case the connection remains from before the node left.
         return near | {
             client
             for client, server in standing
             if server == name and (name, client) not in dialled
         }
 
-    def _removed(self, name: Atom, said: OrSet, told: OrSet) -> Atom | None:
-        """Return whom the node's application removed with its first gossip, if anybody."""
+    def _removed(self, name: Atom, sent: OrSet, received: OrSet) -> Atom | None:
+        """Return the node that the application removed just before the first gossip, if any."""
         gone = [
             spec.name
-            for spec, _ in said.entries()
-            if spec not in said and (spec in told or not told.tokens(spec))
+            for spec, _ in sent.entries()
+            if spec not in sent and (spec in received or not received.tokens(spec))
         ]
         if name in gone:
             return name

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the original knows in its place, by which alone its faults can be told from ours."""
+"""Models the state of a recorded SCAMP node, to distinguish Partisan's bugs from ours."""
 
 from __future__ import annotations
 
@@ -14,24 +14,26 @@ from heliograph.partisan.wire.messages import (
     RemoveSubscription,
     ReplaceSubscription,
 )
-from tests.partisan.recorded import Record
+from tests.partisan.recording import Record
 
-__all__ = ["BLOCKED", "NEVER", "Original", "RecordedChance"]
+__all__ = ["DIAL_BLOCK_S", "NEVER", "ReferenceNode", "ScriptedRandom"]
 
-BLOCKED = 2.0
-"""Seconds for which dialling who does not answer may keep the original from its work."""
+DIAL_BLOCK_S = 2.0
+"""How long an Erlang node may block while it dials an unresponsive peer."""
 NEVER = float("-inf")
 
 
-class RecordedChance(Random):
-    """Chance that falls as it was recorded."""
+class ScriptedRandom(Random):
+    """A random number generator that reproduces the recorded choices."""
 
     def __init__(self) -> None:
         super().__init__(1)
-        self.falls()
+        self.script()
 
-    def falls(self, *, keep: bool = False, to: Atom | None = None, everybody: bool = False) -> None:
-        """Set whether the next subscription is kept, or to whom it goes; by default, to nobody."""
+    def script(
+        self, *, keep: bool = False, to: Atom | None = None, everybody: bool = False
+    ) -> None:
+        """Set whether the next subscription is kept or forwarded. By default, it is dropped."""
         self.keep, self.to, self.everybody = keep, to, everybody
 
     def random(self) -> float:
@@ -42,8 +44,8 @@ class RecordedChance(Random):
 
 
 @dataclass
-class Original:
-    """A node of the original, as far as what it sends depends on it."""
+class ReferenceNode:
+    """The state of a recorded Erlang node that determines which frames it sends."""
 
     view: list[Atom]
     """With itself, and whom it has twice."""
@@ -96,7 +98,7 @@ class Original:
             if each != message or number in found:
                 continue
             if by is None or (
-                by.time < record.time + BLOCKED
+                by.time < record.time + DIAL_BLOCK_S
                 and record.line > self.decided.get((number, by.connection), 0)
             ):
                 found[number] = record
@@ -126,7 +128,7 @@ class Original:
 
     def may_tell(self, of: Atom, to: Atom, time: float) -> bool:
         """Tell whether it may tell one of another by a fault, still."""
-        return self.more[of, to] > 0 and time < self.more_since + BLOCKED
+        return self.more[of, to] > 0 and time < self.more_since + DIAL_BLOCK_S
 
     def first(self, name: Atom) -> tuple[Record, ForwardSubscription] | None:
         """Return the first subscription of a node that was not decided of."""
