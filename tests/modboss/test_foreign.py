@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import socketserver
 from collections.abc import Iterator
 
 import pytest
@@ -25,6 +26,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.snapshot import adump
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 class Boiler(Schema):
@@ -48,11 +50,13 @@ def bank() -> DataBank:
 
 
 @pytest.fixture
-def foreign(bank: DataBank) -> Iterator[Tcp]:
+def foreign(bank: DataBank, monkeypatch: pytest.MonkeyPatch) -> Iterator[Tcp]:
+    # By default, the server only checks every half second whether it should stop.
+    monkeypatch.setattr(socketserver.BaseServer.serve_forever, "__defaults__", (0.01,))
     server = ModbusServer("127.0.0.1", 0, no_block=True, data_bank=bank)
     server.start()
     try:
-        yield Tcp(*server._service.server_address)
+        yield Tcp(*server._service.server_address, timeout=WAIT_TIMEOUT_S)
     finally:
         server.stop()
 

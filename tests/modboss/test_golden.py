@@ -15,10 +15,11 @@ from typing import Any
 import pytest
 
 from tests.modboss.golden.__main__ import main
-from tests.modboss.golden.checking import check, check_file
-from tests.modboss.golden.comparing import compare
-from tests.modboss.golden.running import Ran, run
-from tests.modboss.golden.tagged import Atom, Tuple, differences, from_json
+from tests.modboss.golden.checks import check_file, check_scenario
+from tests.modboss.golden.comparison import compare_run
+from tests.modboss.golden.runner import RunRecord, run_scenario
+from tests.modboss.golden.tagged_json import Atom, Tuple, find_differences, from_json
+from tests.support.processes import REPOSITORY
 
 FILE = Path(__file__).parents[1] / "data" / "modboss" / "golden.jsonl"
 SCENARIOS: list[dict[str, Any]] = [
@@ -29,10 +30,10 @@ DEMANDED = [scenario for scenario in SCENARIOS if scenario["demand"] != "no"]
 
 @pytest.mark.thorough
 def test_golden_scenarios_match_their_recordings() -> None:
-    verdicts = list(check_file(FILE))
+    results = list(check_file(FILE))
 
-    assert {each.scenario: each.differences for each in verdicts if each.differences} == {}
-    assert Counter(each.demanded for each in verdicts) == {True: 327, False: 33}
+    assert {each.scenario: each.differences for each in results if each.differences} == {}
+    assert Counter(each.is_required for each in results) == {True: 327, False: 33}
 
 
 # -- What the recording says is changed -----------------------------------------------------------
@@ -234,22 +235,22 @@ def changed(scenario: dict[str, Any], change: Change) -> dict[str, Any] | None:
 
 
 @pytest.fixture(scope="module")
-def runs() -> list[tuple[dict[str, Any], Ran]]:
-    return [(scenario, run(scenario, "sync")) for scenario in DEMANDED]
+def runs() -> list[tuple[dict[str, Any], RunRecord]]:
+    return [(scenario, run_scenario(scenario, "sync")) for scenario in DEMANDED]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.__name__)
 def test_a_scenario_fails_when_its_recording_is_changed(
-    runs: list[tuple[dict[str, Any], Ran]], change: Change
+    runs: list[tuple[dict[str, Any], RunRecord]], change: Change
 ) -> None:
     passed = []
     tried = 0
-    for scenario, ran in runs:
+    for scenario, record in runs:
         other = changed(scenario, change)
         if other is not None:
             tried += 1
-            if not compare(other, ran):
+            if not compare_run(other, record):
                 passed.append(scenario["id"])
 
     assert passed == []
@@ -259,45 +260,45 @@ def test_a_scenario_fails_when_its_recording_is_changed(
 # -- What happens is changed ----------------------------------------------------------------------
 
 
-def otherwise(ran: Ran) -> Iterator[tuple[str, Ran]]:
+def otherwise(record: RunRecord) -> Iterator[tuple[str, RunRecord]]:
     """Give a run with each of its parts left out, or come twice."""
-    yield "result", Ran(object(), ran.trace, ran.warnings)
-    yield "warnings", Ran(ran.result, ran.trace, ran.warnings + 1)
-    for at, each in enumerate(ran.trace):
-        without = [*ran.trace[:at], *ran.trace[at + 1 :]]
-        yield f"without {each}", Ran(ran.result, without, ran.warnings)
-        twice = [*ran.trace[: at + 1], *ran.trace[at:]]
-        yield f"twice {each}", Ran(ran.result, twice, ran.warnings)
+    yield "result", RunRecord(object(), record.trace, record.warnings)
+    yield "warnings", RunRecord(record.result, record.trace, record.warnings + 1)
+    for at, each in enumerate(record.trace):
+        without = [*record.trace[:at], *record.trace[at + 1 :]]
+        yield f"without {each}", RunRecord(record.result, without, record.warnings)
+        twice = [*record.trace[: at + 1], *record.trace[at:]]
+        yield f"twice {each}", RunRecord(record.result, twice, record.warnings)
 
 
 @pytest.mark.slow
 def test_a_scenario_fails_when_something_else_happens(
-    runs: list[tuple[dict[str, Any], Ran]],
+    runs: list[tuple[dict[str, Any], RunRecord]],
 ) -> None:
-    for scenario, ran in runs:
-        for what, other in otherwise(ran):
-            assert compare(scenario, other), f"{scenario['id']}: {what}"
+    for scenario, record in runs:
+        for what, other in otherwise(record):
+            assert compare_run(scenario, other), f"{scenario['id']}: {what}"
 
 
 def test_a_batch_of_one_type_may_not_come_in_another_order() -> None:
     scenario = next(each for each in DEMANDED if each["id"] == "gap.four_types_zero")
-    ran = run(scenario, "sync")
-    calls = [at for at, each in enumerate(ran.trace) if each.letter == "C"]
+    record = run_scenario(scenario, "sync")
+    calls = [at for at, each in enumerate(record.trace) if each.kind == "C"]
     first, second = (slice(at - 1, at + 2) for at in calls[:2])
-    trace = list(ran.trace)
-    trace[first], trace[second] = ran.trace[second], ran.trace[first]
+    trace = list(record.trace)
+    trace[first], trace[second] = record.trace[second], record.trace[first]
 
-    assert compare(scenario, ran) == []
-    assert compare(scenario, Ran(ran.result, trace, ran.warnings))
+    assert compare_run(scenario, record) == []
+    assert compare_run(scenario, RunRecord(record.result, trace, record.warnings))
 
 
 def test_invalid_scenario_counts_as_failure() -> None:
     scenario = copy.deepcopy(DEMANDED[0])
     scenario["schema"]["mappings"][0]["mode"] = "x"
-    assert "cannot be run" in check(scenario).differences[0]
+    assert "cannot be run" in check_scenario(scenario).differences[0]
 
     unknown = {**DEMANDED[0], "demand": "perhaps"}
-    assert "unknown" in check(unknown).differences[0]
+    assert "unknown" in check_scenario(unknown).differences[0]
 
 
 # -- The command ----------------------------------------------------------------------------------
@@ -338,15 +339,15 @@ def test_the_command_shows_the_first_differences(
 def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path) -> None:
     empty = tmp_path / "empty.jsonl"
     empty.touch()
-    ran = subprocess.run(
+    completed = subprocess.run(
         [sys.executable, "-m", "tests.modboss.golden", str(empty)],
-        cwd=Path(__file__).parents[2],
+        cwd=REPOSITORY,
         capture_output=True,
         text=True,
         check=False,
     )
 
-    assert (ran.returncode, ran.stdout) == (
+    assert (completed.returncode, completed.stdout) == (
         1,
         "0 scenarios: 0 passed, 0 failed, 0 not demanded\n",
     )
@@ -373,7 +374,7 @@ def test_the_command_runs_by_its_name_and_refuses_nothing_at_all(tmp_path: Path)
 )
 def test_tags_stand_for_values(recorded: Any, value: Any) -> None:
     assert from_json(recorded) == value
-    assert differences(from_json(recorded), value) == []
+    assert find_differences(from_json(recorded), value) == []
 
 
 def test_an_unknown_tag_is_refused() -> None:
@@ -400,8 +401,8 @@ def test_an_unknown_tag_is_refused() -> None:
     ],
 )
 def test_values_that_are_not_the_same_differ(expected: Any, actual: Any) -> None:
-    assert differences(expected, actual)
+    assert find_differences(expected, actual)
 
 
 def test_a_constant_may_be_a_string_here() -> None:
-    assert differences(Atom("coil"), "coil") == []
+    assert find_differences(Atom("coil"), "coil") == []

@@ -10,10 +10,10 @@ import pytest
 
 from heliograph.modboss import CodecError, Metadata
 from heliograph.modboss.codecs import codec
-from tests.modboss.vectors import call, difference, main, vectors
+from tests.modboss.codec_vectors import check_vector, load_vectors, main, run_vector
 
 RECORDED = Path(__file__).parents[1] / "data" / "modboss" / "encoding_vectors.jsonl"
-VECTORS = list(vectors(RECORDED))
+VECTORS = list(load_vectors(RECORDED))
 DEMANDED = [each for each in VECTORS if each["demand"] == "strict"]
 REGISTER = Metadata("t", "holding_register", 1, {})
 
@@ -25,7 +25,7 @@ def test_the_recording_is_whole() -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("vector", DEMANDED, ids=lambda vector: vector["id"])
 def test_a_codec_of_the_original_does_as_recorded(vector: dict[str, Any]) -> None:
-    assert difference(vector) is None
+    assert check_vector(vector) is None
 
 
 @pytest.mark.parametrize("negative", [-1, -2, -32767, -32768])
@@ -56,9 +56,9 @@ def test_the_runner_counts_what_passes(capsys: pytest.CaptureFixture[str]) -> No
 def test_the_runner_sees_another_result(recorded: dict[str, Any]) -> None:
     vector = {"codec": "raw", "direction": "decode", "input": 5}
 
-    assert call(vector) == {"ok": 5}
-    assert difference(vector | {"result": {"ok": 5}}) is None
-    assert difference(vector | {"result": recorded}) is not None
+    assert run_vector(vector) == {"ok": 5}
+    assert check_vector(vector | {"result": {"ok": 5}}) is None
+    assert check_vector(vector | {"result": recorded}) is not None
 
 
 def test_the_runner_tells_codes_and_parameters_apart() -> None:
@@ -66,4 +66,4 @@ def test_the_runner_tells_codes_and_parameters_apart() -> None:
     error = vector["result"]["error"]
 
     for key, value in {"code": "not_ascii", "max_chars": 3, "registers": 2}.items():
-        assert difference(vector | {"result": {"error": error | {key: value}}}) is not None
+        assert check_vector(vector | {"result": {"error": error | {key: value}}}) is not None

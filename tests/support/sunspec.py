@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Registers of SunSpec devices, made from what their models shall hold."""
+"""Builds the registers of SunSpec devices from the values of their points."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 from heliograph.modboss.sunspec.models import Group, Point, model
 from heliograph.modboss.virtual import VirtualDevice
 
-NONE = {
+_NOT_IMPLEMENTED = {
     "int16": 0x8000,
     "int32": 0x80000000,
     "int64": 1 << 63,
@@ -26,34 +26,34 @@ NONE = {
 }
 
 
-def registers(point: Point, value: Any = None) -> list[int]:
-    """What a point holds; what means "none" if the value is None."""
+def _encode_point(point: Point, value: Any = None) -> list[int]:
+    """Encode a point's value, or its "not implemented" value for None."""
     if isinstance(value, str):
         data = value.encode().ljust(2 * point.size, b"\0")
     elif isinstance(value, float):
         data = struct.pack(">f" if point.size == 2 else ">d", value)
     else:
         bits = 16 * point.size
-        number = NONE.get(point.type, (1 << bits) - 1) if value is None else value
+        number = _NOT_IMPLEMENTED.get(point.type, (1 << bits) - 1) if value is None else value
         data = (number % (1 << bits)).to_bytes(2 * point.size, "big")
     return list(struct.unpack(f">{point.size}H", data))
 
 
-def group(definition: Group, values: Mapping[str, Any]) -> list[int]:
-    """A group; the groups within it are lists of values by their name."""
-    found: list[int] = []
+def _encode_group(definition: Group, values: Mapping[str, Any]) -> list[int]:
+    """Encode a group. A subgroup's value is a list with the values of each instance."""
+    registers: list[int] = []
     for point in definition.points:
-        found += registers(point, values.get(point.name))
-    for inner in definition.groups:
-        for each in values.get(inner.name, [{}] if inner.repeats == 1 else []):
-            found += group(inner, each)
-    return found
+        registers += _encode_point(point, values.get(point.name))
+    for subgroup in definition.groups:
+        for instance in values.get(subgroup.name, [{}] if subgroup.repeats == 1 else []):
+            registers += _encode_group(subgroup, instance)
+    return registers
 
 
 def model_block(number: int, length: int | None = None, **values: Any) -> list[int]:
-    """A model with its number and length; cut or filled up if the length is given."""
-    known = model(number)
-    body = [] if known is None else group(known.group, values)[2:]
+    """Encode a model with its ID and length. Passing `length` truncates or pads the model."""
+    definition = model(number)
+    body = [] if definition is None else _encode_group(definition.group, values)[2:]
     if length is not None:
         body = (body + [0] * length)[:length]
     return [number, len(body), *body]
@@ -63,15 +63,15 @@ COMMON_MODEL = {"Mn": "Maker", "Md": "Model", "Vr": "1.0", "SN": "0000"}
 
 
 def model_chain(*blocks: list[int], end: list[int] | None = None) -> list[int]:
-    """The registers of a device, from the marker to the end."""
-    found = [0x5375, 0x6E53]
-    for each in blocks:
-        found += each
-    return found + ([0xFFFF, 0] if end is None else end)
+    """Return a device's registers, from the SunSpec marker to the end model."""
+    registers = [0x5375, 0x6E53]
+    for block in blocks:
+        registers += block
+    return registers + ([0xFFFF, 0] if end is None else end)
 
 
 def sunspec_device(
     *blocks: list[int], base: int = 40000, end: list[int] | None = None
 ) -> VirtualDevice:
-    """A virtual device that has nothing else."""
+    """Create a virtual device that only has these models."""
     return VirtualDevice(raw={"holding_register": {base: model_chain(*blocks, end=end)}})

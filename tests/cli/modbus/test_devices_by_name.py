@@ -14,6 +14,7 @@ from heliograph.modboss.profiles import profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.cli import RunCli
+from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
 
 DATA = Path(__file__).parents[2] / "data" / "devices"
@@ -160,9 +161,9 @@ def test_a_float_has_no_more_digits_than_the_device_knows(run_cli: RunCli) -> No
     assert "energy_import\t2314087.0\tW.h" in found.stdout
 
 
-@pytest.mark.medium
 def test_a_profile_of_which_the_device_has_nothing_is_doubted(run_cli: RunCli) -> None:
-    with VirtualServer(Snapshot.load(DATA / "goodwe-et.json").virtual()) as server:
+    server = VirtualServer(Snapshot.load(DATA / "goodwe-et.json").virtual(), port=5020)
+    with serve_on_virtual_time(server):
         arguments = ("-s", "Huawei/SUN2000", "--unit", "247")
         result = run_cli("modbus", "read", server.url, *arguments)
 

@@ -15,6 +15,7 @@ from heliograph.cli.modbus import modbus
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.cli import RunCli
+from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import model_block, model_chain
 
 HELP = [modbus.epilog or ""]
@@ -25,7 +26,7 @@ HELP += [
 EXAMPLES = re.findall(r"(?m)^  heliograph (modbus .*127\.0\.0\.1:1502.*)$", "\n".join(HELP))
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_an_example_works_as_it_stands(example: str, run_cli: RunCli, workdir: Path) -> None:
     controls = model_block(123, WMaxLimPct=100, WMaxLimPct_SF=0, WMaxLim_Ena=0)
@@ -35,8 +36,8 @@ def test_an_example_works_as_it_stands(example: str, run_cli: RunCli, workdir: P
         book.active.append(row)  # type: ignore[union-attr]
     book.save(workdir / "registers.xlsx")
     device = VirtualDevice(Boiler, {"flow_temp": 55}, raw={"holding_register": sunspec})
-    with VirtualServer(device) as server:
-        arguments = shlex.split(example.replace("127.0.0.1:1502", server.url.split("/")[-1]))
+    with serve_on_virtual_time(VirtualServer(device, port=1502)):
+        arguments = shlex.split(example)
         if "watch" in arguments and "--updates" not in arguments:
             arguments += ["--updates", "2"]
         result = run_cli(*arguments)

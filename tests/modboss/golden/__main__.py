@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs recorded scenarios of reads, writes and encodes, and says how many are as demanded.
+"""Replays recorded scenarios of reads, writes and encodes, and reports how many match.
 
     python -m tests.modboss.golden FILE...
 
-A file has one scenario a line. Each is run with plain functions, with coroutines, and with plain
-functions while nobody listens. For the first scenarios that fail their first differences are
-printed; the exit status is 1 if any failed.
+A file has one scenario per line. Each runs with functions, with coroutines, and with functions but
+no event handlers. The first differences are printed, and the exit code is 1 if any scenario fails.
 """
 
 from __future__ import annotations
@@ -15,27 +14,28 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.modboss.golden.checking import Verdict, check_file
+from tests.modboss.golden.checks import CheckResult, check_file
 
-SHOWN_SCENARIOS = 10
-SHOWN_DIFFERENCES = 5
+MAX_SCENARIOS_SHOWN = 10
+MAX_DIFFERENCES_SHOWN = 5
 
 
-def report(verdicts: Sequence[Verdict]) -> Iterator[str]:
-    """Say what came of scenarios."""
-    failed = [each for each in verdicts if each.differences]
-    not_demanded = sum(not each.demanded for each in verdicts)
-    passed = len(verdicts) - len(failed) - not_demanded
-    for each in failed[:SHOWN_SCENARIOS]:
-        yield f"FAILED {each.scenario}"
-        yield from (f"    {difference}" for difference in each.differences[:SHOWN_DIFFERENCES])
-        if len(each.differences) > SHOWN_DIFFERENCES:
-            yield f"    and {len(each.differences) - SHOWN_DIFFERENCES} more"
-    if len(failed) > SHOWN_SCENARIOS:
-        yield f"and {len(failed) - SHOWN_SCENARIOS} more failed"
+def format_report(results: Sequence[CheckResult]) -> Iterator[str]:
+    """Yield the lines of the report."""
+    failed = [result for result in results if result.differences]
+    skipped = sum(not result.is_required for result in results)
+    passed = len(results) - len(failed) - skipped
+    for result in failed[:MAX_SCENARIOS_SHOWN]:
+        yield f"FAILED {result.scenario}"
+        yield from (
+            f"    {difference}" for difference in result.differences[:MAX_DIFFERENCES_SHOWN]
+        )
+        if len(result.differences) > MAX_DIFFERENCES_SHOWN:
+            yield f"    and {len(result.differences) - MAX_DIFFERENCES_SHOWN} more"
+    if len(failed) > MAX_SCENARIOS_SHOWN:
+        yield f"and {len(failed) - MAX_SCENARIOS_SHOWN} more failed"
     yield (
-        f"{len(verdicts)} scenarios: {passed} passed, {len(failed)} failed, "
-        f"{not_demanded} not demanded"
+        f"{len(results)} scenarios: {passed} passed, {len(failed)} failed, {skipped} not demanded"
     )
 
 
@@ -43,12 +43,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run the files named on the command line."""
     parser = argparse.ArgumentParser(prog="python -m tests.modboss.golden", description=__doc__)
     parser.add_argument("files", nargs="+", type=Path, metavar="FILE")
-    verdicts = [
-        verdict for file in parser.parse_args(arguments).files for verdict in check_file(file)
-    ]
-    for line in report(verdicts):
+    results = [result for file in parser.parse_args(arguments).files for result in check_file(file)]
+    for line in format_report(results):
         print(line)
-    return 1 if not verdicts or any(verdict.differences for verdict in verdicts) else 0
+    return 1 if not results or any(result.differences for result in results) else 0
 
 
 if __name__ == "__main__":

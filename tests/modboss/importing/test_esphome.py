@@ -11,7 +11,7 @@ import pytest
 from heliograph.modboss import Schema
 from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 from heliograph.modboss.importing.esphome import read
-from tests.modboss.importing.configured import decoded
+from tests.modboss.importing.support import decode_registers
 
 TOP = """\
 substitutions: {device: Pump, unit: "0x0A"}
@@ -148,7 +148,7 @@ def test_computed_values_are_reported():
 
 def test_a_switch_without_a_mask_has_the_whole_register():
     device = of(REGISTER, "switch")
-    assert decoded(device, {4: 2}) == {"Pump": 2}
+    assert decode_registers(device, {4: 2}) == {"Pump": 2}
     assert device.left_out[0].endswith("they are reported as a number, where 0 is off")
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 from heliograph.modboss.importing.evcc import read
-from tests.modboss.importing.configured import decoded
+from tests.modboss.importing.support import decode_registers
 
 FILE = Path("evcc.yaml")
 DEVICE = "source: modbus, uri: '127.0.0.1:1502', id: 1"
@@ -74,7 +74,7 @@ def test_registers_of_one_device_come_together() -> None:
     inverter, pv, box = read(METERS, FILE) or []
     assert (inverter.address, inverter.unit) == ("tcp://127.0.0.1:1502", 1)
     held = {10: 500, 12: 1700, 20: 0x86A0, 21: 1, 30: 7, 31: 0x8000, 40: 0, 41: 0x4248}
-    assert decoded(inverter, held) == {
+    assert decode_registers(inverter, held) == {
         "grid power 1": 500,
         "grid power 2": -1700,
         "grid power": -1200,
@@ -91,7 +91,7 @@ def test_registers_of_one_device_come_together() -> None:
     assert (pv.address, pv.unit, pv.mappings) == ("tcp://127.0.0.1:1503", 3, [])
     assert "sma-sunny-boy" in pv.left_out[0]
     assert (box.address, box.unit) == ("rtu:///dev/ttyUSB0?baudrate=9600&parity=E", 2)
-    assert decoded(box, {5: 0b0110}) == {"enabled": True}
+    assert decode_registers(box, {5: 0b0110}) == {"enabled": True}
 
 
 def test_calculated_values_are_reported() -> None:
@@ -109,7 +109,7 @@ meters:
   dimmed: {DEVICE, register: {address: 2, type: input, decode: bool16, bitmask: 3}}
 """.replace("DEVICE", DEVICE)
     (device,) = read(text, FILE) or []
-    assert decoded(device, {1: 5}) == {"power 1": 5}
+    assert decode_registers(device, {1: 5}) == {"power 1": 5}
     assert "unit" not in device.mappings[0]
     assert sorted(each.split(":")[0] for each in device.left_out) == [
         "line 10",
@@ -126,7 +126,7 @@ enabled: {{{DEVICE}, register: {{address: 3, type: coil, decode: bool8}}}}
 """
     (device,) = read(text, Path("meter.yaml")) or []
     assert device.name == "meter"
-    assert decoded(device, {1: 0xFFFF, 3: 1}) == {"power": -10, "enabled": True}
+    assert decode_registers(device, {1: 0xFFFF, 3: 1}) == {"power": -10, "enabled": True}
 
 
 def test_other_files() -> None:
@@ -153,13 +153,13 @@ def calculated(power: str) -> ConfiguredDevice:
 def test_calculated_value_does_not_lend_its_name_to_a_register(power: str) -> None:
     device = calculated(power)
     assert device.mappings
-    assert "power" not in decoded(device, {})
+    assert "power" not in decode_registers(device, {})
     assert any(each.startswith("line 1: evcc power: evcc computes it") for each in device.left_out)
 
 
 def test_a_sum_of_sums_with_the_usual_interval() -> None:
     device = calculated("{source: calc, add: [{source: calc, add: [@1, @2]}, @3]}")
-    assert decoded(device, {1: 1, 2: 20, 3: 300})["power"] == 321
+    assert decode_registers(device, {1: 1, 2: 20, 3: 300})["power"] == 321
     assert device.intervals["power"] == 30
     assert device.options == {"connection": {"spacing": 0.05}}
 
@@ -176,7 +176,7 @@ vehicles:
 tariffs: {grid: {type: fixed, price: 0.3}}
 """.replace("DEVICE", DEVICE)
     grid, car = read(text, FILE) or []
-    assert (grid.name, decoded(grid, {1: 5})) == ("grid", {"power": 5})
+    assert (grid.name, decode_registers(grid, {1: 5})) == ("grid", {"power": 5})
     assert grid.left_out == ["line 5: hems limit: only meters and chargers are imported"]
     assert (car.name, car.mappings) == ("vehicles", [])
     assert car.left_out == ["line 7: vehicles 1 soc: only meters and chargers are imported"]

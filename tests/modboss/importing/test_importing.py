@@ -20,7 +20,7 @@ from heliograph.modboss.importing import sheets
 from heliograph.modboss.importing.proposed_device_file import propose
 from heliograph.modboss.importing.sheets import TableError, read_sheets
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
-from tests.modboss.importing.tables import TABLES, workbook
+from tests.modboss.importing.sample_tables import SAMPLE_TABLES, write_workbook
 from tests.modboss.support import write_file
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -148,7 +148,7 @@ DEVICES: dict[str, tuple[dict[str, dict[int, list[int]]], dict[str, Any]]] = {
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", TABLES)
+@pytest.mark.parametrize("name", SAMPLE_TABLES)
 def test_a_table_and_its_device_give_the_values(
     name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -156,7 +156,7 @@ def test_a_table_and_its_device_give_the_values(
     device, file = VirtualDevice(raw=held), tmp_path / "device.yaml"  # type: ignore[arg-type]
     with VirtualServer(device) as server:
         status = main(
-            ["modbus", "import", str(workbook(tmp_path, name)), server.url, "-o", str(file)]
+            ["modbus", "import", str(write_workbook(tmp_path, name)), server.url, "-o", str(file)]
         )
         assert status == 0, capsys.readouterr().err
         with Device(Schema.from_file(file), server.transport) as connected:
@@ -167,7 +167,7 @@ def test_a_table_and_its_device_give_the_values(
 
 
 def test_a_saved_table_is_read_like_the_workbook(tmp_path: Path) -> None:
-    path = workbook(tmp_path, "inverter")
+    path = write_workbook(tmp_path, "inverter")
     rows = list(load_workbook(path)["Registers"].values)
     with (tmp_path / "inverter.csv").open("w", encoding="cp1252", newline="") as file:
         csv.writer(file, delimiter=";").writerows(rows)
@@ -178,7 +178,7 @@ def test_a_saved_table_is_read_like_the_workbook(tmp_path: Path) -> None:
 def test_assumptions_and_skipped_rows_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    status = main(["modbus", "import", str(workbook(tmp_path, "hybrid")), "--json"])
+    status = main(["modbus", "import", str(write_workbook(tmp_path, "hybrid")), "--json"])
 
     said = json.loads(capsys.readouterr().out)
     assert status == 0
@@ -193,7 +193,7 @@ def test_a_device_that_tells_nothing_leaves_the_doubt(
 ) -> None:
     silent = VirtualDevice(raw={"input_register": {5000: 50 * [0]}})
     with VirtualServer(silent) as server:
-        status = main(["modbus", "import", str(workbook(tmp_path, "hybrid")), server.url])
+        status = main(["modbus", "import", str(write_workbook(tmp_path, "hybrid")), server.url])
 
     captured = capsys.readouterr()
     assert status == 0
@@ -238,7 +238,7 @@ def test_a_file_without_a_table_is_refused(
 
 def test_a_sheet_that_there_is_not_is_refused(tmp_path: Path) -> None:
     with pytest.raises(TableError, match="has no sheet 'Main'; there are 'Cover', 'Registers'"):
-        propose(workbook(tmp_path, "inverter"), ["Main"])
+        propose(write_workbook(tmp_path, "inverter"), ["Main"])
 
 
 @pytest.mark.medium
@@ -517,7 +517,7 @@ def test_array_with_a_missing_value_in_its_notes_is_imported(tmp_path: Path) -> 
 def test_workbook_is_read_with_a_warning_if_openpyxl_hides_its_source(
     tmp_path, monkeypatch, caplog
 ):
-    path = workbook(tmp_path, "meter")
+    path = write_workbook(tmp_path, "meter")
     book = load_workbook(path, read_only=True)
     public = [
         SimpleNamespace(title=each.title, sheet_state="visible", iter_rows=each.iter_rows)

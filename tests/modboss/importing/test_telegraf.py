@@ -9,7 +9,7 @@ import pytest
 
 from heliograph.modboss.importing.sheets import TableError
 from heliograph.modboss.importing.telegraf import read
-from tests.modboss.importing.configured import decoded
+from tests.modboss.importing.support import decode_registers
 
 FILE = Path("telegraf.conf")
 
@@ -40,7 +40,7 @@ def test_types_have_the_meaning_of_the_documentation() -> None:
     (device,) = read(REGISTERS, FILE) or []
     assert (device.name, device.address, device.unit) == ("meter", "tcp://127.0.0.1:1502", 3)
     held = {0: 0xFFFE, 1: 1, 3: 0x8000, 4: 0x4366, 5: 0x4F48, 6: 0x2149}
-    assert decoded(device, held) == {
+    assert decode_registers(device, held) == {
         "fixed": -0.2,
         "ufixed": 429483622.5,
         "old": 6553.4,
@@ -78,7 +78,7 @@ def test_orders_of_bytes(order: str, wide: int, small: int) -> None:
     ]
 """
     (device,) = read(text, FILE) or []
-    assert decoded(device, {0: 0x0102, 1: 0x0304}) == {
+    assert decode_registers(device, {0: 0x0102, 1: 0x0304}) == {
         "wide": wide,
         "small": small,
         "low": small & 0xFF,
@@ -119,7 +119,7 @@ def test_values_of_one_name_are_told_apart() -> None:
 """
     first, second = read(text, FILE) or []
     assert first.address == "rtu:///dev/ttyUSB0?baudrate=9600&parity=E"
-    assert decoded(first, {0: 1, 1: 21}) == {
+    assert decode_registers(first, {0: 1, 1: 21}) == {
         "kitchen temperature": 0.1,
         "hall temperature": 21,
         "door": True,

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.modboss.importing.thingsboard import read
-from tests.modboss.importing.configured import decoded
+from tests.modboss.importing.support import decode_registers
 
 FILE = Path("modbus.json")
 
@@ -48,7 +48,7 @@ def test_orders_of_bytes(octets: str | None, words: str | None, small: int, wide
     text = json.dumps({"master": {"slaves": [device]}}, indent="\t")
     (found,) = read(text, FILE) or []
     assert (found.name, found.address, found.unit) == ("hall", "tcp://127.0.0.1:1502", 7)
-    assert decoded(found, {0: 0x0102, 1: 0x0304, 2: 0x4142, 3: 0x4344}) == {
+    assert decode_registers(found, {0: 0x0102, 1: 0x0304, 2: 0x4142, 3: 0x4344}) == {
         "small": small,
         "wide": wide,
         "half": 1,
@@ -70,7 +70,7 @@ def test_bits_states_and_ranges() -> None:
         rpc=[value("setState", "16uint", 0, functionCode=6)],
     )
     (found,) = read(json.dumps({"master": {"slaves": [device]}}, indent=2), FILE) or []
-    assert decoded(found, {0: 5, 1: 9, 3: 1, 10: 100, 12: 102}) == {
+    assert decode_registers(found, {0: 5, 1: 9, 3: 1, 10: 100, 12: 102}) == {
         "attributes state": 9,
         "relay": True,
         "fourth": True,
@@ -97,7 +97,7 @@ def test_the_older_format_has_orders_at_the_values() -> None:
     text = json.dumps({"server": {**server, "devices": [device]}}, indent=2)
     (found,) = read(text, FILE) or []
     assert found.address == "rtu:///dev/ttyUSB0?baudrate=9600"
-    assert decoded(found, {4: 0x0102}) == {"x": 0x0102}
+    assert decode_registers(found, {4: 0x0102}) == {"x": 0x0102}
     assert found.intervals == {"x": 1}
 
 

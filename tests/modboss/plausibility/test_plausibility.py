@@ -15,62 +15,52 @@ from heliograph.modboss.profiles import profile, profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualServer
-from tests.modboss.plausibility.measure import HOURS, breakdowns, is_right, named, sites, week
-from tests.modboss.plausibility.plant import MISTAKES, UNSAID, Plant, Registers, Site, mistaken
+from tests.modboss.plausibility.evaluation import (
+    START_HOURS,
+    corrects_mistake,
+    simulate_sensor_failures,
+    simulate_week,
+    suggested_changes,
+    supported_sites,
+)
+from tests.modboss.plausibility.simulation import (
+    IMPLICIT_UNIT_FACTORS,
+    MISTAKES,
+    SimulatedPlant,
+    SimulatedRegisters,
+    Site,
+    schema_with_mistake,
+)
+from tests.modboss.plausibility.support import (
+    METER_VALUES,
+    doubts_after_misreading,
+    meter_schema,
+    three_phase_mappings,
+    unitless_mappings,
+)
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 DUMPS = Path("tests/data/devices")
-METER = {
-    "active_power": 2300.0,
-    "voltage": 230.0,
-    "current": 10.0,
-    "frequency": 50.0,
-    "temperature": 20.0,
-}
-UNITS = {
-    "active_power": "W",
-    "voltage": "V",
-    "current": "A",
-    "frequency": "Hz",
-    "temperature": "Cel",
-}
-
-
-def meter(**options: dict[str, Any]) -> type[Schema]:
-    """A small meter; options are those of its values."""
-    mappings = [
-        {
-            "name": name,
-            "type": "input_register",
-            "address": 2 * place,
-            "codec": "int32",
-            "scale": 0.1,
-            "unit": unit,
-            **options.get(name, {}),
-        }
-        for place, (name, unit) in enumerate(UNITS.items())
-    ]
-    return Schema.from_mappings("Meter", mappings)
 
 
 @pytest.mark.medium
 @pytest.mark.parametrize("name", [each.name for each in profiles()])
 def test_a_right_device_file_is_not_doubted_in_a_week(name: str) -> None:
     found = profile(name)
-    for site in sites(found):
-        assert week(found, found.schema, site, 15000) == (41, [])
+    for site in supported_sites(found):
+        assert simulate_week(found, found.schema, site, 15000) == (41, [])
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("unsaid", UNSAID)
+@pytest.mark.parametrize("implicit_units", IMPLICIT_UNIT_FACTORS)
 @pytest.mark.parametrize("name", ["eastron/sdm630", "huawei/sun2000", "victron/gx"])
 def test_a_right_device_file_without_units_is_not_doubted(
-    name: str, unsaid: str, tmp_path: Path
+    name: str, implicit_units: str, tmp_path: Path
 ) -> None:
     found = profile(name)
-    schema = mistaken(found, None, tmp_path, unsaid)
-    for site in sites(found):
-        assert week(found, schema, site, 15000) == (41, [])
+    schema = schema_with_mistake(found, None, tmp_path, implicit_units)
+    for site in supported_sites(found):
+        assert simulate_week(found, schema, site, 15000) == (41, [])
 
 
 # Mistakes that a minute of readings can't reveal: only the energy counters have two words, no value
@@ -90,8 +80,10 @@ def test_mistakes_are_detected_within_a_minute(name: str, tmp_path: Path) -> Non
     skipped = {"energy times 10", *NOT_DETECTED_IN_A_MINUTE.get(name, ())}
     for mistake in MISTAKES:
         if mistake not in skipped:
-            changes = named(found, mistaken(found, mistake, tmp_path), HOURS[1], 60, 10)
-            assert is_right(changes, mistake), (mistake, changes)
+            changes = suggested_changes(
+                found, schema_with_mistake(found, mistake, tmp_path), START_HOURS[1], 60, 10
+            )
+            assert corrects_mistake(changes, mistake), (mistake, changes)
 
 
 @pytest.mark.medium
@@ -102,20 +94,26 @@ def test_mistakes_are_detected_within_a_minute(name: str, tmp_path: Path) -> Non
         ("victron/gx-grid-meter", "words swapped", "energy_import"),
     ],
 )
-@pytest.mark.parametrize("unsaid", [None, "kWh"])
+@pytest.mark.parametrize("implicit_units", [None, "kWh"])
 def test_a_counter_shows_a_mistake_within_hours(
-    name: str, mistake: str, doubted: str, unsaid: str | None, tmp_path: Path
+    name: str, mistake: str, doubted: str, implicit_units: str | None, tmp_path: Path
 ) -> None:
     found = profile(name)
-    schema, registers = mistaken(found, mistake, tmp_path, unsaid), Registers(found)
-    watch, plant = Watch(schema.mappings), Plant(Site(phases=1, load=5.0, pv=0.0), at=8 * 3600)
+    schema, registers = (
+        schema_with_mistake(found, mistake, tmp_path, implicit_units),
+        SimulatedRegisters(found),
+    )
+    watch, plant = (
+        Watch(schema.mappings),
+        SimulatedPlant(Site(phases=1, load=5.0, pv=0.0), time_s=8 * 3600),
+    )
     for _ in range(180):
-        plant.pass_time(60)
-        registers.show(plant)
-        watch.take(registers.read(schema), plant.at)
+        plant.advance(60)
+        registers.update_from(plant)
+        watch.take(registers.read(schema), plant.time_s)
 
     assert [*watch.doubts] == [doubted]
-    assert watch.doubts[doubted].change == MISTAKES[mistake][1]
+    assert watch.doubts[doubted].change == MISTAKES[mistake].correction
 
 
 @pytest.mark.medium
@@ -135,9 +133,9 @@ def test_registers_of_real_devices_are_not_doubted(path: Path) -> None:
 
 
 def test_a_doubt_names_the_change_that_makes_the_value_right() -> None:
-    values = {**METER, "active_power": 2300000.0}
+    values = {**METER_VALUES, "active_power": 2300000.0}
 
-    (doubt,) = doubts(meter().mappings, values)
+    (doubt,) = doubts(meter_schema().mappings, values)
 
     assert str(doubt) == (
         "active_power is 2.3e+06 W: it is far above voltage times current; with a scale 1000 times "
@@ -146,34 +144,34 @@ def test_a_doubt_names_the_change_that_makes_the_value_right() -> None:
 
 
 def test_summary_lists_all_values_with_the_same_mistake() -> None:
-    values = {name: value * 10 for name, value in METER.items()}
+    values = {name: value * 10 for name, value in METER_VALUES.items()}
 
-    ((first, text),) = summaries(doubts(meter().mappings, values))
+    ((first, text),) = summaries(doubts(meter_schema().mappings, values))
 
     assert first.name == "voltage"
     assert text.endswith("V (`scale: 0.01`). The same is true of active_power, current, frequency")
 
 
 def test_a_broken_sensor_is_doubted_without_a_change() -> None:
-    (doubt,) = doubts(meter().mappings, {**METER, "temperature": 2000.0})
+    (doubt,) = doubts(meter_schema().mappings, {**METER_VALUES, "temperature": 2000.0})
 
     assert (doubt.name, doubt.change, doubt.fitting) == ("temperature", "", None)
 
 
 def test_a_meaning_ends_a_doubt_or_makes_one_possible() -> None:
-    values = {**METER, "frequency": 5.0}
+    values = {**METER_VALUES, "frequency": 5.0}
 
-    assert [each.name for each in doubts(meter().mappings, values)] == ["frequency"]
-    assert not doubts(meter(frequency={"meaning": "other"}).mappings, values)
+    assert [each.name for each in doubts(meter_schema().mappings, values)] == ["frequency"]
+    assert not doubts(meter_schema(frequency={"meaning": "other"}).mappings, values)
 
-    mappings = meter(frequency={"name": "f", "meaning": "grid_frequency"}).mappings
-    assert [each.name for each in doubts(mappings, {**METER, "f": 5.0})] == ["f"]
+    mappings = meter_schema(frequency={"name": "f", "meaning": "grid_frequency"}).mappings
+    assert [each.name for each in doubts(mappings, {**METER_VALUES, "f": 5.0})] == ["f"]
 
 
 def test_a_doubt_has_to_last_and_comes_once() -> None:
-    watch, wrong = Watch(meter().mappings), {**METER, "frequency": 500.0}
+    watch, wrong = Watch(meter_schema().mappings), {**METER_VALUES, "frequency": 500.0}
 
-    assert [len(watch.take(wrong if n else METER, 10.0 * n)) for n in range(8)] == [
+    assert [len(watch.take(wrong if n else METER_VALUES, 10.0 * n)) for n in range(8)] == [
         *(0, 0, 0, 1),
         *(0, 0, 0, 0),
     ]
@@ -181,20 +179,20 @@ def test_a_doubt_has_to_last_and_comes_once() -> None:
 
 
 def test_a_moment_in_which_a_motor_starts_is_no_doubt() -> None:
-    watch = Watch(meter().mappings)
-    started = {**METER, "current": 0.5}
+    watch = Watch(meter_schema().mappings)
+    started = {**METER_VALUES, "current": 0.5}
 
-    assert not any(watch.take(started if n % 3 else METER, 10.0 * n) for n in range(50))
+    assert not any(watch.take(started if n % 3 else METER_VALUES, 10.0 * n) for n in range(50))
 
 
 def test_a_power_is_not_compared_with_an_old_current() -> None:
-    watch, risen = Watch(meter().mappings), {**METER, "current": 1.0}
+    watch, risen = Watch(meter_schema().mappings), {**METER_VALUES, "current": 1.0}
 
     assert not any(watch.take(risen, 10.0 * n, {"current"}) for n in range(10))
 
 
 def test_a_doubt_lasts_through_readings_that_lack_its_slow_values() -> None:
-    watch, wrong = Watch(meter().mappings), {**METER, "frequency": 500.0}
+    watch, wrong = Watch(meter_schema().mappings), {**METER_VALUES, "frequency": 500.0}
 
     found = [watch.take(wrong, 10.0 * n, {"frequency"} if n % 3 else set()) for n in range(7)]
 
@@ -203,9 +201,9 @@ def test_a_doubt_lasts_through_readings_that_lack_its_slow_values() -> None:
 
 @pytest.mark.parametrize(("codec", "bits"), [("uint32", 32), ("uint16", 16)])
 def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bits: int) -> None:
-    mappings = meter(active_power={"codec": codec, "scale": 1}).mappings
+    mappings = meter_schema(active_power={"codec": codec, "scale": 1}).mappings
 
-    (doubt,) = doubts(mappings, {**METER, "active_power": (1 << bits) - 2300})
+    (doubt,) = doubts(mappings, {**METER_VALUES, "active_power": (1 << bits) - 2300})
 
     assert (doubt.name, doubt.change, doubt.fitting) == ("active_power", "a signed codec", -2300)
 
@@ -218,17 +216,17 @@ def test_feed_in_that_is_read_without_a_sign_needs_a_signed_codec(codec: str, bi
     ],
 )
 def test_a_voltage_alone_has_a_wrong_scale(voltage: float, text: str) -> None:
-    (doubt,) = doubts(meter().mappings, {**METER, "voltage": voltage})
+    (doubt,) = doubts(meter_schema().mappings, {**METER_VALUES, "voltage": voltage})
 
     assert f"{text} it would be 230 V (`scale: " in str(doubt)
 
 
 def test_units_say_what_values_of_any_name_are() -> None:
-    names = {name: f"wert_{place}" for place, name in enumerate(METER)}
-    mappings = meter(**{name: {"name": other} for name, other in names.items()}).mappings
+    names = {name: f"wert_{place}" for place, name in enumerate(METER_VALUES)}
+    mappings = meter_schema(**{name: {"name": other} for name, other in names.items()}).mappings
 
     def changes(**values: float) -> list[str]:
-        read = {names[name]: value for name, value in (METER | values).items()}
+        read = {names[name]: value for name, value in (METER_VALUES | values).items()}
         return [each.change for each in doubts(mappings, read)]
 
     assert changes(frequency=500.0) == ["a scale 10 times smaller"]
@@ -236,24 +234,12 @@ def test_units_say_what_values_of_any_name_are() -> None:
     assert changes(frequency=5.0, active_power=23000.0) == []  # a drive, and another part's power
 
 
-def unsaid(*names: str, **meanings: str) -> Any:
-    """The mappings of a device file without units."""
-    given = [{"name": name} for name in names] + [
-        {"name": n, "meaning": m} for n, m in meanings.items()
-    ]
-    mappings = [
-        {**each, "type": "input_register", "address": 2 * place, "codec": "float32"}
-        for place, each in enumerate(given)
-    ]
-    return Schema.from_mappings("Meter", mappings).mappings
-
-
 @pytest.mark.parametrize(
     "mappings",
     [
-        unsaid("active_power_l1", "voltage_l1", "current_l1"),
-        unsaid("ActivePowerL1", "Voltage L1", "current-l1"),
-        unsaid(p="active_power", u="voltage", i="current"),
+        unitless_mappings("active_power_l1", "voltage_l1", "current_l1"),
+        unitless_mappings("ActivePowerL1", "Voltage L1", "current-l1"),
+        unitless_mappings(p="active_power", u="voltage", i="current"),
     ],
 )
 def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> None:
@@ -266,7 +252,9 @@ def test_a_name_or_a_meaning_is_enough_and_no_unit_is_made_up(mappings: Any) -> 
 
 
 def test_a_unit_is_enough() -> None:
-    mappings = meter(**{name: {"name": f"x{name}", "unit": "A"} for name in METER}).mappings
+    mappings = meter_schema(
+        **{name: {"name": f"x{name}", "unit": "A"} for name in METER_VALUES}
+    ).mappings
 
     assert Plausibility(mappings)
     assert [each.name for each in doubts(mappings, {"xcurrent": 2e8})] == ["xcurrent"]
@@ -286,7 +274,7 @@ def test_a_unit_is_enough() -> None:
     ],
 )
 def test_a_value_without_a_unit_may_have_any_usual_one(values: dict[str, float]) -> None:
-    assert doubts(unsaid(*values), values) == []
+    assert doubts(unitless_mappings(*values), values) == []
 
 
 @pytest.mark.parametrize(
@@ -300,22 +288,24 @@ def test_warning_names_both_changes_if_two_fit(
     name: str, mistake: str, end: str, tmp_path: Path
 ) -> None:
     found = profile(name)
-    schema, registers = mistaken(found, mistake, tmp_path), Registers(found)
-    watch, plant = Watch(schema.mappings), Plant(Site(load=3.0), at=20 * 3600)
+    schema, registers = schema_with_mistake(found, mistake, tmp_path), SimulatedRegisters(found)
+    watch, plant = Watch(schema.mappings), SimulatedPlant(Site(load=3.0), time_s=20 * 3600)
     for _ in range(6):
-        plant.pass_time(10)
-        registers.show(plant)
-        watch.take(registers.read(schema), plant.at)
+        plant.advance(10)
+        registers.update_from(plant)
+        watch.take(registers.read(schema), plant.time_s)
 
     [doubt] = watch.doubts.values()
-    assert doubt.change == MISTAKES[mistake][1]
+    assert doubt.change == MISTAKES[mistake].correction
     assert str(doubt).endswith(end)
 
 
 def test_a_power_or_its_factor_is_wrong_by_1000() -> None:
-    mappings = meter(temperature={"name": "power_factor", "unit": "1", "scale": 1e-6}).mappings
+    mappings = meter_schema(
+        temperature={"name": "power_factor", "unit": "1", "scale": 1e-6}
+    ).mappings
 
-    (doubt,) = doubts(mappings, {**METER, "active_power": 2070.0, "power_factor": 0.0009})
+    (doubt,) = doubts(mappings, {**METER_VALUES, "active_power": 2070.0, "power_factor": 0.0009})
 
     assert "2.07 W (`scale: 0.0001`), or power_factor needs a scale 1000 times larger" in str(doubt)
 
@@ -327,22 +317,22 @@ def test_a_broken_charge_with_a_usual_scale_gets_no_change() -> None:
 
 
 def test_a_misspelt_meaning_does_not_end_the_checks_in_silence() -> None:
-    (doubt,) = doubts(meter(voltage={"meaning": "voltag"}).mappings, METER)
+    (doubt,) = doubts(meter_schema(voltage={"meaning": "voltag"}).mappings, METER_VALUES)
 
     assert "its `meaning` is not a standard name" in doubt.reason
 
 
 @pytest.mark.parametrize("stuck", [[0x7FFF, 0xFFFF], [0x8000, 0], [0xFFFF, 0xFFFF], [0, 0]])
 def test_no_change_is_proposed_for_a_sensor_at_the_end_of_its_range(stuck: list[int]) -> None:
-    mappings = meter().mappings
+    mappings = meter_schema().mappings
     for name, mapping in mappings.items():
-        found = doubts(mappings, {**METER, name: mapping.decode(stuck)})
+        found = doubts(mappings, {**METER_VALUES, name: mapping.decode(stuck)})
 
         assert [each.change for each in found if each.change] == [], name
 
 
 def test_a_power_whose_last_register_is_empty_by_chance_needs_no_scale(tmp_path: Path) -> None:
-    mappings = mistaken(profile("abb/b23"), None, tmp_path, "kW").mappings
+    mappings = schema_with_mistake(profile("abb/b23"), None, tmp_path, "kW").mappings
     phases = {"active_power_l1": 2.62144, "active_power_l2": 0.2, "active_power_l3": 2.6}
 
     assert doubts(mappings, {"active_power": 5.42144, **phases}) == []
@@ -368,8 +358,8 @@ def test_a_stuck_voltage_does_not_prove_a_scale_of_all_powers() -> None:
 
 @pytest.mark.parametrize("factor", [0.1, 10, 1000])
 def test_a_right_power_is_not_blamed_alone_for_the_scale_of_a_current(factor: float) -> None:
-    mappings = meter(temperature={"name": "power_factor", "unit": "1"}).mappings
-    values = {**METER, "active_power": 2070.0, "power_factor": 0.9, "current": 10 * factor}
+    mappings = meter_schema(temperature={"name": "power_factor", "unit": "1"}).mappings
+    values = {**METER_VALUES, "active_power": 2070.0, "power_factor": 0.9, "current": 10 * factor}
 
     (doubt,) = doubts(mappings, values)
 
@@ -380,31 +370,10 @@ def test_a_right_power_is_not_blamed_alone_for_the_scale_of_a_current(factor: fl
 def test_a_scale_is_not_proposed_for_values_that_fit_without_it() -> None:
     values = {"frequency": 500.0, "power_factor": 1000.0, "active_power": 5700.0}
 
-    assert {each.name for each in doubts(unsaid(*values), values)} == {"frequency", "power_factor"}
-
-
-def three_phases(codec: str, shift: int = 0, **options: Any) -> Any:
-    """The mappings of a meter without units that has gaps between its blocks of values."""
-    blocks = {"voltage": 0, "current": 12, "active_power": 18}
-    places = {f"{name}_l{n + 1}": at + 2 * n for name, at in blocks.items() for n in range(3)}
-    common = {"type": "input_register", "codec": codec, **options}
-    mappings = [{"name": name, "address": at + shift, **common} for name, at in places.items()]
-    return Schema.from_mappings("Meter", mappings).mappings
-
-
-def misread(right: Any, wrong: Any) -> list[Doubt]:
-    """Give the doubts about a device with the right mappings that is read with the wrong ones."""
-    values = (230.4, 231.8, 228.9, 15.9, 13.5, 14.6, 3400.0, 2900.0, 3100.0)
-    held = {
-        address: register
-        for each, value in zip(right.values(), values, strict=True)
-        for address, register in zip(each.addresses, each.encode(value), strict=True)
+    assert {each.name for each in doubts(unitless_mappings(*values), values)} == {
+        "frequency",
+        "power_factor",
     }
-    read = {
-        name: each.decode([held.get(at, 0) for at in each.addresses])
-        for name, each in wrong.items()
-    }
-    return doubts(wrong, read)
 
 
 @pytest.mark.parametrize("shift", [-1, 1])
@@ -412,16 +381,20 @@ def misread(right: Any, wrong: Any) -> list[Doubt]:
 def test_an_address_is_named_beside_swapped_words_that_give_the_next_phase(
     shift: int, order: str
 ) -> None:
-    right, wrong = (three_phases("int32", 4 + by, word_order=order, scale=0.1) for by in (0, shift))
+    right, wrong = (
+        three_phase_mappings("int32", 4 + by, word_order=order, scale=0.1) for by in (0, shift)
+    )
 
-    [(doubt, text)] = summaries(misread(right, wrong))
+    [(doubt, text)] = summaries(doubts_after_misreading(right, wrong))
 
     assert f"an address one {'lower' if shift > 0 else 'higher'}" in doubt.change.split(" or ")
     assert text.endswith("Check the other values for it, too")
 
 
 def test_no_address_below_0_is_proposed() -> None:
-    found = misread(three_phases("float32"), three_phases("float32", word_order="little"))
+    found = doubts_after_misreading(
+        three_phase_mappings("float32"), three_phase_mappings("float32", word_order="little")
+    )
 
     assert found[0].change.startswith("swapped words")
     assert "lower" not in found[0].change
@@ -433,7 +406,9 @@ def test_no_address_below_0_is_proposed() -> None:
 def test_floats_and_integers_that_are_mixed_up_need_the_other_codec(
     right: str, wrong: str, scale: float
 ) -> None:
-    found = misread(three_phases(right, scale=scale), three_phases(wrong, scale=scale))
+    found = doubts_after_misreading(
+        three_phase_mappings(right, scale=scale), three_phase_mappings(wrong, scale=scale)
+    )
 
     assert {each.change for each in found} == {f"the codec {right}"}
     assert found[0].fitting == pytest.approx(230.4)
@@ -490,7 +465,9 @@ def watched(broken: dict[str, float], first: int = 0) -> dict[str, Doubt]:
 
     A name that ends with `*` has a factor, any other one its value.
     """
-    watch = Watch(unsaid(*(names := ("active_power", "voltage", "current", "grid_frequency"))))
+    watch = Watch(
+        unitless_mappings(*(names := ("active_power", "voltage", "current", "grid_frequency")))
+    )
     for n in range(8):
         volts, amperes = 229.13 + n % 5 / 3, 10.011 + n % 7 / 9
         values = dict(zip(names, (volts * amperes, volts, amperes, 49.981 + n / 999), strict=True))
@@ -531,16 +508,16 @@ def test_a_value_that_stands_still_among_other_wrong_ones_is_no_broken_sensor(
     tmp_path: Path,
 ) -> None:
     found = profile("carlo-gavazzi/em340")
-    schema = mistaken(found, "bytes swapped", tmp_path, "W")
+    schema = schema_with_mistake(found, "bytes swapped", tmp_path, "W")
 
-    assert named(found, schema, HOURS[0], 60, 10) == {"swapped bytes"}
+    assert suggested_changes(found, schema, START_HOURS[0], 60, 10) == {"swapped bytes"}
 
 
 def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
-    watch = Watch(meter(active_power={"codec": "uint16", "scale": 1}).mappings)
+    watch = Watch(meter_schema(active_power={"codec": "uint16", "scale": 1}).mappings)
 
     for n in range(8):
-        watch.take({**METER, "active_power": 2300 if n < 4 else (1 << 16) - 2300}, 10.0 * n)
+        watch.take({**METER_VALUES, "active_power": 2300 if n < 4 else (1 << 16) - 2300}, 10.0 * n)
 
     assert watch.doubts["active_power"].change == "a signed codec"
 
@@ -551,7 +528,7 @@ def test_a_sign_that_shows_only_with_feed_in_gets_its_change() -> None:
 def test_a_broken_power_does_not_change_the_scale_of_its_counter(
     first: int, stuck: bool, doubted: str
 ) -> None:
-    watch, energy = Watch(unsaid("active_power", "energy_import", "voltage")), 1e5
+    watch, energy = Watch(unitless_mappings("active_power", "energy_import", "voltage")), 1e5
     for n in range(180):
         power = 150.01 + n % 7
         energy += power / 60
@@ -564,7 +541,7 @@ def test_a_broken_power_does_not_change_the_scale_of_its_counter(
 
 @pytest.mark.medium
 def test_no_broken_sensor_of_a_small_meter_gets_a_change() -> None:
-    said = {each for _, each in breakdowns(profile("eastron/sdm120"), HOURS[1])}
+    said = {each for _, each in simulate_sensor_failures(profile("eastron/sdm120"), START_HOURS[1])}
 
     assert said == {"doubted", "quiet"}
 
@@ -591,7 +568,9 @@ def test_single_value_is_not_shifted_into_its_neighbor() -> None:
     ],
 )
 def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None:
-    (doubt,) = doubts(unsaid(*names), dict(zip(names, (2.3e6, 230.0, 10.0), strict=True)))
+    (doubt,) = doubts(
+        unitless_mappings(*names), dict(zip(names, (2.3e6, 230.0, 10.0), strict=True))
+    )
 
     assert (doubt.name, doubt.change) == (names[0], "a scale 1000 times smaller")
 
@@ -612,13 +591,15 @@ def test_names_as_people_write_them_are_compared(names: tuple[str, ...]) -> None
 def test_names_that_may_mean_something_else_are_not_compared(names: tuple[str, ...]) -> None:
     values = dict(zip(names[::-1], (10.0, 230.0, 23000.0, 23000.0), strict=False))
 
-    assert doubts(unsaid(*names), values) == []
+    assert doubts(unitless_mappings(*names), values) == []
 
 
 def test_a_state_of_charge_is_a_share_and_a_setting_for_charging_is_none() -> None:
     values = {"Shed Battery SOC": 643.0, "Shed Grid Charge": 643.0, "Shed Min SOC": 643.0}
 
-    assert [each.name for each in doubts(unsaid(*values), values)] == ["Shed Battery SOC"]
+    assert [each.name for each in doubts(unitless_mappings(*values), values)] == [
+        "Shed Battery SOC"
+    ]
 
 
 def phases(**wrong: float) -> dict[str, tuple[float, str]]:
@@ -657,7 +638,9 @@ def test_a_factor_of_10_is_not_called_one_of_1000_for_lack_of_units() -> None:
     values |= {name.replace("l1", "l2"): each for name, each in values.items()}
     values |= {"barn_l1_current": 1.4, "barn_l2_current": 1.4}
 
-    assert {each.change for each in doubts(unsaid(*values), values)} == {"a scale 10 times smaller"}
+    assert {each.change for each in doubts(unitless_mappings(*values), values)} == {
+        "a scale 10 times smaller"
+    }
 
 
 def test_a_wallbox_may_give_the_power_of_three_phases_and_the_current_of_one() -> None:
@@ -665,7 +648,7 @@ def test_a_wallbox_may_give_the_power_of_three_phases_and_the_current_of_one() -
 
 
 def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
-    rules = Plausibility(meter(frequency={"name": "cp_frequency"}).mappings)
+    rules = Plausibility(meter_schema(frequency={"name": "cp_frequency"}).mappings)
 
     assert not rules.verdict({"cp_frequency": 1000}).problems
     assert rules.verdict({"cp_frequency": 500}).problems
@@ -675,15 +658,15 @@ def test_the_pilot_signal_of_a_wallbox_is_no_grid() -> None:
 def test_the_one_current_of_a_wallbox_may_be_its_limit(device: str) -> None:
     values = {f"{device} Power": 8148.0, f"{device} Voltage": 230.0, f"{device} Current": 6.0}
 
-    assert doubts(unsaid(*values), values) == []
+    assert doubts(unitless_mappings(*values), values) == []
 
 
 @pytest.mark.parametrize(
     "mappings",
     [
-        unsaid("EVSE Power L1", "EVSE Voltage L1", "EVSE Current L1"),
-        unsaid("Charger PV Power", "Charger PV Voltage", "Charger PV Current"),
-        unsaid("EVSE Power", "EVSE Voltage", **{"EVSE Current": "current"}),
+        unitless_mappings("EVSE Power L1", "EVSE Voltage L1", "EVSE Current L1"),
+        unitless_mappings("Charger PV Power", "Charger PV Voltage", "Charger PV Current"),
+        unitless_mappings("EVSE Power", "EVSE Voltage", **{"EVSE Current": "current"}),
     ],
 )
 def test_a_phase_a_part_or_a_meaning_says_that_a_charger_measures_a_current(mappings: Any) -> None:
@@ -693,9 +676,9 @@ def test_a_phase_a_part_or_a_meaning_says_that_a_charger_measures_a_current(mapp
 
 
 def test_a_charge_without_a_unit_may_be_in_ampere_hours() -> None:
-    assert doubts(unsaid("battery_charge"), {"battery_charge": 187.0}) == []
-    assert doubts(unsaid("BatteryStateOfCharge"), {"BatteryStateOfCharge": 187.0})
-    assert doubts(unsaid(level="battery_charge"), {"level": 187.0})
+    assert doubts(unitless_mappings("battery_charge"), {"battery_charge": 187.0}) == []
+    assert doubts(unitless_mappings("BatteryStateOfCharge"), {"BatteryStateOfCharge": 187.0})
+    assert doubts(unitless_mappings(level="battery_charge"), {"level": 187.0})
     assert advice(battery_charge=(187, "%"))
 
 
@@ -726,13 +709,13 @@ def test_the_voltage_of_a_battery_is_not_blamed_alone_for_its_current() -> None:
 def test_a_factor_of_100_is_not_called_one_of_10_for_lack_of_units(
     values: dict[str, float],
 ) -> None:
-    assert doubts(unsaid(*values), values) == []
+    assert doubts(unitless_mappings(*values), values) == []
 
 
 def test_a_right_string_keeps_its_scale_though_it_would_fit_in_kilowatts() -> None:
     string = {"power": 2660.0, "voltage": 380.0, "current": 7.0}
     values = {f"pv{n}_{name}": each for name, each in string.items() for n in (1, 2)}
 
-    found = doubts(unsaid(*values), values | {"pv1_power": 2.66e6})
+    found = doubts(unitless_mappings(*values), values | {"pv1_power": 2.66e6})
 
     assert [(each.name, each.fitting) for each in found] == [("pv1_power", 2660)]

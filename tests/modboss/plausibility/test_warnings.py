@@ -5,7 +5,13 @@ import pytest
 
 from heliograph.modboss import Schema
 from heliograph.modboss.plausibility import Watch, doubts
-from tests.modboss.plausibility.test_plausibility import METER, meter, misread, three_phases, unsaid
+from tests.modboss.plausibility.support import (
+    METER_VALUES,
+    doubts_after_misreading,
+    meter_schema,
+    three_phase_mappings,
+    unitless_mappings,
+)
 
 
 def single(name, **options):
@@ -25,27 +31,38 @@ def active(watch, readings, start=0):
 @pytest.mark.parametrize("readings", [3, 20])  # 20 reaches the cooldown of the search
 @pytest.mark.parametrize("wrong", [{"frequency": 500.0}, {"voltage": 23.0}])
 def test_warning_clears_after_three_plausible_readings(wrong, readings):
-    watch = Watch(meter().mappings)
-    active(watch, [METER | wrong] * readings)
+    watch = Watch(meter_schema().mappings)
+    active(watch, [METER_VALUES | wrong] * readings)
     assert watch.since == 20
 
-    found = active(watch, [METER, METER, METER | wrong, METER, METER, METER], readings)
+    found = active(
+        watch,
+        [
+            METER_VALUES,
+            METER_VALUES,
+            METER_VALUES | wrong,
+            METER_VALUES,
+            METER_VALUES,
+            METER_VALUES,
+        ],
+        readings,
+    )
 
     assert found == [[*wrong]] * 5 + [[]]
     assert watch.since is None
 
 
 def test_cleared_warning_is_reported_again():
-    watch, wrong = Watch(meter().mappings), METER | {"temperature": 2000.0}
+    watch, wrong = Watch(meter_schema().mappings), METER_VALUES | {"temperature": 2000.0}
 
-    readings = [wrong] * 3 + [METER] * 3 + [wrong] * 3
+    readings = [wrong] * 3 + [METER_VALUES] * 3 + [wrong] * 3
     new = [len(watch.take(each, 10.0 * number)) for number, each in enumerate(readings)]
 
     assert (new, watch.since) == ([0, 0, 1, 0, 0, 0, 0, 0, 1], 80)
 
 
 def test_broken_sensor_does_not_keep_other_warnings_active():
-    watch, broken = Watch(meter().mappings), METER | {"temperature": 2000.0}
+    watch, broken = Watch(meter_schema().mappings), METER_VALUES | {"temperature": 2000.0}
 
     found = active(watch, [broken | {"frequency": 500.0}] * 3 + [broken] * 3)
 
@@ -53,7 +70,7 @@ def test_broken_sensor_does_not_keep_other_warnings_active():
 
 
 def test_stale_value_does_not_clear_its_warning():
-    watch, wrong = Watch(meter().mappings), METER | {"frequency": 500.0}
+    watch, wrong = Watch(meter_schema().mappings), METER_VALUES | {"frequency": 500.0}
     active(watch, [wrong] * 3)
 
     for number in range(3, 10):
@@ -63,7 +80,7 @@ def test_stale_value_does_not_clear_its_warning():
 
 
 def test_counter_warning_lasts_until_the_counter_matches_the_power():
-    watch, energy, found = Watch(unsaid("active_power", "energy_import")), 1e5, []
+    watch, energy, found = Watch(unitless_mappings("active_power", "energy_import")), 1e5, []
     for minute in range(120):
         power = 150.01 + minute % 7
         energy += power / 60 * (10 if minute < 80 else 1)
@@ -117,7 +134,9 @@ def test_high_temperature_is_not_taken_for_a_negative_one(scale, value):
     ],
 )
 def test_warning_names_the_order_to_set(right, wrong, options):
-    found = misread(three_phases("float32", **right), three_phases("float32", **wrong))
+    found = doubts_after_misreading(
+        three_phase_mappings("float32", **right), three_phase_mappings("float32", **wrong)
+    )
 
     assert found[0].options.startswith(options.replace("little", "big") if wrong else options)
 
@@ -132,10 +151,10 @@ def test_declared_quantity_enables_its_rule_for_any_name():
 
 
 def test_declared_setting_is_not_compared_with_measurements():
-    values = METER | {"current": 1.0}
+    values = METER_VALUES | {"current": 1.0}
 
-    assert doubts(meter().mappings, values)
-    assert doubts(meter(current={"kind": "setting"}).mappings, values) == []
+    assert doubts(meter_schema().mappings, values)
+    assert doubts(meter_schema(current={"kind": "setting"}).mappings, values) == []
 
 
 def test_swapped_words_are_named_even_if_a_shifted_address_hides_another_error():

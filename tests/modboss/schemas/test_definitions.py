@@ -11,12 +11,18 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Schema
-from tests.modboss.schemas.definitions import ACCIDENTS, MAKERS, definitions, difference, main
+from tests.modboss.schemas.recorded_definitions import (
+    ACCEPTED_BY_ACCIDENT,
+    SCHEMA_BUILDERS,
+    check_definition,
+    load_definitions,
+    main,
+)
 
 RECORDED = Path(__file__).parents[2] / "data" / "modboss" / "schema_errors.jsonl"
-ROWS = list(definitions(RECORDED))
+ROWS = list(load_definitions(RECORDED))
 DEMANDED = [each for each in ROWS if each["demand"] == "strict"]
-Make = Callable[[dict[str, Any]], type[Schema]]
+SchemaBuilder = Callable[[dict[str, Any]], type[Schema]]
 
 
 def test_the_recording_is_whole() -> None:
@@ -26,14 +32,16 @@ def test_the_recording_is_whole() -> None:
 def test_extra_rejections_are_definitions_the_original_accepted_by_accident() -> None:
     noted = {each["id"] for each in DEMANDED if each.get("note", "").startswith("accident")}
 
-    assert set(ACCIDENTS) == noted - {"name.nil", "ok.local.private_function"}
+    assert set(ACCEPTED_BY_ACCIDENT) == noted - {"name.nil", "ok.local.private_function"}
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("make", MAKERS, ids=lambda make: make.__name__)
+@pytest.mark.parametrize("build", SCHEMA_BUILDERS, ids=lambda build: build.__name__)
 @pytest.mark.parametrize("row", DEMANDED, ids=lambda row: row["id"])
-def test_a_definition_is_taken_or_refused_as_recorded(row: dict[str, Any], make: Make) -> None:
-    assert difference(row, make) is None
+def test_a_definition_is_taken_or_refused_as_recorded(
+    row: dict[str, Any], build: SchemaBuilder
+) -> None:
+    assert check_definition(row, build) is None
 
 
 def test_the_runner_counts_what_passes(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Register tables as manuals have them: each in the manner of another kind of maker."""
+"""Register tables in the styles of different vendors' manuals."""
 
 from __future__ import annotations
 
@@ -8,12 +8,10 @@ from typing import Any
 
 from openpyxl import Workbook
 
-__all__ = ["TABLES", "workbook"]
-
 Row = list[Any]
 
-TABLES: dict[str, dict[str, list[Row]]] = {
-    # All floats, numbers of registers with a digit for their kind, headings in two lines.
+SAMPLE_TABLES: dict[str, dict[str, list[Row]]] = {
+    # Only floats, Modicon register numbers, and two-line headings.
     "meter": {
         "Input registers": [
             ["Energy meter, Modbus protocol V1.2"],
@@ -29,7 +27,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             [30073, "Total import kWh", "kWh", "00", "48"],
         ]
     },
-    # Gains, quantities, texts, states in the remarks; the addresses are those of requests.
+    # Gains, quantities, strings, states in the remarks, and protocol addresses.
     "inverter": {
         "Cover": [["Solar Inverter Modbus Interface Definitions"], ["Issue 5"]],
         "Registers": [
@@ -47,7 +45,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             [8, "Active power adjustment", "RW", "I32", "kW", 1000, 40120, 2, "[0, Pmax]"],
         ],
     },
-    # Scale and unit in one cell, ranges of addresses from 1, words told in the text above.
+    # Scale and unit in one cell, one-based address ranges, and the word order in a note.
     "hybrid": {
         "Sheet1": [
             ["Address type: 3x (input register), function code 0x04"],
@@ -61,7 +59,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             [6, "Grid frequency", 5036, "U16", None, "0.1Hz", None],
         ]
     },
-    # Halves in rows of their own, names with a letter, no types.
+    # High and low words in separate rows, marked H and L, and no types.
     "halves": {
         "Input Reg": [
             ["Register NO.", "Variable Name", "Description", "Value", "Unit", "Note"],
@@ -72,7 +70,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             [37, "Fac", "Grid frequency", None, "0.01Hz", None],
         ]
     },
-    # Two columns of addresses, one hexadecimal; the scale stands in a sentence.
+    # Two address columns, one of them hexadecimal, and the scale in a sentence.
     "analyser": {
         "Instantaneous": [
             ["Table 2.1", None, None, None, None, None],
@@ -96,7 +94,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             ["Frequenz", None, "5B2C", 1, "0,01", "Hz", "Unsigned"],
         ]
     },
-    # States with a row each, formats for scales, a number that means none.
+    # States in the description, and format codes in place of scales.
     "plant": {
         "Modbus": [
             ["SMA Modbus register address", "Description/number code(s)", "CNT (WORD)", "TYPE",
@@ -108,7 +106,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
             [30803, "Grid frequency (Hz)", 2, "U32", "FIX2", "RO"],
         ]
     },
-    # Groups before names, factors that divide, states in place of a unit, texts by registers.
+    # A group column, divisors, states in the unit column, and string lengths in registers.
     "gateway": {
         "Field list": [
             ["NOTE: Use unit-id 100 for the system", None, None, None, "Register list"],
@@ -130,7 +128,7 @@ TABLES: dict[str, dict[str, list[Row]]] = {
              "0=Off;1=Self-consumption;2=Self-consumption", None],
         ],
     },
-    # Orders with the type, several kinds of objects, function codes.
+    # The byte order in the type column, and function codes for several object types.
     "controller": {
         "Points": [
             ["Function code", "Address", "Parameter", "Data type", "Unit", "Scale", "R/W"],
@@ -144,11 +142,11 @@ TABLES: dict[str, dict[str, list[Row]]] = {
 }  # fmt: skip
 
 
-def workbook(folder: Path, name: str) -> Path:
+def write_workbook(directory: Path, name: str) -> Path:
     """Write one of the tables as a workbook, with merged cells where headings span several."""
     book = Workbook()
     book.remove(book.active)
-    for title, rows in TABLES[name].items():
+    for title, rows in SAMPLE_TABLES[name].items():
         sheet = book.create_sheet(title)
         for row in rows:
             sheet.append(row)
@@ -158,6 +156,6 @@ def workbook(folder: Path, name: str) -> Path:
             sheet.merge_cells("A4:A5")
         if name == "station":
             sheet.merge_cells("A1:G1")
-    path = folder / f"{name}.xlsx"
+    path = directory / f"{name}.xlsx"
     book.save(path)
     return path

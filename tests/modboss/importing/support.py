@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What devices of other programs' configurations make of registers."""
+"""Helpers for testing the import of other tools' configurations."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from heliograph.modboss import Schema
 from heliograph.modboss.importing.configured_devices import ConfiguredDevice
 
 
-def decoded(device: ConfiguredDevice, registers: dict[int, int]) -> dict[str, Any]:
-    """Decode all values of a device that holds these numbers, and 0 elsewhere."""
+def decode_registers(device: ConfiguredDevice, registers: dict[int, int]) -> dict[str, Any]:
+    """Decode all values of an imported device. Registers that aren't specified hold 0."""
     schema = Schema.from_mappings(device.name, device.mappings, **device.options)
     assert not any(mapping.writable for mapping in schema.mappings.values())
     return {
