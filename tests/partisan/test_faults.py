@@ -4,13 +4,15 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import anyio
 import pytest
+import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -20,9 +22,13 @@ from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
 from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
 from heliograph.partisan.wire.messages import UNDEFINED
-from tests.partisan.node.conftest import LOOPS, Run, limited
-from tests.support.cluster import QUICK, make_node, wait_until_connected
+from tests.support.cluster import FAST_TIMERS, make_node, wait_until_connected
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import run_in_virtual_time
 from tests.support.waiting import async_wait_until
+
+Main = Callable[[], Awaitable[None]]
+Run = Callable[[Main], None]
 
 SCRIPT = Path(__file__).parents[1] / "data" / "partisan" / "faults.toml"
 NAMES = ("n1", "n2", "n3")
@@ -31,7 +37,7 @@ ROUNDS = 90
 # The plan's own pace, in simulated seconds and in real ones: faults begin and end by the clock.
 PAUSE = 0.05
 # So that a connection that lost its handshake is given up in the time of a test.
-CONFIG: ProtocolConfig = replace(QUICK, handshake_timeout=500 * MILLISECOND)
+CONFIG: ProtocolConfig = replace(FAST_TIMERS, handshake_timeout=500 * MILLISECOND)
 
 
 # -- What must hold --------------------------------------------------------------------------------
@@ -117,10 +123,17 @@ def test_in_the_simulator(seed: int) -> None:
     assert sum(stream.retransmitted for stream in streams) > 20
 
 
-@pytest.fixture(params=["uvloop", pytest.param("trio", marks=pytest.mark.slow)])
+@pytest.fixture(params=["asyncio", pytest.param("trio", marks=pytest.mark.slow)])
 def run(request: pytest.FixtureRequest) -> Run:
-    """On sockets, with either kind of transport."""
-    return limited(LOOPS[request.param])
+    """Run on asyncio with virtual time, and on Trio with real time and real sockets."""
+    if request.param == "asyncio":
+        return run_in_virtual_time
+
+    async def run_with_timeout(main: Main) -> None:
+        with anyio.fail_after(4 * WAIT_TIMEOUT_S):
+            await main()
+
+    return partial(trio.run, run_with_timeout)
 
 
 @pytest.mark.thorough

@@ -1,24 +1,43 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Clusters for tests: nodes that are quick to notice, and a proxy that does harm on request."""
+"""Clusters of nodes that a test can start, stop, crash and restart.
+
+    @virtual_time
+    async def test_call_reaches_a_restarted_node():
+        async with cluster("a", "b") as nodes:
+            a, b = nodes
+            b = await nodes.restart(b, crash=True, new_address=True, join=a)
+            b.serve("shop", "price", lambda: 5)
+            assert await a.call(b.name, "shop", "price") == 5
+
+To disturb the network between nodes, see `fault_proxy`.
+"""
 
 from __future__ import annotations
 
-import asyncio
-import re
-import socket
-import struct
-from collections.abc import AsyncIterator, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import replace
-from typing import Any, Literal, Self
+import os
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from functools import partialmethod
+from random import Random
+from typing import Any, Self
+from unittest.mock import patch
+
+import anyio
+import anyio.abc
+import anyio.lowlevel
+import pytest
 
 from heliograph.partisan import Channel, JoinError, Limits, Node, ProtocolConfig
 from heliograph.partisan.protocol import DeliveryConfig
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import is_virtual
 from tests.support.waiting import async_wait_until
 
 MILLISECOND = 1_000_000
+"""A millisecond in nanoseconds, which is the unit of the protocol's settings."""
 
-QUICK = ProtocolConfig(
+FAST_TIMERS = ProtocolConfig(
     gossip_interval=200 * MILLISECOND,
     connection_interval=50 * MILLISECOND,
     idle_timeout=100 * MILLISECOND,
@@ -28,174 +47,195 @@ QUICK = ProtocolConfig(
     backoff_limit=100 * MILLISECOND,
     delivery=DeliveryConfig(retransmit_interval=100 * MILLISECOND),
 )
-"""A pace that tests can wait for, and that a process can keep that waits for a processor."""
+"""The default protocol settings of tests. A silent peer is down after about five seconds."""
 
-SLOW_PINGS = replace(QUICK, idle_timeout=60_000 * MILLISECOND)
-"""The same, without pings."""
+NO_PINGS = replace(FAST_TIMERS, idle_timeout=3_600_000 * MILLISECOND)
+"""Like `FAST_TIMERS`, but idle connections are not pinged while a test runs."""
 
+CLOSING_TIMEOUT_S = 2.0
+"""The `Limits.closing` of nodes on virtual time."""
 
-def patient(config: ProtocolConfig) -> ProtocolConfig:
-    """The same for processes that may have to wait for a processor."""
-    return replace(
-        config, idle_timeout=400 * MILLISECOND, ping_timeout=200 * MILLISECOND, ping_attempts=4
-    )
-
-
-CHANNELS = (Channel("data", 2),)
+_SEED = os.environ.get("HELIOGRAPH_TEST_SEED", "0")
+_created_node_count = anyio.lowlevel.RunVar("created_node_count", default=0)
 
 
-class Patient(Node):
-    """A node that waits a minute for others: a process may have to wait for a processor."""
+class _RealTimeNode(Node):
+    """A node whose default deadlines are long enough for a busy machine."""
 
-    async def join(self, name: str, address: str, *, deadline: float = 60.0, **more: Any) -> None:
-        await super().join(name, address, deadline=deadline, **more)
-
-    async def sync_join(
-        self, name: str, address: str, *, deadline: float = 60.0, **more: Any
-    ) -> None:
-        await super().sync_join(name, address, deadline=deadline, **more)
-
-    async def request(self, *to: Any, deadline: float = 60.0, **more: Any) -> Any:
-        return await super().request(*to, deadline=deadline, **more)
-
-    async def call(self, *to: Any, deadline: float = 60.0, **more: Any) -> Any:
-        return await super().call(*to, deadline=deadline, **more)
+    join = partialmethod(Node.join, deadline=WAIT_TIMEOUT_S)
+    sync_join = partialmethod(Node.sync_join, deadline=WAIT_TIMEOUT_S)
+    request = partialmethod(Node.request, deadline=WAIT_TIMEOUT_S)
+    call = partialmethod(Node.call, deadline=WAIT_TIMEOUT_S)
 
 
 def make_node(name: str, **options: Any) -> Node:
-    """Make a node with the options of tests."""
-    given: dict[str, Any] = {
-        "channels": CHANNELS,
-        "protocol": QUICK,
-        "limits": Limits(closing=2.0),
-        **options,
-    }
-    return Patient(f"{name}@127.0.0.1", **given)
+    """Create the node `name@127.0.0.1`, by default with `FAST_TIMERS` and a channel named `data`.
+
+    On virtual time, its random numbers are repeatable; set HELIOGRAPH_TEST_SEED to get others. On
+    real time, its deadlines and limits default to `WAIT_TIMEOUT_S`.
+    """
+    full_name = f"{name}@127.0.0.1"
+    options = {"channels": [Channel("data", 2)], "protocol": FAST_TIMERS, **options}
+    if not is_virtual():
+        options.setdefault("limits", Limits(handshake=WAIT_TIMEOUT_S, closing=WAIT_TIMEOUT_S))
+        return _RealTimeNode(full_name, **options)
+
+    options.setdefault("limits", Limits(closing=CLOSING_TIMEOUT_S))
+    # Each node needs a different seed, because peers recognize a restart by a new random ID.
+    number = _created_node_count.get()
+    _created_node_count.set(number + 1)
+    with patch("random.SystemRandom", lambda: Random(f"{_SEED}:{number}")):
+        return Node(full_name, **options)
+
+
+@dataclass
+class _Incarnation:
+    """One run of a node: the arguments that created it, and the events that end it."""
+
+    name: str
+    options: dict[str, Any]
+    address: str = ""
+    stop_requested: anyio.Event = field(default_factory=anyio.Event)
+    stopped: anyio.Event = field(default_factory=anyio.Event)
+
+
+class Cluster:
+    """Runs each node in its own task, so that nodes can stop in any order.
+
+    Iterating over a cluster yields the running nodes in the order in which they started. When its
+    `async with` block exits, they stop in reverse order.
+
+    Args:
+        options: The default `make_node` options of all nodes.
+    """
+
+    def __init__(self, **options: Any) -> None:
+        self.nodes: list[Node] = []
+        self._default_options = options
+        self._incarnations: dict[Node, _Incarnation] = {}
+
+    def __iter__(self) -> Iterator[Node]:
+        return iter(self.nodes)
+
+    async def __aenter__(self) -> Self:
+        self._tasks = await anyio.create_task_group().__aenter__()
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        try:
+            with anyio.CancelScope(shield=True):
+                while self.nodes:
+                    await self.stop(self.nodes[-1])
+        finally:
+            # The task group would wrap the test's own exception in an ExceptionGroup.
+            await self._tasks.__aexit__(None, None, None)
+
+    def create_node(self, name: str, **options: Any) -> Node:
+        """Create a node. Override this to register inboxes before each node starts."""
+        return make_node(name, **options)
+
+    async def start(self, name: str, *, join: Node | None = None, **options: Any) -> Node:
+        """Start a node, and return as soon as it listens and has joined the node `join`, if any."""
+        incarnation = _Incarnation(name, {**self._default_options, **options})
+        node = self.create_node(name, **incarnation.options)
+        await self._tasks.start(self._run_node, node, incarnation)
+        self._incarnations[node] = incarnation
+        self.nodes.append(node)
+        if join is not None:
+            await node.join(join.name, join.listen_addrs[0])
+        return node
+
+    async def stop(self, node: Node) -> None:
+        """Shut a node down gracefully. It doesn't leave, so it remains a member of a full mesh."""
+        self.nodes.remove(node)
+        incarnation = self._incarnations[node]
+        incarnation.stop_requested.set()
+        await incarnation.stopped.wait()
+
+    async def crash(self, node: Node) -> None:
+        """Stop a node as if its process were killed: it sends nothing more, not even its queues."""
+        driver = node._driver
+        driver.stopping = True
+        driver.limits = replace(driver.limits, closing=1e-9)
+        driver.dialer.close_now()
+        for link in list(driver.links.values()):
+            link.abort("shutdown")
+        await self.stop(node)
+
+    async def restart(
+        self,
+        node: Node,
+        *,
+        crash: bool = False,
+        new_address: bool = False,
+        name: str | None = None,
+        join: Node | None = None,
+        **options: Any,
+    ) -> Node:
+        """Stop a node if it is still running, and return a new incarnation of it.
+
+        Args:
+            node: The previous incarnation.
+            crash: Whether it crashes instead of shutting down gracefully.
+            new_address: Whether the new incarnation listens on another port.
+            name: A new name, without the host.
+            join: The node to join. Without it, the new incarnation waits for its former peers.
+            options: The `make_node` options that differ from those of the previous incarnation.
+        """
+        if node in self.nodes:
+            await (self.crash(node) if crash else self.stop(node))
+        previous = self._incarnations[node]
+        listen = "127.0.0.1:0" if new_address else previous.address
+        options = {**previous.options, "listen": listen, **options}
+        return await self.start(name or previous.name, join=join, **options)
+
+    async def _run_node(
+        self, node: Node, incarnation: _Incarnation, *, task_status: anyio.abc.TaskStatus[None]
+    ) -> None:
+        try:
+            async with node:
+                # `listen_addrs` has the advertised addresses, which may be those of a proxy.
+                incarnation.address = next(iter(node._driver.listeners.opened))
+                task_status.started()
+                await incarnation.stop_requested.wait()
+        finally:
+            incarnation.stopped.set()
 
 
 @asynccontextmanager
-async def cluster(*names: str, **options: Any) -> AsyncIterator[list[Node]]:
-    """Run nodes that are all connected to each other."""
-    async with AsyncExitStack() as stack:
-        nodes = [await stack.enter_async_context(make_node(name, **options)) for name in names]
-        first = nodes[0]
-        for node in nodes[1:]:
+async def cluster(*names: str, **options: Any) -> AsyncIterator[Cluster]:
+    """Run fully connected nodes: `async with cluster("a", "b") as (a, b)`."""
+    async with Cluster(**options) as nodes:
+        first, *others = [await nodes.start(name) for name in names]
+        for node in others:
             await node.sync_join(first.name, first.listen_addrs[0])
         await wait_until_connected(nodes)
         yield nodes
 
 
 async def wait_until_connected(nodes: Iterable[Node]) -> None:
-    """Wait until every node sees every other with all its connections."""
+    """Wait until each node has exactly these nodes as members, and all of them are up."""
     nodes = list(nodes)
     names = sorted(node.name for node in nodes)
 
-    def whole(node: Node) -> bool:
+    def is_connected(node: Node) -> bool:
         members = node.members()
-        return [each.name for each in members] == names and all(
-            each.state in {"self", "up"} for each in members
-        )
+        all_up = all(member.state in {"self", "up"} for member in members)
+        return all_up and [member.name for member in members] == names
 
-    await async_wait_until(lambda: all(map(whole, nodes)))
-
-
-async def joins_in_vain(node: Node, name: str, address: str, why: str = "") -> None:
-    """Join until the error says why: each try lasts until its deadline, which may come too soon."""
-    said = ""
-    for deadline in (1.0, 5.0, 25.0, 125.0):
-        try:
-            await node.join(name, address, deadline=deadline)
-        except JoinError as failure:
-            said = str(failure)
-        else:
-            raise AssertionError(f"{name} was joined")
-        if re.search(why, said):
-            return
-    raise AssertionError(f"the error does not say {why}: {said}")
+    await async_wait_until(
+        lambda: all(is_connected(node) for node in nodes),
+        describe=lambda: {node.name: node.members() for node in nodes},
+    )
 
 
-Harm = Literal["none", "swallow", "cut"]
+async def assert_join_fails(
+    node: Node, name: str, address: str, match: str = "could not join"
+) -> None:
+    """Assert that a join raises a `JoinError` that matches a pattern.
 
-
-class Proxy:
-    """Stands between the peers of a node and the node; asyncio only.
-
-    Attributes:
-        harm: `"swallow"` takes whatever comes and passes nothing on, in either direction;
-            `"cut"` passes half of the next piece on and ends the connection.
-        delay: Seconds each piece is held up.
+    A join retries until its deadline and then reports the last failure, so this needs virtual time.
     """
-
-    def __init__(self) -> None:
-        self.harm: Harm = "none"
-        self.delay = 0.0
-        self.pairs: set[tuple[asyncio.StreamWriter, asyncio.StreamWriter]] = set()
-        self._target: tuple[str, int] | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-
-    async def __aenter__(self) -> Self:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        host, port = self._server.sockets[0].getsockname()
-        self.address = f"{host}:{port}"
-        return self
-
-    async def __aexit__(self, *exc: object) -> None:
-        self._server.close()
-        self.cut()
-        for task in [*self._tasks]:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-        await asyncio.sleep(0)  # what was aborted is closed when the loop comes round
-
-    def to(self, node: Node) -> None:
-        """Say which node is behind it."""
-        port = next(iter(node._driver.listeners.opened)).rpartition(":")[2]
-        self._target = ("127.0.0.1", int(port))
-
-    def cut(self) -> None:
-        """Break all connections at once."""
-        for pair in [*self.pairs]:
-            for writer in pair:
-                # Closing it then resets it.
-                end = writer.get_extra_info("socket")
-                end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-                writer.transport.abort()
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.current_task()
-        assert task is not None
-        self._tasks.add(task)
-        assert self._target is not None
-        try:
-            far_reader, far_writer = await asyncio.open_connection(*self._target)
-        except (OSError, asyncio.CancelledError):
-            writer.transport.abort()
-            self._tasks.discard(task)
-            return
-        pair = (writer, far_writer)
-        self.pairs.add(pair)
-        try:
-            await asyncio.gather(self._pump(reader, far_writer), self._pump(far_reader, writer))
-        except (OSError, asyncio.CancelledError):
-            pass
-        finally:
-            self.pairs.discard(pair)
-            for each in pair:
-                each.transport.abort()
-            self._tasks.discard(task)
-
-    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        while data := await reader.read(65536):
-            if self.delay:
-                await asyncio.sleep(self.delay)
-            if self.harm == "swallow":
-                continue
-            if self.harm == "cut":
-                self.harm = "none"
-                writer.write(data[: len(data) // 2])
-                await writer.drain()
-                self.cut()
-                return
-            writer.write(data)
-            await writer.drain()
-        writer.write_eof()
+    assert is_virtual(), "on real time, the deadline could pass before the first attempt fails"
+    with pytest.raises(JoinError, match=match):
+        await node.join(name, address, deadline=1.0)

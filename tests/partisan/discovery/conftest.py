@@ -1,6 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Discovery runs on all event loops, and keeps the catalog's promises as nodes do."""
+"""Registers the fixtures that the node and discovery tests share."""
 
-from tests.partisan.node.conftest import run, strict, unwatched
+from tests.partisan.node.fixtures import (
+    catalog_observer,
+    issue_certificate,
+    run,
+    run_on_sockets,
+)
 
-__all__ = ["run", "strict", "unwatched"]
+__all__ = [
+    "catalog_observer",
+    "issue_certificate",
+    "run",
+    "run_on_sockets",
+]

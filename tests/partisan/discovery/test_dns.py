@@ -3,9 +3,8 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
-import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,31 +13,32 @@ from typing import Any
 import pytest
 
 from heliograph.partisan.discovery import DnsSource, Found, KubernetesSource, Source, SrvSource
-from tests.partisan.discovery.nameserver import NameServer
-from tests.partisan.node.conftest import Run
+from tests.partisan.discovery.name_server import FakeNameServer
+from tests.partisan.node.support import Run
+from tests.support.processes import run_python
 
 
 @pytest.fixture
-def server() -> Iterator[NameServer]:
-    with NameServer() as server:
+def server() -> Iterator[FakeNameServer]:
+    with FakeNameServer() as server:
         yield server
 
 
-def look(run: Run, source: Source) -> list[Found]:
-    found: list[Found] = run(source.find)
-    return found
+def find(source: Source) -> list[Found]:
+    """Query a source once. It does that in a thread, so the event loop makes no difference."""
+    return asyncio.run(source.find())
 
 
-def test_addresses_of_both_families(run: Run, server: NameServer) -> None:
+def test_addresses_of_both_families(server: FakeNameServer) -> None:
     server.zone = {
         ("orders.test.", "A"): ["127.0.0.1", "127.0.0.2"],
         ("orders.test.", "AAAA"): ["::1"],
     }
     servers = [server.address]
 
-    both = look(run, DnsSource("orders.test", 7000, nameservers=servers))
-    four = look(run, DnsSource("orders.test", 7000, family="a", nameservers=servers))
-    six = look(run, DnsSource("orders.test", 7000, family="aaaa", nameservers=servers))
+    both = find(DnsSource("orders.test", 7000, nameservers=servers))
+    four = find(DnsSource("orders.test", 7000, family="a", nameservers=servers))
+    six = find(DnsSource("orders.test", 7000, family="aaaa", nameservers=servers))
 
     assert sorted(each.address for each in both) == [
         "127.0.0.1:7000",
@@ -49,28 +49,26 @@ def test_addresses_of_both_families(run: Run, server: NameServer) -> None:
     assert six == [Found("[::1]:7000")]
 
 
-def test_nameservers_accepts_a_single_string(run: Run, server: NameServer) -> None:
+def test_nameservers_accepts_a_single_string(server: FakeNameServer) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
 
     source = DnsSource("orders.test", 7000, family="a", nameservers=server.address)
 
-    assert look(run, source) == [Found("127.0.0.1:7000")]
+    assert find(source) == [Found("127.0.0.1:7000")]
 
 
-def test_a_name_server_may_be_a_host(run: Run, server: NameServer) -> None:
+def test_a_name_server_may_be_a_host(server: FakeNameServer) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
     port = server.address.rpartition(":")[2]
 
     source = DnsSource("orders.test", 7000, family="a", nameservers=[f"localhost:{port}"])
 
-    assert look(run, source) == [Found("127.0.0.1:7000")]
+    assert find(source) == [Found("127.0.0.1:7000")]
     with pytest.raises(OSError, match=r"name server nobody\.invalid has no address"):
-        look(run, DnsSource("orders.test", 7000, nameservers=["nobody.invalid"]))
+        find(DnsSource("orders.test", 7000, nameservers=["nobody.invalid"]))
 
 
-def test_a_dot_at_the_end_of_a_name_reaches_the_system(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_dot_at_the_end_of_a_name_reaches_the_system(monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps search domains out."""
     asked: list[Any] = []
     ask = socket.getaddrinfo
@@ -82,35 +80,35 @@ def test_a_dot_at_the_end_of_a_name_reaches_the_system(
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
 
     with suppress(OSError):  # the hosts file has it without the dot, and there may be no DNS
-        look(run, DnsSource("localhost.", 7000, family="a"))
+        find(DnsSource("localhost.", 7000, family="a"))
     assert asked == ["localhost."]
 
 
-def test_lookup_succeeds_with_one_address_family(run: Run, server: NameServer) -> None:
+def test_lookup_succeeds_with_one_address_family(
+    run_on_sockets: Run, server: FakeNameServer
+) -> None:
     server.zone = {("orders.test.", "A"): ["127.0.0.1"]}
 
     source = DnsSource("orders.test", 7000, node="py", nameservers=[server.address])
 
-    assert look(run, source) == [Found("127.0.0.1:7000", "py@127.0.0.1")]
-    assert {kind for _, kind, _ in server.asked} == {"A", "AAAA"}
+    assert run_on_sockets(source.find) == [Found("127.0.0.1:7000", "py@127.0.0.1")]
+    assert {kind for _, kind, _ in server.queries} == {"A", "AAAA"}
 
 
-def test_a_name_that_does_not_exist_is_an_error_that_says_which(
-    run: Run, server: NameServer
-) -> None:
+def test_a_name_that_does_not_exist_is_an_error_that_says_which(server: FakeNameServer) -> None:
     with pytest.raises(OSError, match=r"A of nobody\.test: .*does not exist"):
-        look(run, DnsSource("nobody.test", 7000, nameservers=[server.address]))
+        find(DnsSource("nobody.test", 7000, nameservers=[server.address]))
 
 
-def test_the_system_is_asked_unless_told_otherwise(run: Run) -> None:
-    found = look(run, DnsSource("localhost", 7000, family="a"))
+def test_the_system_is_asked_unless_told_otherwise() -> None:
+    found = find(DnsSource("localhost", 7000, family="a"))
 
     assert found == [Found("127.0.0.1:7000")]
     with pytest.raises(OSError):  # noqa: PT011 - the system's own words
-        look(run, DnsSource("nobody.invalid", 7000))
+        find(DnsSource("nobody.invalid", 7000))
 
 
-def test_services_with_hosts_and_ports(run: Run, server: NameServer) -> None:
+def test_services_with_hosts_and_ports(server: FakeNameServer) -> None:
     server.zone = {
         ("_partisan._tcp.test.", "SRV"): [
             "0 10 7001 a.test.",
@@ -123,27 +121,26 @@ def test_services_with_hosts_and_ports(run: Run, server: NameServer) -> None:
 
     source = SrvSource("_partisan._tcp.test", nameservers=[server.address])
 
-    assert {each.address for each in look(run, source)} == {"127.0.0.1:7001", "[::1]:7002"}
+    assert {each.address for each in find(source)} == {"127.0.0.1:7001", "[::1]:7002"}
     server.zone = {("_partisan._tcp.test.", "SRV"): ["0 0 1 c.test."]}
     with pytest.raises(OSError, match=r"A of c\.test"):
-        look(run, source)
+        find(source)
 
 
-@pytest.mark.medium
-def test_an_answer_that_is_cut_short_is_asked_for_by_tcp(run: Run, server: NameServer) -> None:
-    server.cut = True
+def test_an_answer_that_is_cut_short_is_asked_for_by_tcp(server: FakeNameServer) -> None:
+    server.truncate_udp = True
     server.zone = {
         ("_partisan._tcp.test.", "SRV"): [f"0 10 {7000 + n} a.test." for n in range(200)],
         ("a.test.", "A"): ["127.0.0.1"],
     }
 
-    found = look(run, SrvSource("_partisan._tcp.test", nameservers=[server.address]))
+    found = find(SrvSource("_partisan._tcp.test", nameservers=[server.address]))
 
     assert len(found) == 200
-    assert ("_partisan._tcp.test.", "SRV", "tcp") in server.asked
+    assert ("_partisan._tcp.test.", "SRV", "tcp") in server.queries
 
 
-def test_a_headless_service_by_number_and_by_name_of_the_port(run: Run, server: NameServer) -> None:
+def test_a_headless_service_by_number_and_by_name_of_the_port(server: FakeNameServer) -> None:
     server.zone = {
         ("orders.shop.svc.cluster.local.", "A"): ["10.0.0.7"],
         ("_partisan._tcp.orders.shop.svc.cluster.local.", "SRV"): [
@@ -156,7 +153,7 @@ def test_a_headless_service_by_number_and_by_name_of_the_port(run: Run, server: 
     numbered = KubernetesSource("orders", 7000, namespace="shop", nameservers=servers)
     named = KubernetesSource("orders", "partisan", namespace="shop", nameservers=servers)
 
-    assert look(run, numbered) == look(run, named) == [Found("10.0.0.7:7000")]
+    assert find(numbered) == find(named) == [Found("10.0.0.7:7000")]
     assert (numbered.text, named.text) == ("k8s:orders.shop:7000", "k8s:orders.shop:partisan")
 
 
@@ -194,8 +191,6 @@ def test_without_the_extra_it_says_which() -> None:
         "except ImportError as error:\n    print(error)\n"
     )
 
-    said = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=True
-    ).stdout
+    output = run_python("-c", code)
 
-    assert 'pip install "heliograph[dns]"' in said
+    assert 'pip install "heliograph[dns]"' in output

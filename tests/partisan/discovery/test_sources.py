@@ -18,7 +18,7 @@ from heliograph.partisan.discovery import (
     SrvSource,
     parse_source,
 )
-from tests.partisan.node.conftest import Run
+from tests.partisan.node.support import Run
 
 
 def test_a_list_with_names_and_without(run: Run) -> None:

@@ -11,11 +11,10 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from heliograph.partisan import Inbox, Limits, Node
+from heliograph.partisan import Limits, Node
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.support.cluster import SLOW_PINGS, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import Run, assert_elapsed, receive_exactly
+from tests.support.cluster import NO_PINGS, cluster, make_node, wait_until_connected
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
@@ -23,32 +22,20 @@ from tests.support.waiting import async_wait_until
 MEGABYTE = 1_000_000
 
 
-async def take(inbox: Inbox, count: int, pause: float = 0.0) -> list[Any]:
-    """Return so many messages, and that no more come with them."""
-    taken = []
-    with anyio.fail_after(WAIT_TIMEOUT_S):
-        while len(taken) < count:
-            taken.append(await inbox.receive())
-            if pause:
-                await anyio.sleep(pause)
-    assert not len(inbox)
-    return taken
-
-
 @pytest.mark.parametrize("leave", [True, False])
 def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) -> None:
     taken: list[Any] = []
 
     async def main() -> None:
-        async with make_node("client", protocol=SLOW_PINGS) as client:
+        async with make_node("client", protocol=NO_PINGS) as client:
             results = client.register("results", capacity=5)
 
             async def read() -> None:
-                taken.extend(await take(results, 250, pause=0.002))
+                taken.extend(await receive_exactly(results, 250, delay_s=0.002))
 
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(read)
-                async with make_node("worker", protocol=SLOW_PINGS, limits=Limits()) as worker:
+                async with make_node("worker", protocol=NO_PINGS, limits=Limits()) as worker:
                     await worker.sync_join(client.name, *client.listen_addrs)
                     for number in range(200):
                         await worker.send(client.name, "results", b"%d" % number, ack=True)
@@ -62,15 +49,14 @@ def test_results_arrive_though_the_receiver_is_slow(run: Run, *, leave: bool) ->
     assert [each for each in taken if type(each) is int] == [*range(50)]
 
 
-@short_timeout
 def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
     async def main() -> None:
         address = f"127.0.0.1:{free_port()}"
         async with (
-            make_node("worker", protocol=SLOW_PINGS) as worker,
+            make_node("worker", protocol=NO_PINGS) as worker,
             anyio.create_task_group() as tasks,
         ):
-            async with make_node("client", listen=address, protocol=SLOW_PINGS) as client:
+            async with make_node("client", listen=address, protocol=NO_PINGS) as client:
                 await worker.sync_join(client.name, address)
             await async_wait_until(lambda: worker.members()[0].state == "down")
             for number in range(10):
@@ -82,18 +68,17 @@ def test_leave_waits_for_an_unreachable_peer(run: Run) -> None:
                 left.append(await worker.leave(timeout=WAIT_TIMEOUT_S))
 
             tasks.start_soon(leave)
-            client = make_node("client", listen=address, protocol=SLOW_PINGS)
+            client = make_node("client", listen=address, protocol=NO_PINGS)
             results = client.register("results")
             async with client:
                 await client.join(worker.name, worker.listen_addrs[0])
-                assert await take(results, 10) == [*range(10)]
+                assert await receive_exactly(results, 10) == [*range(10)]
                 await async_wait_until(lambda: left)
                 assert left == [0]
 
     run(main)
 
 
-@short_timeout
 def test_leave_returns_the_unacknowledged_count(
     run: Run, telemetry_events: Captured, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -103,7 +88,8 @@ def test_leave_returns_the_unacknowledged_count(
                 await worker.sync_join(client.name, *client.listen_addrs)
             for number in range(3):
                 await worker.send(client.name, "results", number, ack=True)
-            assert await worker.leave(timeout=0.05) == 3
+            with assert_elapsed(0.05):
+                assert await worker.leave(timeout=0.05) == 3
             assert await worker.leave(timeout=0.05) == 0
 
     with caplog.at_level(logging.WARNING):
@@ -115,17 +101,19 @@ def test_leave_returns_the_unacknowledged_count(
 
 
 @pytest.mark.parametrize("leave", [True, False])
-def test_megabytes_arrive_that_were_sent_and_replied_last(run: Run, *, leave: bool) -> None:
+def test_megabytes_arrive_that_were_sent_and_replied_last(
+    run_on_sockets: Run, *, leave: bool
+) -> None:
     async def main() -> None:
         async with (
-            make_node("client", protocol=SLOW_PINGS) as client,
+            make_node("client", protocol=NO_PINGS) as client,
             anyio.create_task_group() as tasks,
         ):
             results = client.register("results")
             joined = anyio.Event()
 
             async def work() -> None:
-                async with make_node("worker", protocol=SLOW_PINGS) as worker:
+                async with make_node("worker", protocol=NO_PINGS) as worker:
                     questions = worker.register("questions")
                     await worker.sync_join(client.name, *client.listen_addrs)
                     joined.set()
@@ -140,9 +128,11 @@ def test_megabytes_arrive_that_were_sent_and_replied_last(run: Run, *, leave: bo
             await joined.wait()
             answer = await client.request("worker@127.0.0.1", "questions", 1, deadline=60)
             assert answer == bytes(MEGABYTE)
-            assert await take(results, 3) == [bytes([each]) * MEGABYTE for each in range(3)]
+            assert await receive_exactly(results, 3) == [
+                bytes([each]) * MEGABYTE for each in range(3)
+            ]
 
-    run(main)
+    run_on_sockets(main)
 
 
 def reset(node: Node) -> None:
@@ -156,10 +146,10 @@ def reset(node: Node) -> None:
 
 
 def test_a_peer_may_reset_its_connections_as_it_is_removed(
-    run_asyncio: Run, telemetry_events: Captured
+    run_on_asyncio_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with cluster("a", "b", protocol=SLOW_PINGS) as (a, b):
+        async with cluster("a", "b", protocol=NO_PINGS) as (a, b):
             reset(b)
             await a.leave(b.name)
             await async_wait_until(lambda: [each.name for each in a.members()] == [a.name])
@@ -171,11 +161,11 @@ def test_a_peer_may_reset_its_connections_as_it_is_removed(
             await a.join(b.name, *b.listen_addrs)
             await wait_until_connected([a, b])
 
-    run_asyncio(main)
+    run_on_asyncio_sockets(main)
 
 
 @pytest.mark.medium
-def test_others_have_their_turn_between_two_large_messages(run_asyncio: Run) -> None:
+def test_others_have_their_turn_between_two_large_messages(run_on_asyncio_sockets: Run) -> None:
     """Else a message on another channel waits for one of each program that sends large ones."""
     sent = 0
     within_a_turn: list[int] = []
@@ -205,5 +195,5 @@ def test_others_have_their_turn_between_two_large_messages(run_asyncio: Run) -> 
                         within_a_turn.append(sent - before)
                 tasks.cancel_scope.cancel()
 
-    run_asyncio(main)  # in a turn of trio's, tasks may run several times
+    run_on_asyncio_sockets(main)  # in a turn of trio's, tasks may run several times
     assert max(within_a_turn[1:]) <= 5

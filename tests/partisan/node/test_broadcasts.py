@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Subscriptions and broadcasts between real nodes."""
+"""Subscriptions and broadcasts between nodes."""
 
 from __future__ import annotations
 
 import socket
 from dataclasses import replace
 
-import anyio
 import pytest
 
 from heliograph.partisan import Gap, JoinError, NameTakenError, Node
@@ -15,20 +14,19 @@ from heliograph.partisan.protocol.broadcast_handlers import Heartbeats
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.services import broadcasts
 from heliograph.partisan.wire import encode
-from tests.markers import short_timeout
-from tests.support.cluster import QUICK, cluster, make_node
+from tests.partisan.node.support import assert_elapsed
+from tests.support.cluster import FAST_TIMERS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
-FAST = replace(QUICK, broadcast=PlumtreeConfig.in_seconds(lazy_tick=0.02, gap_timeout=0.1))
-PATIENT = DiscoveryConfig(timeout=WAIT_TIMEOUT_S)
+FAST = replace(FAST_TIMERS, broadcast=PlumtreeConfig.in_seconds(lazy_tick=0.02, gap_timeout=0.1))
+GENEROUS_DISCOVERY_TIMEOUT = DiscoveryConfig(timeout=WAIT_TIMEOUT_S)
 
 
-async def take(inbox, count):
+async def receive_many(inbox, count):
     return [await inbox.receive(timeout=WAIT_TIMEOUT_S) for _ in range(count)]
 
 
-@short_timeout
 def test_each_subscriber_gets_its_own_copy(run):
     async def main():
         async with cluster("a", "b", protocol=FAST) as (a, b):
@@ -39,18 +37,17 @@ def test_each_subscriber_gets_its_own_copy(run):
             (await first.receive()).clear()
             first.close()
             await a.broadcast("chat", "bye")
-            assert await take(second, 2) == [{"room": "lobby"}, "bye"]
+            assert await receive_many(second, 2) == [{"room": "lobby"}, "bye"]
 
             await a.leave()
             async with make_node("c", protocol=FAST) as c:
                 late = c.subscribe("chat")
                 await c.join(b.name, *b.listen_addrs)
-                assert await take(late, 2) == [{"room": "lobby"}, "bye"]
+                assert await receive_many(late, 2) == [{"room": "lobby"}, "bye"]
 
     run(main)
 
 
-@short_timeout
 def test_subscription_without_replay_only_gets_new_messages(run):
     async def main():
         async with make_node("a", protocol=FAST) as a:
@@ -59,28 +56,27 @@ def test_subscription_without_replay_only_gets_new_messages(run):
             everything, only_new = b.subscribe("chat"), b.subscribe("chat", replay=False)
             async with b:
                 await b.sync_join(a.name, *a.listen_addrs)
-                assert await take(everything, 1) == ["old"]
+                assert await receive_many(everything, 1) == ["old"]
                 await a.broadcast("chat", "new")
-                assert await take(only_new, 1) == ["new"]
+                assert await receive_many(only_new, 1) == ["new"]
 
     run(main)
 
 
-@short_timeout
 def test_gap_reaches_the_subscriber_and_is_an_event(run, telemetry_events, caplog):
     small = replace(FAST, broadcast=replace(FAST.broadcast, memory=4))
 
     async def main():
         async with make_node("a", protocol=small) as a, make_node("b", protocol=FAST) as b:
-            told, untold = b.subscribe("stale", gaps=True), b.subscribe("stale")
+            with_gaps, without_gaps = b.subscribe("stale", gaps=True), b.subscribe("stale")
             for number in range(10):
                 await a.broadcast("stale", number)
             await b.sync_join(a.name, *a.listen_addrs)
-            await async_wait_until(lambda: len(untold) == 4 and untold.dropped >= 6)
+            await async_wait_until(lambda: len(without_gaps) == 4 and without_gaps.dropped >= 6)
 
-            assert await take(told, 5) == [Gap(told.dropped), 6, 7, 8, 9]
-            assert await take(untold, 4) == [6, 7, 8, 9]
-            return told.dropped
+            assert await receive_many(with_gaps, 5) == [Gap(with_gaps.dropped), 6, 7, 8, 9]
+            assert await receive_many(without_gaps, 4) == [6, 7, 8, 9]
+            return with_gaps.dropped
 
     dropped = run(main)
     gaps = telemetry_events.named("partisan.broadcast.gap")
@@ -97,7 +93,7 @@ def test_overflow_is_reported_as_a_gap(run, overflow, kept):
             for number in range(5):
                 await a.broadcast("ticks", number)
             await async_wait_until(lambda: inbox.dropped == 3)
-            assert await take(inbox, 3) == [Gap(3), *kept]
+            assert await receive_many(inbox, 3) == [Gap(3), *kept]
 
     run(main)
 
@@ -109,7 +105,7 @@ def test_full_subscription_applies_backpressure_and_loses_nothing(run):
             for number in range(3):
                 await a.broadcast("ticks", number)
                 await async_wait_until(lambda: any(each.held for each in b._driver.links.values()))
-            assert await take(inbox, 3) == [0, 1, 2]
+            assert await receive_many(inbox, 3) == [0, 1, 2]
 
     run(main)
 
@@ -119,10 +115,12 @@ def test_script_with_discovery_delivers_what_it_broadcasts_before_exiting(run):
         async with make_node("web") as web:
             stale = web.subscribe("stale")
             sources = [ListSource(web.listen_addrs)]
-            async with make_node("script", discovery=sources, discovery_config=PATIENT) as script:
+            async with make_node(
+                "script", discovery=sources, discovery_config=GENEROUS_DISCOVERY_TIMEOUT
+            ) as script:
                 for number in range(100):
                     await script.broadcast("stale", number)
-            assert await take(stale, 100) == [*range(100)]
+            assert await receive_many(stale, 100) == [*range(100)]
 
     run(main)
 
@@ -134,7 +132,7 @@ def test_first_node_of_a_cluster_broadcasts_without_waiting_for_the_timeout(run)
             sources = [ListSource([f"127.0.0.1:{unused.getsockname()[1]}"])]
             config = DiscoveryConfig(timeout=10 * WAIT_TIMEOUT_S)
             async with make_node("a", discovery=sources, discovery_config=config) as a:
-                with anyio.fail_after(WAIT_TIMEOUT_S):
+                with assert_elapsed(0):
                     await a.broadcast("stale", 1)
                 with pytest.raises(JoinError, match="connected to 0 of 1 peers"):
                     await a.wait_joined(timeout=0)
@@ -145,7 +143,9 @@ def test_first_node_of_a_cluster_broadcasts_without_waiting_for_the_timeout(run)
 def test_blocking_node_waits_until_joined_and_takes_subscription_options():
     with Node("a@127.0.0.1") as a:
         sources = [ListSource(a.listen_addrs)]
-        with Node("b@127.0.0.1", discovery=sources, discovery_config=PATIENT) as b:
+        with Node(
+            "b@127.0.0.1", discovery=sources, discovery_config=GENEROUS_DISCOVERY_TIMEOUT
+        ) as b:
             inbox = b.subscribe("news", gaps=True, replay=False)
             a.wait_joined(timeout=WAIT_TIMEOUT_S)
             assert [each.name for each in a.members()] == [a.name, b.name]

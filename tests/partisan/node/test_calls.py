@@ -25,10 +25,9 @@ from heliograph.partisan import (
 from heliograph.partisan.wire.refs import RemoteRef
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.partisan.node.telling import Carrying
-from tests.support.cluster import cluster
+from tests.partisan.node.support import RecordingPropagator, Run, assert_elapsed
+from tests.support.cluster import cluster, make_node
+from tests.support.waiting import async_wait_until
 
 
 def test_functions_of_either_kind_give_their_results(run: Run, telemetry_events: Captured) -> None:
@@ -100,7 +99,6 @@ def test_remote_failure_raises_call_error(run: Run, telemetry_events: Captured) 
     assert pickle.loads(pickle.dumps(error)).reason == "undef"
 
 
-@short_timeout
 def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         ended: list[bool] = []
@@ -113,11 +111,11 @@ def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> N
 
         async with cluster("a", "b") as (a, b):
             b.serve("orders", "sleeps", sleeps)
-            while not ended:  # a call that comes after its deadline is not served
+            with assert_elapsed(0.1):
                 with pytest.raises(NoReplyError, match=r"no result within 0\.1 s"):
                     await a.call(b.name, "orders", "sleeps", deadline=0.1)
-                await anyio.sleep(0.05)
-            # Answers to nobody that waits are dropped, and what is lost is told.
+                await async_wait_until(lambda: ended)
+            # The expired call leaves no pending reply behind.
             assert a._messaging.processes._pending == {}
 
     run(main)
@@ -129,7 +127,7 @@ def test_deadlines_hold_on_both_sides(run: Run, telemetry_events: Captured) -> N
 
 def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
     async def main() -> None:
-        async with cluster("a") as (a,), anyio.create_task_group() as tasks:
+        async with make_node("a") as a, anyio.create_task_group() as tasks:
             entered = anyio.Event()
 
             async def serving(*, task_status: anyio.abc.TaskStatus[str]) -> None:
@@ -137,7 +135,7 @@ def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
                     entered.set()
                     await anyio.sleep_forever()
 
-                async with cluster("b") as (b,):
+                async with make_node("b") as b:
                     b.serve("orders", "waits", waits)
                     await b.sync_join(a.name, a.listen_addrs[0])
                     task_status.started(b.name)
@@ -151,10 +149,10 @@ def test_a_node_that_is_gone_meanwhile(run: Run) -> None:
 
 
 def test_calls_carry_trace_context_to_our_kind(run: Run) -> None:
-    carrying = Carrying()
+    propagator = RecordingPropagator()
 
     async def main() -> None:
-        before = set_propagator(carrying)
+        before = set_propagator(propagator)
         try:
             async with cluster("a", "b", trace=True) as (a, b):
                 b.serve("orders", "echo", lambda term: term)
@@ -163,7 +161,7 @@ def test_calls_carry_trace_context_to_our_kind(run: Run) -> None:
             set_propagator(before)
 
     run(main)
-    assert carrying.extracted == [{"traceparent": "00-word"}]
+    assert propagator.extracted == [{"traceparent": "00-word"}]
 
 
 def test_too_many_at_once_are_refused(run: Run) -> None:
@@ -235,9 +233,8 @@ def raising(error: BaseException) -> Any:
     return fails
 
 
-@pytest.mark.thorough
 @pytest.mark.parametrize(
-    ("function", "told"),
+    ("function", "message"),
     [
         (waits_for_a_cancelled_task, "CancelledError"),
         (is_cancelled, "CancelledError"),
@@ -249,14 +246,14 @@ def raising(error: BaseException) -> Any:
         (raising(Speechless()), "Speechless: <str"),
     ],
 )
-def test_no_function_ends_the_node(run_asyncio: Run, function: Any, told: str) -> None:
+def test_no_function_ends_the_node(run_asyncio: Run, function: Any, message: str) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):
             b.serve("orders", "fails", function)
             b.serve("orders", "cancels", cancels_its_task)
             b.serve("orders", "works", lambda: 1)
             for _ in range(2):
-                with pytest.raises(CallError, match=told):
+                with pytest.raises(CallError, match=message):
                     await a.call(b.name, "orders", "fails", deadline=100)
                 assert await a.call(b.name, "orders", "cancels", deadline=100) == "undefined"
                 assert await a.call(b.name, "orders", "works", deadline=100) == 1
@@ -264,7 +261,6 @@ def test_no_function_ends_the_node(run_asyncio: Run, function: Any, told: str) -
     run_asyncio(main)
 
 
-@short_timeout
 def test_exits_and_deadlines_of_a_function_are_told_on_every_loop(run: Run) -> None:
     async def too_slow() -> None:
         with anyio.fail_after(0.01):
@@ -274,8 +270,8 @@ def test_exits_and_deadlines_of_a_function_are_told_on_every_loop(run: Run) -> N
         async with cluster("a", "b") as (a, b):
             b.serve("orders", "exits", raising(SystemExit("enough")))
             b.serve("orders", "slow", too_slow)
-            for function, told in (("exits", "enough"), ("slow", "TimeoutError")):
-                with pytest.raises(CallError, match=told):
+            for function, message in (("exits", "enough"), ("slow", "TimeoutError")):
+                with pytest.raises(CallError, match=message):
                     await a.call(b.name, "orders", function, deadline=100)
 
     run(main)

@@ -1,32 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Causal delivery on sockets: an answer never overtakes the question that it answers."""
+"""Causal delivery between nodes: an answer never overtakes the question that it answers."""
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from heliograph.partisan import Atom, EncodeError, Node, UnknownNodeError
+from heliograph.partisan import Atom, EncodeError, UnknownNodeError
 from heliograph.partisan.faults import Fault, Faults
-from heliograph.partisan.protocol.causal import CausalConfig
 from heliograph.partisan.wire.messages import Causal
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.partisan.node.telling import Carrying
-from tests.support.cluster import MILLISECOND, QUICK, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import (
+    SHORT_CAUSAL_TIMEOUT,
+    RecordingPropagator,
+    Run,
+    assert_elapsed,
+    make_orphan_message,
+)
+from tests.support.cluster import cluster, make_node, wait_until_connected
 from tests.support.waiting import async_wait_until
 
-IMPATIENT = replace(QUICK, causal=CausalConfig(patience=50 * MILLISECOND))
 
-
-async def ask_and_answer(label: str | None, *, ack: bool, late: float = 0.4) -> list[Any]:
+async def ask_and_answer(label: str | None, *, ack: bool) -> list[Any]:
     """One node asks both others, of whom one hears it late and the other answers to both."""
     way = ("a@127.0.0.1",), ("c@127.0.0.1",)
-    slow = Fault("delay", time=late, frames="messages", between=way)
+    slow = Fault("delay", time=0.4, frames="messages", between=way)
     labels = [] if label is None else [label]
     faults = Faults([slow], seed=3)
     async with cluster("a", "b", "c", causal_labels=labels, faults=faults) as (a, b, c):
@@ -40,7 +40,6 @@ async def ask_and_answer(label: str | None, *, ack: bool, late: float = 0.4) -> 
         return [await hearing.receive() for _ in range(10)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ack", [False, True])
 def test_an_answer_waits_for_its_question(run: Run, ack: bool) -> None:
     heard = run(lambda: ask_and_answer("talk", ack=ack))
@@ -54,33 +53,24 @@ def test_an_answer_waits_for_its_question(run: Run, ack: bool) -> None:
             assert heard.index(("asked", number - 1)) < heard.index(("asked", number))
 
 
-@pytest.mark.thorough
 def test_without_a_label_it_does_not(run: Run) -> None:
-    def overtaken(late: float) -> bool:
-        heard = run(lambda: ask_and_answer(None, ack=True, late=late))
-        return any(heard.index(("asked", n)) > heard.index(("answered", n)) for n in range(5))
+    received = run(lambda: ask_and_answer(None, ack=True))
 
-    # On a busy machine, an answer may need longer than the question is late.
-    assert overtaken(0.4) or overtaken(10.0)
+    for number in range(5):
+        assert received.index(("answered", number)) < received.index(("asked", number))
 
 
-def unfounded(node: Node, number: int) -> Any:
-    """A message whose cause never comes."""
-    name = Atom(node.name)
-    order: list[Any] = [(name, [(Atom("x@127.0.0.1"), 5)])]
-    clock = ((Atom("y@127.0.0.1"), number),)
-    return Causal(Atom("talk"), name, Atom("sink"), order, clock, number).term()
-
-
-@short_timeout
-@pytest.mark.medium
 def test_patience_ends(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with cluster("a", "b", causal_labels=["talk"], protocol=IMPATIENT) as (a, b):
+        async with cluster("a", "b", causal_labels=["talk"], protocol=SHORT_CAUSAL_TIMEOUT) as (
+            a,
+            b,
+        ):
             inbox = b.register("sink")
             for number in (1, 2):
-                await a.send(b.name, "sink", unfounded(b, number))
-                assert await inbox.receive() == number
+                await a.send(b.name, "sink", make_orphan_message(b, number))
+                with assert_elapsed(0.05):
+                    assert await inbox.receive() == number
 
     run(main)
     telemetry_events.assert_event(
@@ -92,13 +82,12 @@ def test_a_node_may_be_left_while_messages_wait(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
             b.register("sink")
-            await a.send(b.name, "sink", unfounded(b, 1))
+            await a.send(b.name, "sink", make_orphan_message(b, 1))
             await async_wait_until(lambda: b._messaging.ordering._timer is not None)
 
     run(main)
 
 
-@pytest.mark.medium
 def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", causal_labels=["talk"]) as (a, b):
@@ -118,7 +107,6 @@ def test_nonsense_is_dropped_and_told(run: Run, telemetry_events: Captured) -> N
     )
 
 
-@pytest.mark.medium
 def test_a_label_that_the_receiver_does_not_have_orders_nothing(run: Run) -> None:
     async def main() -> None:
         async with make_node("a", causal_labels=["talk"]) as a, make_node("b") as b:
@@ -148,34 +136,29 @@ def test_unsendable_causal_message_does_not_block_later_ones(run: Run) -> None:
     run(main)
 
 
-@pytest.mark.medium
 def test_a_peer_that_has_restarted_knows_nothing_and_waits_for_nothing(run: Run) -> None:
     async def main() -> None:
-        options: dict[str, Any] = {"causal_labels": ["talk"]}
-        async with make_node("a", **options) as a:
-            async with make_node("b", **options) as b:
-                inbox = b.register("sink")
-                await b.sync_join(a.name, a.listen_addrs[0])
-                await a.send(b.name, "sink", 1, ack=True, causal="talk")
-                assert await inbox.receive() == 1
-                address = b.listen_addrs[0]
-            async with make_node("b", listen=address, **options) as b:
-                inbox = b.register("sink")
-                await b.sync_join(a.name, a.listen_addrs[0])
-                await wait_until_connected([a, b])
-                await a.send(b.name, "sink", 2, ack=True, causal="talk")
-                assert await inbox.receive() == 2  # in no time, while patience is half a minute
-                await b.leave()
+        async with cluster("a", "b", causal_labels=["talk"]) as nodes:
+            a, b = nodes
+            inbox = b.register("sink")
+            await a.send(b.name, "sink", 1, ack=True, causal="talk")
+            assert await inbox.receive() == 1
+
+            b = await nodes.restart(b, join=a)
+            inbox = b.register("sink")
+            await wait_until_connected(nodes)
+            await a.send(b.name, "sink", 2, ack=True, causal="talk")
+            with assert_elapsed(0):
+                assert await inbox.receive() == 2
 
     run(main)
 
 
-@pytest.mark.medium
 def test_causal_message_carries_trace_context(run: Run) -> None:
-    carrying = Carrying()
+    propagator = RecordingPropagator()
 
     async def main() -> None:
-        before = set_propagator(carrying)
+        before = set_propagator(propagator)
         try:
             async with cluster("a", "b", trace=True, causal_labels=["talk"]) as (a, b):
                 inbox = b.register("sink")
@@ -186,4 +169,4 @@ def test_causal_message_carries_trace_context(run: Run) -> None:
             set_propagator(before)
 
     run(main)
-    assert carrying.extracted == [{"traceparent": "00-word"}]
+    assert propagator.extracted == [{"traceparent": "00-word"}]

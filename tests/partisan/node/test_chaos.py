@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes as processes of their own, behind proxies that do harm, killed and cut off from each other.
+"""Nodes in separate processes, which are killed, partitioned and put behind faulty networks.
 
 What must hold: the membership converges; no message is lost that a receiver acknowledged, but for
 what a killed receiver had not read yet; none is delivered twice to one run of a receiver; messages
@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.partisan.node.harm import Guard
-from tests.partisan.node.processes import Process, judge, settled
+from tests.partisan.node.worker_process import WorkerProcess, pause_and_drain, verify_delivery
+from tests.support.fault_proxy import FaultProxy
 
 pytestmark = pytest.mark.slow
 
@@ -31,14 +31,16 @@ NAMES = [f"n{number}@127.0.0.1" for number in (1, 2, 3)]
 class Chaos:
     """The schedule: what is done to whom, by chance."""
 
-    def __init__(self, guards: dict[str, Guard], processes: list[Process], seed: int) -> None:
-        self.guards = guards
+    def __init__(
+        self, proxies: dict[str, FaultProxy], processes: list[WorkerProcess], seed: int
+    ) -> None:
+        self.proxies = proxies
         self.processes = processes
         self.random = random.Random(seed)
         self.done: Counter[str] = Counter()
 
     async def run(self, seconds: float) -> None:
-        """Do harm for so long, each kind in its turn; then heal all."""
+        """Inject each kind of fault in turn for `seconds`, and then heal the network."""
         loop = asyncio.get_running_loop()
         end = loop.time() + seconds
         kinds = [self.kill, self.cut, self.reset, self.half_open, self.drop, self.delay, self.part]
@@ -50,80 +52,80 @@ class Chaos:
                 await asyncio.sleep(self.random.uniform(0.1, 0.4))
                 if loop.time() >= end:
                     break
-        for guard in self.guards.values():
-            guard.heal()
+        for proxy in self.proxies.values():
+            proxy.heal()
 
-    async def kill(self, victim: Process) -> None:
+    async def kill(self, victim: WorkerProcess) -> None:
         await victim.kill()
         await asyncio.sleep(self.random.uniform(0, 0.5))
-        await victim.start({})
+        await victim.start()
 
-    async def cut(self, victim: Process) -> None:
-        self.guards[victim.name].cut()
+    async def cut(self, victim: WorkerProcess) -> None:
+        self.proxies[victim.name].truncate_next_chunk()
 
-    async def reset(self, victim: Process) -> None:
-        self.guards[victim.name].reset()
+    async def reset(self, victim: WorkerProcess) -> None:
+        self.proxies[victim.name].reset_connections()
 
-    async def half_open(self, victim: Process) -> None:
+    async def half_open(self, victim: WorkerProcess) -> None:
         """Let one connection's direction fall silent, for longer than it takes to notice."""
-        self.guards[victim.name].silence([self.random.choice(NAMES)])
+        self.proxies[victim.name].blackhole([self.random.choice(NAMES)])
         await asyncio.sleep(1.5)
-        self.guards[victim.name].heal()
+        self.proxies[victim.name].heal()
 
-    async def drop(self, victim: Process) -> None:
-        self.guards[victim.name].drop = 0.2
+    async def drop(self, victim: WorkerProcess) -> None:
+        self.proxies[victim.name].drop_rate = 0.2
         await asyncio.sleep(0.7)
-        self.guards[victim.name].heal()
+        self.proxies[victim.name].heal()
 
-    async def delay(self, victim: Process) -> None:
-        self.guards[victim.name].delay = 0.03
+    async def delay(self, victim: WorkerProcess) -> None:
+        self.proxies[victim.name].delay_s = 0.03
         await asyncio.sleep(0.7)
-        self.guards[victim.name].heal()
+        self.proxies[victim.name].heal()
 
-    async def part(self, victim: Process) -> None:
+    async def part(self, victim: WorkerProcess) -> None:
         """Part one node from all others."""
-        for name, guard in self.guards.items():
-            guard.silence(NAMES if name == victim.name else [victim.name])
+        for name, proxy in self.proxies.items():
+            proxy.blackhole(NAMES if name == victim.name else [victim.name])
         await asyncio.sleep(2.0)
-        for guard in self.guards.values():
-            guard.heal()
+        for proxy in self.proxies.values():
+            proxy.heal()
 
 
 @pytest.mark.timeout(120 + 4 * SECONDS)
 def test_messages_survive(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     async def main() -> None:
         async with AsyncExitStack() as stack:
-            guards = [
-                await stack.enter_async_context(Guard(SEED + number))
+            proxies = [
+                await stack.enter_async_context(FaultProxy(SEED + number))
                 for number in range(len(NAMES))
             ]
             processes = [
-                Process(name, NAMES, f"127.0.0.1:{guard.target}", guard.address, tmp_path)
-                for name, guard in zip(NAMES, guards, strict=True)
+                WorkerProcess(name, NAMES, proxy.node_address, proxy.address, tmp_path)
+                for name, proxy in zip(NAMES, proxies, strict=True)
             ]
             for process in processes:
-                stack.push_async_callback(process.end)
+                stack.push_async_callback(process.stop)
             first = processes[0]
-            await first.start({})
+            await first.start()
             for process in processes[1:]:
-                await process.start({first.name: first.advertise})
-            await settled(processes, 30)
+                await process.start(join=first)
+            await pause_and_drain(processes, 30)
             for process in processes:
-                await process.ask("go")
-            chaos = Chaos(dict(zip(NAMES, guards, strict=True)), processes, SEED)
+                await process.send_command("resume")
+            chaos = Chaos(dict(zip(NAMES, proxies, strict=True)), processes, SEED)
             await chaos.run(SECONDS)
-            states = await settled(processes, 30 + SECONDS)
-            dropped = sum(guard.dropped for guard in guards)
+            states = await pause_and_drain(processes, 30 + SECONDS)
+            dropped = sum(proxy.dropped_count for proxy in proxies)
             for process in processes:
-                await process.end()
-        killed = {process.name for process in processes if process.kills}
-        figures = judge(tmp_path, killed)
+                await process.stop()
+        killed = {process.name for process in processes if process.kill_count}
+        counts = verify_delivery(tmp_path, killed)
         retransmitted = sum(state["retransmitted"] for state in states)
         with capsys.disabled():
-            print(f"\nchaos: {dict(chaos.done)}, frames lost by proxies {dropped}, {figures},")
+            print(f"\nchaos: {dict(chaos.done)}, frames lost by proxies {dropped}, {counts},")
             print(f"       sent again by the last runs {retransmitted}")
-        assert figures["delivered"] > 100 * SECONDS
+        assert counts.delivered > 100 * SECONDS
         # A receiver reads at once, so what a kill takes with it is a moment's worth.
-        assert figures["unread by the killed"] < 0.02 * figures["accepted"]
+        assert counts.lost_with_receiver < 0.02 * counts.accepted
 
     asyncio.run(main())

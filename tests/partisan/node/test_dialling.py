@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nobody is hung up on between the dial and a word of who was dialled, for that harms some."""
+"""An outgoing connection never closes before it has carried data, which crashes Erlang nodes."""
 
 from __future__ import annotations
 
@@ -19,8 +19,7 @@ from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import Atom, ListenAddr, encode
 from heliograph.partisan.wire.messages import UNDEFINED, ClientHello
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
+from tests.partisan.node.support import Run
 from tests.support.cluster import make_node
 from tests.support.waiting import async_wait_until
 
@@ -29,10 +28,10 @@ HELLO = build_frame(encode((Atom("hello"), Atom(PEER))))
 
 
 class Listening:
-    """Accepts as an Erlang node does: it takes harm from who hangs up before it has greeted.
+    """Accepts like an Erlang node, whose listener crashes if a client closes before its hello.
 
     Args:
-        greets: Whether it greets once it is told that it is time.
+        greets: Whether it greets when `greet` is called.
 
     Attributes:
         address: Where.
@@ -186,7 +185,6 @@ Doing = Callable[[Listening], Coroutine[Any, Any, None]]
 NODES = pytest.mark.parametrize("do", [give_up, leave])
 
 
-@short_timeout
 @NODES
 def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
     async def main() -> None:
@@ -197,7 +195,6 @@ def test_a_dial_goes_on_until_the_peer_greets(run: Run, do: Doing) -> None:
     run(main)
 
 
-@short_timeout
 @NODES
 def test_silent_peer_receives_a_hello_before_the_close(run: Run, do: Doing) -> None:
     async def main() -> None:
@@ -239,7 +236,7 @@ def test_and_then_says_something_itself(run: Run) -> None:
 
 @pytest.mark.parametrize("connect", [ask_once, join_once])
 def test_a_connect_cancelled_at_any_moment_never_closes_without_data(
-    run: Run, connect: Callable[[str], Coroutine[Any, Any, None]]
+    run_on_sockets: Run, connect: Callable[[str], Coroutine[Any, Any, None]]
 ) -> None:
     async def main() -> None:
         async with anyio.create_task_group() as tasks:
@@ -254,7 +251,7 @@ def test_a_connect_cancelled_at_any_moment_never_closes_without_data(
             tasks.cancel_scope.cancel()
 
     with unanswered() as (address, carried):
-        run(main)
+        run_on_sockets(main)
         found = carried()
     assert found
     assert all(found), found
@@ -274,9 +271,8 @@ def test_expired_deadline_prevents_dialing(run: Run) -> None:
     run(main)
 
 
-@short_timeout
 def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
-    run: Run, telemetry_events: Captured
+    run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
         with crowded() as address:
@@ -286,11 +282,10 @@ def test_leaving_does_not_wait_for_a_dial_that_is_not_through(
                 before = anyio.current_time()
             assert anyio.current_time() - before < 50
 
-    run(main)
+    run_on_sockets(main)
     telemetry_events.assert_event("partisan.socket.connect", None, {"peer": PEER})
 
 
-@short_timeout
 def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> None:
     async def main() -> None:
         async with listening(greets=False) as peer:
@@ -308,7 +303,9 @@ def test_nor_for_one_that_has_not_greeted_where_there_is_no_time(run: Run) -> No
     run(main)
 
 
-def test_a_transport_is_not_closed_while_it_says_that_it_has_room(run_asyncio: Run) -> None:
+def test_a_transport_is_not_closed_while_it_says_that_it_has_room(
+    run_on_asyncio_sockets: Run,
+) -> None:
     async def main() -> None:
         async with make_node("a") as a, make_node("b") as b:
             await a.sync_join(b.name, *b.listen_addrs)
@@ -319,11 +316,11 @@ def test_a_transport_is_not_closed_while_it_says_that_it_has_room(run_asyncio: R
             assert not link.transport.is_closing()
             await async_wait_until(link.transport.is_closing)
 
-    run_asyncio(main)
+    run_on_asyncio_sockets(main)
 
 
 def test_broken_connection_receives_no_writes(
-    run_asyncio: Run, caplog: pytest.LogCaptureFixture, telemetry_events: Captured
+    run_on_asyncio_sockets: Run, caplog: pytest.LogCaptureFixture, telemetry_events: Captured
 ) -> None:
     """asyncio logs each write after the fifth, and a node has much to write after a pause."""
 
@@ -336,7 +333,7 @@ def test_broken_connection_receives_no_writes(
                 await a.send(b.name, "sink", b"lost")
                 link.flush()
 
-    run_asyncio(main)
+    run_on_asyncio_sockets(main)
 
     assert "socket.send() raised exception" not in caplog.text
     telemetry_events.assert_event("partisan.message.dropped", metadata={"reason": "disconnected"})

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -17,9 +16,9 @@ from heliograph.partisan.events import SOCKET_RECV, SOCKET_SEND, SOCKET_TAG_MSG
 from heliograph.partisan.local.event_reporter import EventReporter
 from heliograph.telemetry import default, set_propagator
 from heliograph.testing import Captured
-from tests.partisan.node.conftest import Run
-from tests.partisan.node.telling import Carrying, polling
-from tests.support.cluster import QUICK, SLOW_PINGS, Proxy, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import RecordingPropagator, Run, poll_gauges, unresponsive_address
+from tests.support.cluster import FAST_TIMERS, NO_PINGS, cluster, make_node, wait_until_connected
+from tests.support.fault_proxy import FaultProxy
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
@@ -55,8 +54,8 @@ def test_down_because_it_hung_up_and_because_this_node_stops(
 ) -> None:
     async def main() -> None:
         # Whoever hangs up on what is under way to it breaks the connection: pings would be.
-        async with make_node("a", protocol=SLOW_PINGS) as a:
-            async with make_node("b", protocol=SLOW_PINGS) as b:
+        async with make_node("a", protocol=NO_PINGS) as a:
+            async with make_node("b", protocol=NO_PINGS) as b:
                 await a.sync_join(b.name, b.listen_addrs[0])
                 await wait_until_connected([a, b])
             assert downs(telemetry_events, b) == ["shutdown"]
@@ -75,49 +74,50 @@ def test_down_because_it_hung_up_and_because_this_node_stops(
 @asynccontextmanager
 async def behind_proxy(
     behind: ProtocolConfig | None = None, **options: Any
-) -> AsyncIterator[tuple[Node, Node, Proxy]]:
+) -> AsyncIterator[tuple[Node, Node, FaultProxy]]:
     """Give two nodes, with a proxy between the first and the second."""
     second = options if behind is None else {**options, "protocol": behind}
     async with (
-        Proxy() as proxy,
+        FaultProxy() as proxy,
         make_node("a", **options) as a,
-        make_node("b", advertise=proxy.address, **second) as b,
+        make_node("b", **proxy.node_options, **second) as b,
     ):
-        proxy.to(b)
         await a.sync_join(b.name, proxy.address)
         await wait_until_connected([a, b])
         yield a, b, proxy
 
 
-def test_down_because_the_connections_broke(run_asyncio: Run, telemetry_events: Captured) -> None:
+def test_down_because_the_connections_broke(
+    run_on_sockets: Run, telemetry_events: Captured
+) -> None:
     async def main() -> None:
         async with behind_proxy() as (a, b, proxy):
-            proxy.cut()
+            proxy.reset_connections()
             await telemetry_events.until("partisan.membership.peer.down")
             assert downs(telemetry_events, a) == ["failure"]
             await wait_until_connected([a, b])
 
-    run_asyncio(main)
+    run_on_sockets(main)
 
 
 @pytest.mark.medium
-def test_down_because_pings_are_not_answered(run_asyncio: Run, telemetry_events: Captured) -> None:
+def test_down_because_pings_are_not_answered(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         # Only the first pings, or the other one might be quicker to give up.
-        async with behind_proxy(SLOW_PINGS) as (a, b, proxy):
-            proxy.harm = "swallow"
+        async with behind_proxy(NO_PINGS) as (a, b, proxy):
+            proxy.blackhole()
             await async_wait_until(lambda: downs(telemetry_events, a))
             assert downs(telemetry_events, a) == ["timeout"]
-            proxy.harm = "none"
-            proxy.cut()
+            proxy.heal()
+            proxy.reset_connections()
             await wait_until_connected([a, b])
 
-    run_asyncio(main)
+    run(main)
 
 
 def test_neighbors_come_and_go_as_often(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        options: dict[str, Any] = {"manager": HyParView(), "protocol": SLOW_PINGS}
+        options: dict[str, Any] = {"manager": HyParView(), "protocol": NO_PINGS}
         async with make_node("a", **options) as a, make_node("b", **options) as b:
             await b.sync_join(a.name, *a.listen_addrs)
 
@@ -131,10 +131,11 @@ def test_neighbors_come_and_go_as_often(run: Run, telemetry_events: Captured) ->
 
 def test_a_peer_that_has_left_is_owed_nothing(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with cluster("a", "b", protocol=SLOW_PINGS) as (a, b), polling(a):
+        async with cluster("a", "b", protocol=NO_PINGS) as (a, b), poll_gauges(a):
             where = {"node": a.name, "peer": b.name, "channel": "undefined"}
             await a.send(b.name, "nobody", 1, ack=True)
-            waiting = "partisan.queue.unacknowledged.count"
+            # The peer rejects the message, so it is queued again.
+            waiting = "partisan.queue.undelivered.count"
             await telemetry_events.until(waiting, {"count": 1}, where, timeout=WAIT_TIMEOUT_S)
             await b.leave(timeout=0)
             await telemetry_events.until(waiting, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
@@ -145,14 +146,14 @@ def test_a_peer_that_has_left_is_owed_nothing(run: Run, telemetry_events: Captur
 # -- Gauges ----------------------------------------------------------------------------------------
 
 
-def test_gauges_of_connections(run: Run, telemetry_events: Captured) -> None:
+def test_gauges_of_connections(run_on_sockets: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        with socket.create_server(("127.0.0.1", 0)) as silent:
+        with unresponsive_address() as silent_address:
             async with cluster("a", "b") as (a, b):
                 b.register("watched")
                 a.monitor(b.name, "watched")
                 await async_wait_until(lambda: len(a.connections()) == 8)
-                async with polling(a), anyio.create_task_group() as tasks:
+                async with poll_gauges(a), anyio.create_task_group() as tasks:
                     seen = telemetry_events.until
                     where = {"node": a.name, "peer": b.name, "channel": "data"}
                     for side in ("client", "server"):
@@ -165,28 +166,26 @@ def test_gauges_of_connections(run: Run, telemetry_events: Captured) -> None:
                     await seen("partisan.connection.new", {"count": 8})
                     await seen("partisan.connection.owners", {"count": 8})
                     # Whoever accepts and says nothing keeps a dial under way.
-                    port = silent.getsockname()[1]
-                    tasks.start_soon(a.join, "c@127.0.0.1", f"127.0.0.1:{port}")
+                    tasks.start_soon(a.join, "c@127.0.0.1", silent_address)
                     await seen("partisan.connection.outstanding", {"count": 1})
                     tasks.cancel_scope.cancel()
                 await b.leave()
                 telemetry_events.clear()
-                async with polling(a):
+                async with poll_gauges(a):
                     await seen("partisan.connection.owners", {"count": 0}, {"node": a.name})
 
-    run(main)
+    run_on_sockets(main)
 
 
-@pytest.mark.slow
-def test_gauges_of_queues(run_asyncio: Run, telemetry_events: Captured) -> None:
+def test_gauges_of_queues(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with behind_proxy(protocol=SLOW_PINGS) as (a, b, proxy):
+        async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
             inbox = b.register("sink")
             where = {"node": a.name, "peer": b.name, "channel": "data"}
             message = b"m" * 100
             framing = a._driver.routes.framing
             size = len(framing.acknowledged(0, framing.retained("sink", message)))
-            async with polling(a):
+            async with poll_gauges(a):
 
                 async def expect(queue: str, count: int) -> None:
                     of = f"partisan.queue.{queue}"
@@ -199,21 +198,21 @@ def test_gauges_of_queues(run_asyncio: Run, telemetry_events: Captured) -> None:
                             b.name, "sink", message, channel="data", ack=True, partition_key=0
                         )
 
-                proxy.harm = "swallow"
+                proxy.blackhole()
                 await send(5)
                 await expect("unacknowledged", 5)
                 await expect("retransmitted", 5)
-                proxy.harm = "none"
+                proxy.heal()
                 await expect("delivered", 5)
                 assert [await inbox.receive() for _ in range(5)] == [message] * 5
                 b._driver.listeners.opened.popitem()[1][0].close()
-                proxy.cut()
+                proxy.reset_connections()
                 await async_wait_until(lambda: a.members()[1].state == "down")
                 await send(3)
                 await expect("undelivered", 3)
             assert len(inbox) == 0
 
-    run_asyncio(main)
+    run(main)
 
 
 # -- What each carries -----------------------------------------------------------------------------
@@ -231,14 +230,14 @@ def test_sockets_emit_their_events(run: Run, telemetry_events: Captured) -> None
             await inbox.receive()
             frame = 4 + 3 + 17 + 6 + 5
             for event, direction in ((SOCKET_SEND, "sent"), (SOCKET_RECV, "received")):
-                told = [
+                reports = [
                     each
                     for each in telemetry_events.named(event.name)
                     if each.metadata["channel"] == "undefined"
                     and each.metadata["node"] == (a.name if direction == "sent" else b.name)
                 ]
-                assert sum(each.measurements["count"] for each in told) >= 2
-                assert sum(each.measurements["bytes"] for each in told) >= 2 * frame + 100_100
+                assert sum(each.measurements["count"] for each in reports) >= 2
+                assert sum(each.measurements["bytes"] for each in reports) >= 2 * frame + 100_100
                 telemetry_events.assert_event(
                     SOCKET_TAG_MSG.name,
                     None,
@@ -296,11 +295,11 @@ def test_channels_are_told_as_they_are_configured(run: Run, telemetry_events: Ca
             pass
 
     run(main)
-    told = {
+    configs = {
         each.metadata["name"]: each.metadata["config"]
         for each in telemetry_events.named("partisan.channel.configured")
     }
-    assert told == {
+    assert configs == {
         "bulk": {"parallelism": 3, "monotonic": False, "compression": 9},
         "partisan_membership": {"parallelism": 1, "monotonic": False, "compression": True},
         "undefined": {"parallelism": 1, "monotonic": False, "compression": False},
@@ -310,33 +309,31 @@ def test_channels_are_told_as_they_are_configured(run: Run, telemetry_events: Ca
 def test_lost_messages_say_why(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with cluster("a", "b", channels=[Channel("state", monotonic=True)]) as (a, b):
-            told = telemetry_events.until
+            until = telemetry_events.until
             await a.send(b.name, "nobody", b"")
-            await told("partisan.message.dropped", None, {"reason": "unknown_name"})
+            await until("partisan.message.dropped", None, {"reason": "unknown_name"})
             b.register("small", capacity=1, overflow="drop_new")
             await a.send(b.name, "small", 1)
             await a.send(b.name, "small", 2)
-            await told(
+            await until(
                 "partisan.message.dropped", None, {"reason": "inbox_full", "target": "small"}
             )
             for number in range(9):
                 a.try_send(b.name, "small", number, channel="state")
-            await told("partisan.message.dropped", None, {"reason": "superseded"})
+            await until("partisan.message.dropped", None, {"reason": "superseded"})
             link = a._driver.routes.find(b.name, None)
             assert link is not None
             link.links[0].write(b"\x00\x00\x00\x01\x83")
-            await told("partisan.message.dropped", None, {"reason": "undecodable"})
+            await until("partisan.message.dropped", None, {"reason": "undecodable"})
             await a.send(b.name, "small", b"still there")
 
     run(main)
 
 
-def test_messages_for_a_node_that_leaves_are_told(
-    run_asyncio: Run, telemetry_events: Captured
-) -> None:
+def test_messages_for_a_node_that_leaves_are_told(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with behind_proxy(protocol=SLOW_PINGS) as (a, b, proxy):
-            proxy.harm = "swallow"
+        async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
+            proxy.blackhole()
             for _ in range(4):
                 await a.send(b.name, "sink", b"", ack=True)
             await a.leave(b.name)
@@ -346,20 +343,19 @@ def test_messages_for_a_node_that_leaves_are_told(
                 {"reason": "departed", "peer": b.name, "channel": "undefined"},
             )
 
-    run_asyncio(main)
+    run(main)
 
 
-@pytest.mark.slow
 def test_messages_that_are_owed_when_the_node_stops_are_told(
-    run_asyncio: Run, telemetry_events: Captured
+    run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with behind_proxy(protocol=SLOW_PINGS) as (a, b, proxy):
-            proxy.harm = "swallow"
+        async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
+            proxy.blackhole()
             for _ in range(3):
                 await a.send(b.name, "sink", b"", ack=True)
 
-    run_asyncio(main)
+    run(main)
     telemetry_events.assert_event(
         "partisan.message.dropped",
         {"count": 3},
@@ -368,22 +364,22 @@ def test_messages_that_are_owed_when_the_node_stops_are_told(
 
 
 def test_messages_that_were_not_written_when_a_connection_broke_are_told(
-    run_asyncio: Run, telemetry_events: Captured
+    run_on_sockets: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with behind_proxy(protocol=SLOW_PINGS) as (a, b, proxy):
+        async with behind_proxy(protocol=NO_PINGS) as (a, b, proxy):
             b.register("sink", capacity=1)
             await async_wait_until(lambda: not a.try_send(b.name, "sink", b"x" * 60_000))
-            proxy.cut()
+            proxy.reset_connections()
             await telemetry_events.until(
                 "partisan.message.dropped", None, {"reason": "disconnected", "peer": b.name}
             )
 
-    run_asyncio(main)
+    run_on_sockets(main)
 
 
 def test_trace_context_travels_with_messages(run: Run, telemetry_events: Captured) -> None:
-    propagator = Carrying()
+    propagator = RecordingPropagator()
 
     async def main() -> None:
         async with cluster("a", "b", trace=True) as (a, b):
@@ -414,7 +410,7 @@ def test_trace_context_travels_with_messages(run: Run, telemetry_events: Capture
 
 
 def test_trace_context_travels_with_broadcasts(run: Run, telemetry_events: Captured) -> None:
-    propagator = Carrying()
+    propagator = RecordingPropagator()
 
     async def main() -> None:
         async with cluster("a", "b", trace=True) as (a, b):
@@ -434,7 +430,7 @@ def test_trace_context_travels_with_broadcasts(run: Run, telemetry_events: Captu
 
 @pytest.mark.parametrize("event", [SOCKET_SEND, SOCKET_RECV, SOCKET_TAG_MSG])
 def test_frames_are_not_counted_without_handlers(
-    run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, unwatched: None
+    run: Run, monkeypatch: pytest.MonkeyPatch, event: Any, without_catalog_observer: None
 ) -> None:
     counted: list[int] = []
     count = EventReporter._report_frames
@@ -446,7 +442,7 @@ def test_frames_are_not_counted_without_handlers(
     monkeypatch.setattr(EventReporter, "_report_frames", counting)
 
     async def main() -> None:
-        async with cluster("a", "b", protocol=QUICK) as (a, b):
+        async with cluster("a", "b", protocol=FAST_TIMERS) as (a, b):
             inbox = b.register("sink")
             await a.send(b.name, "sink", b"unheard")
             await inbox.receive()

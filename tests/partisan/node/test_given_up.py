@@ -17,13 +17,11 @@ from heliograph.partisan import (
 )
 from heliograph.partisan.services import messaging
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
+from tests.partisan.node.support import Run
 from tests.support.cluster import make_node
 from tests.support.waiting import async_wait_until
 
 
-@short_timeout
 @pytest.mark.parametrize("manager", [FullMesh, HyParView])
 def test_a_reply_that_nothing_waits_for_says_so(
     run: Run, manager: type[Manager], telemetry_events: Captured
@@ -60,7 +58,7 @@ def test_a_reply_that_nothing_waits_for_says_so(
 
 @pytest.mark.parametrize("restarted", [False, True])
 def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> None:
-    async def in_vain(ant: Node, boss: Node) -> None:
+    async def request_until_disconnected(ant: Node, boss: Node) -> None:
         with pytest.raises((NotConnectedError, NodeClosedError)):
             await ant.request(boss.name, "jobs", b"first", deadline=100)
 
@@ -72,7 +70,7 @@ def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> Non
             wanted = boss.register("jobs")
             async with make_node("ant") as ant:
                 await ant.sync_join(boss.name, *boss.listen_addrs)
-                tasks.start_soon(in_vain, ant, boss)
+                tasks.start_soon(request_until_disconnected, ant, boss)
                 first = await wanted.receive()
             await async_wait_until(lambda: not boss._driver.is_connected_by(ant.name))
             if not restarted:
@@ -87,7 +85,6 @@ def test_also_if_the_node_that_asked_has_ended(run: Run, restarted: bool) -> Non
     run(main)
 
 
-@short_timeout
 def test_also_of_a_program_to_itself(run: Run) -> None:
     async def main() -> None:
         async with make_node("a") as node:

@@ -4,42 +4,26 @@
 from __future__ import annotations
 
 import os
+import random
 from typing import Any
 
-import anyio
 import pytest
-from anyio.abc import SocketStream
 
 from heliograph.partisan import CallError, EncodeError, Limits, Node
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.link import Link
-from heliograph.partisan.wire import Atom, encode
+from heliograph.partisan.wire import Atom
 from heliograph.testing import Captured
-from tests.partisan.node.conftest import Run
-from tests.support.cluster import SLOW_PINGS, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import (
+    HELLO_FRAME,
+    Run,
+    assert_elapsed,
+    connect,
+    encode_frame,
+    read_until_closed,
+)
+from tests.support.cluster import NO_PINGS, cluster, make_node, wait_until_connected
 from tests.support.waiting import async_wait_until
-
-
-async def connect(node: Node) -> SocketStream:
-    host, port = node.listen_addrs[0].split(":")
-    return await anyio.connect_tcp(host, int(port))
-
-
-async def read_all(stream: SocketStream) -> bytes:
-    """Read until the other side hangs up."""
-    data = b""
-    try:
-        while True:
-            data += await stream.receive()
-    except (anyio.EndOfStream, anyio.BrokenResourceError):
-        return data
-
-
-def frame(*parts: object) -> bytes:
-    return build_frame(encode(tuple(parts)))
-
-
-HELLO = frame(Atom("hello"), Atom("x@127.0.0.1"), Atom("undefined"))
 
 GARBAGE = {
     "another protocol": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
@@ -47,8 +31,8 @@ GARBAGE = {
     "half a term": build_frame(b"\x83h\x03"),
     "an empty frame": build_frame(b""),
     "an oversize frame": b"\xff\xff\xff\xff",
-    "chance": os.urandom(4096),
-    "a message of the protocol that is none": frame(Atom("hello"), 1),
+    "chance": random.Random(0).randbytes(4096),
+    "a message of the protocol that is none": encode_frame(Atom("hello"), 1),
 }
 
 
@@ -58,11 +42,11 @@ def test_garbage_ends_the_connection_and_nothing_else(
 ) -> None:
     async def main() -> None:
         limits = Limits(handshake=0.5, closing=1.0)
-        async with make_node("a", limits=limits, protocol=SLOW_PINGS) as a:
+        async with make_node("a", limits=limits, protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 await stream.send(GARBAGE[garbage])
-                await read_all(stream)
+                await read_until_closed(stream)
             await async_wait_until(lambda: not a.connections())
             await a.send(a.name, "sink", b"alive")
             assert await inbox.receive() == b"alive"
@@ -75,7 +59,8 @@ def test_garbage_ends_the_connection_and_nothing_else(
 def test_silent_client_is_disconnected(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         async with make_node("a", limits=Limits(handshake=0.1)) as a, await connect(a) as stream:
-            await read_all(stream)
+            with assert_elapsed(0.1):
+                await read_until_closed(stream)
 
     run(main)
     telemetry_events.assert_event("partisan.socket.close", None, {"reason": "timeout"})
@@ -85,13 +70,13 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
     run: Run, telemetry_events: Captured
 ) -> None:
     async def main() -> None:
-        async with make_node("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
                 # As the original sends a tuple of more than 255 elements.
                 broken = build_frame(b"\x83h\x03w\x0fforward_messagew\x04sinkh\x00\x00\x01\x2c")
-                await stream.send(HELLO + good + broken + good)
+                await stream.send(HELLO_FRAME + good + broken + good)
                 assert await inbox.receive() == b"good"
                 assert await inbox.receive() == b"good"
                 await telemetry_events.until(
@@ -103,37 +88,37 @@ def test_a_known_peers_broken_frame_is_lost_and_its_connection_lives(
 
 
 @pytest.mark.medium
-def test_so_are_thousands_of_them_in_one_read(run_asyncio: Run, telemetry_events: Captured) -> None:
+def test_so_are_thousands_of_them_in_one_read(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
-        async with make_node("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 good = a._driver.routes.framing.plain("sink", b"good")
-                await stream.send(HELLO + good)
+                await stream.send(HELLO_FRAME + good)
                 assert await inbox.receive() == b"good"
                 await stream.send(build_frame(b"?") * 10_000 + good)
                 assert await inbox.receive() == b"good"
                 assert len(a.connections()) == 1
 
-    run_asyncio(main)
+    run(main)
     lost = telemetry_events.named("partisan.message.dropped")
     assert sum(each.measurements["count"] for each in lost) == 10_000
 
 
 def test_unknown_messages_are_ignored(run: Run) -> None:
     async def main() -> None:
-        async with make_node("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 manager = Atom("partisan_pluggable_peer_service_manager")
                 await stream.send(
-                    HELLO
-                    + frame(Atom("unheard_of"), 1)
-                    + frame(Atom("forward_message"), manager, (Atom("unheard_of"), 1))
-                    + frame(Atom("forward_message"), (Atom("encoded_pid"), [1, 2]), 1)
-                    + frame(Atom("forward_message"), {Atom("a"): 1}, 1)
-                    + frame(Atom("ping"), 1, 2)
-                    + frame(Atom("forward_message"), Atom("sink"), b"after all that")
+                    HELLO_FRAME
+                    + encode_frame(Atom("unheard_of"), 1)
+                    + encode_frame(Atom("forward_message"), manager, (Atom("unheard_of"), 1))
+                    + encode_frame(Atom("forward_message"), (Atom("encoded_pid"), [1, 2]), 1)
+                    + encode_frame(Atom("forward_message"), {Atom("a"): 1}, 1)
+                    + encode_frame(Atom("ping"), 1, 2)
+                    + encode_frame(Atom("forward_message"), Atom("sink"), b"after all that")
                 )
                 assert await inbox.receive() == b"after all that"
                 assert len(a.connections()) == 1
@@ -141,13 +126,13 @@ def test_unknown_messages_are_ignored(run: Run) -> None:
     run(main)
 
 
-def test_frames_may_come_byte_by_byte(run: Run) -> None:
+def test_frames_may_come_byte_by_byte(run_on_sockets: Run) -> None:
     async def main() -> None:
-        async with make_node("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 message = a._driver.routes.framing.plain("sink", b"m" * 100)
-                for byte in HELLO + message:
+                for byte in HELLO_FRAME + message:
                     await stream.send(bytes([byte]))
                 assert await inbox.receive() == b"m" * 100
                 # And many at once, cut anywhere.
@@ -157,16 +142,16 @@ def test_frames_may_come_byte_by_byte(run: Run) -> None:
                 for _ in range(3000):
                     assert await inbox.receive() == b"m" * 100
 
-    run(main)
+    run_on_sockets(main)
 
 
 def test_a_frame_that_is_only_announced_takes_no_room(run: Run) -> None:
     async def main() -> None:
-        async with make_node("a", protocol=SLOW_PINGS) as a:
+        async with make_node("a", protocol=NO_PINGS) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 body = os.urandom(3_333_333)
-                whole = HELLO + a._driver.routes.framing.plain("sink", body)
+                whole = HELLO_FRAME + a._driver.routes.framing.plain("sink", body)
                 await stream.send(whole[:1000])
                 (link,) = await links(a)
                 await async_wait_until(lambda: link._partial_frame)
@@ -214,7 +199,6 @@ TOO_MUCH = {
 }
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("what", TOO_MUCH)
 def test_message_beyond_receiver_limits_is_not_sent(
     run: Run, telemetry_events: Captured, what: str
@@ -276,7 +260,6 @@ def test_more_elements_than_a_receiver_counts_are_not_sent(run_asyncio: Run) -> 
     run_asyncio(main)
 
 
-@pytest.mark.medium
 def test_small_frames_hold_no_run_that_is_larger(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b", limits=Limits(frame=10_000)) as (a, b):
@@ -289,14 +272,14 @@ def test_small_frames_hold_no_run_that_is_larger(run: Run) -> None:
     run(main)
 
 
-def test_connections_are_limited(run: Run, telemetry_events: Captured) -> None:
+def test_connections_are_limited(run_on_sockets: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         limits = Limits(connections=3, handshake=100)
         async with make_node("a", limits=limits) as a:
             streams = [await connect(a) for _ in range(3)]
             await async_wait_until(lambda: len(a.connections()) == 3)
             async with await connect(a) as fourth:
-                assert await read_all(fourth) == b""
+                assert await read_until_closed(fourth) == b""
             await async_wait_until(lambda: len(a.connections()) == 3)
             await streams.pop().aclose()
             await async_wait_until(lambda: len(a.connections()) == 2)
@@ -305,7 +288,7 @@ def test_connections_are_limited(run: Run, telemetry_events: Captured) -> None:
             for stream in streams:
                 await stream.aclose()
 
-    run(main)
+    run_on_sockets(main)
     telemetry_events.assert_event("partisan.socket.close", None, {"reason": "refused"})
 
 
@@ -316,7 +299,7 @@ def test_and_so_are_those_from_one_address(run: Run) -> None:
             await connect(a),
             await connect(a) as second,
         ):
-            assert await read_all(second) == b""
+            assert await read_until_closed(second) == b""
 
     run(main)
 

@@ -7,17 +7,17 @@ import json
 import subprocess
 import sys
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from heliograph.partisan import FullMesh, HyParView
-from tests.partisan.node.telling import polling
-from tests.support.cluster import QUICK, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import poll_gauges
+from tests.support.cluster import FAST_TIMERS, cluster, make_node, wait_until_connected
+from tests.support.processes import EXAMPLES
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
-ALERTS = Path(__file__).parents[3] / "examples" / "observability" / "alerts" / "partisan.yaml"
+ALERTS = EXAMPLES / "observability" / "alerts" / "partisan.yaml"
 PEER = """
 import sys
 from heliograph.partisan import Node
@@ -104,12 +104,12 @@ def test_member_counts_follow_changes_without_a_poller(run, telemetry_events):
 
 def test_flap_count_returns_to_zero(run, telemetry_events):
     async def main():
-        async with make_node("a", protocol=replace(QUICK, flap_window=50_000_000)) as a:
+        async with make_node("a", protocol=replace(FAST_TIMERS, flap_window=50_000_000)) as a:
             async with make_node("b") as b:
                 await b.sync_join(a.name, *a.listen_addrs)
             where = {"node": a.name, "name": b.name}
             await telemetry_events.until("partisan.membership.peer.down", {"downs": 1}, where)
-            async with polling(a):
+            async with poll_gauges(a):
                 await telemetry_events.until(
                     "partisan.membership.peer.recent_downs", {"downs": 0}, where
                 )

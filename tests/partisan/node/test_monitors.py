@@ -19,9 +19,9 @@ from heliograph.partisan import (
     ScampV2,
 )
 from heliograph.partisan.local.membership_changes import Change, Watchers
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.support.cluster import SLOW_PINGS, Proxy, cluster, make_node, wait_until_connected
+from tests.partisan.node.support import Run
+from tests.support.cluster import NO_PINGS, cluster, make_node, wait_until_connected
+from tests.support.fault_proxy import FaultProxy
 from tests.support.waiting import async_wait_until
 
 PARTIAL: dict[str, Callable[[], Manager]] = {"hyparview": HyParView, "scamp_v2": ScampV2}
@@ -29,7 +29,7 @@ PARTIAL: dict[str, Callable[[], Manager]] = {"hyparview": HyParView, "scamp_v2":
 
 def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
     async def main() -> None:
-        before = time.time() - 1  # the system's clock may be set back a little meanwhile
+        before = time.time()
         async with cluster("a", "b") as (a, b):
             async with make_node("c") as c:
                 await c.sync_join(a.name, a.listen_addrs[0])
@@ -43,7 +43,7 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
                 await a.leave(b.name)
                 down = await monitor.down()
                 assert (down.node, down.reason) == (b.name, "leave")
-                assert before <= down.at <= time.time() + 1
+                assert before <= down.at <= time.time()
                 # Once, whatever becomes of the node afterwards.
                 assert monitor.ended
                 assert await monitor.down() is down
@@ -52,26 +52,25 @@ def test_a_monitor_tells_why_a_node_is_down(run: Run) -> None:
     run(main)
 
 
-@pytest.mark.medium
-def test_a_connection_that_breaks_and_one_that_is_silent(run_asyncio: Run) -> None:
-    async def main(harm: str, reason: str) -> None:
-        async with (
-            Proxy() as proxy,
-            make_node("a") as a,
-            # It sends no pings: it might be the first to find the connections silent, and end them.
-            make_node("b", advertise=proxy.address, protocol=SLOW_PINGS) as b,
-        ):
-            proxy.to(b)
-            await a.sync_join(b.name, proxy.address)
-            with a.monitor_node(b.name) as monitor:
-                if harm == "cut":
-                    proxy.cut()
-                else:
-                    proxy.harm = "swallow"
-                assert (await monitor.down()).reason == reason
+async def down_reason_after(inject_fault: Callable[[FaultProxy], None]) -> str:
+    """Return the reason that a monitor reports after a fault on the way to its node."""
+    async with (
+        FaultProxy() as proxy,
+        make_node("a") as a,
+        # It sends no pings: it might be the first to find the connections silent, and end them.
+        make_node("b", protocol=NO_PINGS, **proxy.node_options) as b,
+    ):
+        await a.sync_join(b.name, proxy.address)
+        with a.monitor_node(b.name) as monitor:
+            inject_fault(proxy)
+            return (await monitor.down()).reason
 
-    run_asyncio(lambda: main("cut", "failure"))
-    run_asyncio(lambda: main("swallow", "timeout"))
+
+def test_a_connection_that_breaks_and_one_that_is_silent(
+    run_on_sockets: Run, run_asyncio: Run
+) -> None:
+    assert run_on_sockets(lambda: down_reason_after(FaultProxy.reset_connections)) == "failure"
+    assert run_asyncio(lambda: down_reason_after(FaultProxy.blackhole)) == "timeout"
 
 
 def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
@@ -85,7 +84,6 @@ def test_monitor_of_disconnected_node_fires_immediately(run: Run) -> None:
     run(main)
 
 
-@short_timeout
 def test_several_may_wait_and_a_wait_may_be_given_up(run: Run) -> None:
     async def main() -> None:
         async with cluster("a", "b") as (a, b):

@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes whose neighbors an overlay chooses, and broadcasts among them, on real sockets."""
+"""Nodes whose neighbors an overlay chooses, and broadcasts among them."""
 
 from __future__ import annotations
 
 import runpy
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from itertools import pairwise
-from pathlib import Path
-from typing import Any
 
 import anyio
 import pytest
@@ -21,7 +19,6 @@ from heliograph.partisan import (
     ClientServer,
     FullMesh,
     HyParView,
-    Inbox,
     JoinError,
     Manager,
     MismatchError,
@@ -36,7 +33,6 @@ from heliograph.partisan import (
 from heliograph.partisan.protocol import MembershipState
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.protocol.relay import RelayConfig
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import ListenAddr, Message, NodeSpec, encode
@@ -55,38 +51,25 @@ from heliograph.partisan.wire.messages import (
     ShuffleReply,
 )
 from heliograph.testing import Captured
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.support.cluster import MILLISECOND, SLOW_PINGS, make_node
+from tests.partisan.node.overlays import (
+    FAST_BROADCASTS,
+    RING_VIEWS,
+    SMALL_VIEWS,
+    BroadcastCluster,
+    is_connected,
+    neighbors,
+    overlay_cluster,
+)
+from tests.partisan.node.support import Run, connect
+from tests.support.cluster import MILLISECOND, make_node
 from tests.support.ports import free_port
+from tests.support.processes import EXAMPLES
 from tests.support.waiting import async_wait_until
 
-EXAMPLES = Path(__file__).parents[3] / "examples" / "cluster"
-SPREADING = replace(
-    SLOW_PINGS,
-    linger=500 * MILLISECOND,
-    broadcast=PlumtreeConfig(
-        lazy_tick=50 * MILLISECOND,
-        exchange_tick=200 * MILLISECOND,
-        graft_timeout=100 * MILLISECOND,
-    ),
-)
-SMALL = HyParViewConfig(
-    active=3,
-    passive=8,
-    shuffle_interval=3000 * MILLISECOND,
-    promotion_interval=1000 * MILLISECOND,
-    request_timeout=2000 * MILLISECOND,
-    probe_interval=10_000 * MILLISECOND,
-    deny_for=500 * MILLISECOND,
-)
-"""Views that are full in a cluster of tests, and a pace that a busy machine can keep."""
-PAIRS = replace(SMALL, active=2)
-"""Views of which nodes make a ring."""
 SCAMP = ScampConfig(interval=200 * MILLISECOND, silence=1000 * MILLISECOND)
 MANAGERS: dict[str, Callable[[], Manager]] = {
     "full_mesh": FullMesh,
-    "hyparview": lambda: HyParView(SMALL),
+    "hyparview": lambda: HyParView(SMALL_VIEWS),
     "scamp_v1": lambda: ScampV1(
         ScampConfig(interval=200 * MILLISECOND, silence=1000 * MILLISECOND)
     ),
@@ -96,67 +79,17 @@ MANAGERS: dict[str, Callable[[], Manager]] = {
 }
 
 
-class Group:
-    """Nodes of one cluster, each with an inbox for broadcasts `news`."""
-
-    def __init__(self, stack: AsyncExitStack) -> None:
-        self.stack = stack
-        self.nodes: list[Node] = []
-        self.news: dict[str, Inbox] = {}
-
-    async def add(self, name: str, **options: Any) -> Node:
-        node = make_node(name, **{"protocol": SPREADING, "channels": (), **options})
-        self.news[node.name] = node.subscribe("news")
-        await self.stack.enter_async_context(node)
-        self.nodes.append(node)
-        return node
-
-    async def reaches_all(self, source: Node, message: object) -> None:
-        """Broadcast, and wait until everybody else has got that."""
-        await source.broadcast("news", message)
-        for node in self.nodes:
-            if node is not source:
-                assert await self.news[node.name].receive() == message, node.name
-
-    def nothing_is_left(self) -> None:
-        assert {name: len(inbox) for name, inbox in self.news.items() if len(inbox)} == {}
-
-
-@asynccontextmanager
-async def group(count: int, manager: Callable[[], Manager]) -> AsyncIterator[Group]:
-    """Run nodes that have joined through the first."""
-    async with AsyncExitStack() as stack:
-        made = Group(stack)
-        for number in range(count):
-            node = await made.add(f"n{number}", manager=manager())
-            if number:
-                first = made.nodes[0]
-                await node.join(first.name, first.listen_addrs[0])
-        yield made
-
-
-def neighbors(node: Node) -> set[str]:
-    return {each.name for each in node.members() if each.state != "self"}
-
-
-def connected(node: Node) -> bool:
-    """Whether there is a neighbor and all are up."""
-    others = [each for each in node.members() if each.state != "self"]
-    return bool(others) and all(each.state == "up" for each in others)
-
-
 class TestBroadcasting:
-    @short_timeout
-    @pytest.mark.slow
+    @pytest.mark.medium
     @pytest.mark.parametrize("manager", MANAGERS.values(), ids=MANAGERS)
     def test_broadcast_reaches_every_other_node_once(
         self, run: Run, manager: Callable[[], Manager]
     ) -> None:
         async def main() -> None:
-            async with group(6, manager) as cluster:
+            async with overlay_cluster(6, manager) as cluster:
                 for number, node in enumerate([*cluster.nodes, *cluster.nodes]):
-                    await cluster.reaches_all(node, (b"news", number))
-                cluster.nothing_is_left()
+                    await cluster.assert_broadcast_arrives(node, (b"news", number))
+                cluster.assert_no_unread_broadcasts()
 
         run(main)
 
@@ -180,17 +113,15 @@ class TestBroadcasting:
 
 
 class TestHyParView:
-    @short_timeout
-    @pytest.mark.thorough
     def test_views_are_small_and_symmetric(self, run: Run) -> None:
         async def main() -> None:
-            async with group(5, lambda: HyParView(PAIRS)) as cluster:
+            async with overlay_cluster(5, lambda: HyParView(RING_VIEWS)) as cluster:
                 nodes = {node.name: node for node in cluster.nodes}
 
                 def symmetric() -> bool:
                     return all(
-                        connected(node)
-                        and len(neighbors(node)) <= PAIRS.active
+                        is_connected(node)
+                        and len(neighbors(node)) <= RING_VIEWS.active
                         and all(name in neighbors(nodes[other]) for other in neighbors(node))
                         for name, node in nodes.items()
                     )
@@ -199,28 +130,26 @@ class TestHyParView:
 
         run(main)
 
-    @short_timeout
-    @pytest.mark.thorough
+    @pytest.mark.medium
     def test_a_node_that_fails_is_replaced_and_the_living_are_reached(self, run: Run) -> None:
         async def main() -> None:
-            async with group(5, lambda: HyParView(PAIRS)) as cluster:
-                await cluster.reaches_all(cluster.nodes[3], b"before")
-                gone = cluster.nodes.pop(0)
-                await gone._driver.stop(0)
+            async with overlay_cluster(5, lambda: HyParView(RING_VIEWS)) as cluster:
+                await cluster.assert_broadcast_arrives(cluster.nodes[3], b"before")
+                gone = cluster.nodes[0]
+                await cluster.crash(gone)
                 await async_wait_until(
                     lambda: all(gone.name not in neighbors(n) for n in cluster.nodes)
                 )
                 for node in cluster.nodes:
-                    await cluster.reaches_all(node, node.name.encode())
-                cluster.nothing_is_left()
+                    await cluster.assert_broadcast_arrives(node, node.name.encode())
+                cluster.assert_no_unread_broadcasts()
 
         run(main)
 
-    @short_timeout
     def test_a_neighbor_that_stops_is_said_to_have_failed(self, run: Run) -> None:
         async def main() -> None:
             # With a third node it might be evicted before it is missed.
-            async with group(2, MANAGERS["hyparview"]) as pair:
+            async with overlay_cluster(2, MANAGERS["hyparview"]) as pair:
                 gone, left = pair.nodes
                 seen: list[str | None] = []
                 left._watchers.call(
@@ -228,18 +157,16 @@ class TestHyParView:
                     lambda change: seen.append(change.reason),
                 )
                 await async_wait_until(lambda: all(map(neighbors, pair.nodes)))
-                await gone._driver.stop(0)
+                await pair.stop(gone)
                 await async_wait_until(lambda: seen)
                 assert set(seen) <= {"closed", "failure"}
 
         run(main)
 
-    @short_timeout
-    @pytest.mark.medium
     def test_a_node_that_leaves_is_gone_and_says_so(self, run: Run) -> None:
         async def main() -> None:
-            async with group(4, MANAGERS["hyparview"]) as cluster:
-                leaver = cluster.nodes.pop()
+            async with overlay_cluster(4, MANAGERS["hyparview"]) as cluster:
+                leaver = cluster.nodes[-1]
                 others: list[Node] = []
 
                 def agreed() -> bool:
@@ -260,17 +187,17 @@ class TestHyParView:
                 assert ("neighbor_down", "leave") in seen
                 assert neighbors(leaver) == set()
                 await async_wait_until(lambda: not leaver.connections())
+                await cluster.stop(leaver)
                 for node in cluster.nodes:
-                    await cluster.reaches_all(node, b"without it")
+                    await cluster.assert_broadcast_arrives(node, b"without it")
 
         run(main)
 
 
 class TestJoining:
-    @short_timeout
     def test_nodes_with_other_managers_are_told_apart(self, run: Run) -> None:
         async def main() -> None:
-            async with make_node("a", manager=HyParView(SMALL)) as a, make_node("b") as b:
+            async with make_node("a", manager=HyParView(SMALL_VIEWS)) as a, make_node("b") as b:
                 for one, other in ((a, b), (b, a)):
                     with pytest.raises(JoinError, match="manager") as raised:
                         await one.join(other.name, other.listen_addrs[0])
@@ -278,7 +205,6 @@ class TestJoining:
 
         run(main)
 
-    @pytest.mark.medium
     @pytest.mark.parametrize("manager", ["full_mesh", "hyparview"])
     def test_nodes_with_other_channels_talk_and_say_so(
         self, run: Run, telemetry_events: Captured, manager: str
@@ -303,7 +229,7 @@ class TestJoining:
                         "peer_value": "bulk:1, data:1",
                     },
                 )
-                await async_wait_until(lambda: connected(a) and connected(b))
+                await async_wait_until(lambda: is_connected(a) and is_connected(b))
                 for channel in ("data", "bulk"):
                     await a.send(b.name, "sink", b"", channel=channel)
                     await b.send(a.name, "sink", b"", channel=channel, ack=True)
@@ -312,17 +238,15 @@ class TestJoining:
 
         run(main)
 
-    @short_timeout
     def test_a_node_that_starts_late_is_waited_for(self, run: Run) -> None:
         async def main() -> None:
-            async with AsyncExitStack() as stack:
-                cluster = Group(stack)
-                a = await cluster.add("a", manager=HyParView(SMALL))
+            async with BroadcastCluster() as cluster:
+                a = await cluster.start("a", manager=HyParView(SMALL_VIEWS))
                 address = f"127.0.0.1:{free_port()}"
                 with pytest.raises(JoinError, match="could not join"):
                     await a.join("b@127.0.0.1", address, deadline=0.2)
                 assert neighbors(a) == set()
-                b = await cluster.add("b", manager=HyParView(SMALL), listen=address)
+                b = await cluster.start("b", manager=HyParView(SMALL_VIEWS), listen=address)
                 await a.sync_join(b.name, address)
                 assert neighbors(a) == {b.name}
 
@@ -330,15 +254,12 @@ class TestJoining:
 
 
 class TestOtherManagers:
-    @short_timeout
-    @pytest.mark.medium
     def test_a_star_has_servers_in_its_middle(self, run: Run) -> None:
         async def main() -> None:
-            async with AsyncExitStack() as stack:
-                star = Group(stack)
-                server = await star.add("server", manager=ClientServer("server", interval=0.2))
+            async with BroadcastCluster() as star:
+                server = await star.start("server", manager=ClientServer("server", interval=0.2))
                 clients = [
-                    await star.add(f"c{number}", manager=ClientServer("client", interval=0.2))
+                    await star.start(f"c{number}", manager=ClientServer("client", interval=0.2))
                     for number in range(3)
                 ]
                 for each in clients:
@@ -346,47 +267,38 @@ class TestOtherManagers:
                 await async_wait_until(lambda: neighbors(server) == {each.name for each in clients})
                 assert all(neighbors(each) == {server.name} for each in clients)
                 for each in star.nodes:
-                    await star.reaches_all(each, each.name.encode())
-                star.nothing_is_left()
+                    await star.assert_broadcast_arrives(each, each.name.encode())
+                star.assert_no_unread_broadcasts()
 
         run(main)
 
-    @short_timeout
-    @pytest.mark.medium
     def test_a_list_is_kept_to_and_those_who_come_back_are_found(self, run: Run) -> None:
         async def main() -> None:
             addresses = {f"s{n}@127.0.0.1": f"127.0.0.1:{free_port()}" for n in range(3)}
 
-            async def add(line: Group, name: str, others: Iterable[str]) -> Node:
+            async def add(line: BroadcastCluster, name: str, others: Iterable[str]) -> Node:
                 listed = [(other, addresses[other]) for other in others]
-                return await line.add(
+                return await line.start(
                     name.partition("@")[0],
                     manager=Static(listed, interval=0.1),
                     listen=addresses[name],
                 )
 
-            async with AsyncExitStack() as stack:
-                line = Group(stack)
+            async with BroadcastCluster() as line:
                 first, middle, last = addresses
                 await add(line, first, [first, middle])
                 await add(line, last, [middle])
-                async with AsyncExitStack() as line.stack:
-                    await add(line, middle, addresses)
-                    await async_wait_until(lambda: len(neighbors(line.nodes[-1])) == 2)
-                    await async_wait_until(lambda: all(map(connected, line.nodes)))
-                    await line.reaches_all(line.nodes[0], b"by way of the middle")
-                line.nodes.pop()
-                await async_wait_until(lambda: not any(map(neighbors, line.nodes)))
-                async with AsyncExitStack() as line.stack:
-                    await add(line, middle, addresses)
-                    await async_wait_until(lambda: len(neighbors(line.nodes[-1])) == 2)
-                    await async_wait_until(lambda: all(map(connected, line.nodes)))
-                    await line.reaches_all(line.nodes[-1], b"again")
+                for source, message in ((0, b"by way of the middle"), (-1, b"again")):
+                    relay = await add(line, middle, addresses)
+                    await async_wait_until(lambda relay=relay: len(neighbors(relay)) == 2)
+                    await async_wait_until(lambda: all(map(is_connected, line.nodes)))
+                    await line.assert_broadcast_arrives(line.nodes[source], message)
+                    await line.stop(relay)
+                    await async_wait_until(lambda: not any(map(neighbors, line.nodes)))
 
         run(main)
 
-    @short_timeout
-    def test_connection_during_startup_is_harmless(self, run: Run) -> None:
+    def test_connection_during_startup_is_harmless(self, run_on_sockets: Run) -> None:
         port = free_port()
         address = f"127.0.0.1:{port}"
 
@@ -400,32 +312,30 @@ class TestOtherManagers:
         dialled: list[anyio.abc.SocketStream] = []
 
         async def main() -> None:
-            async with AsyncExitStack() as stack:
-                pair = Group(stack)
-                await pair.add("first", manager=Slow([]), listen=address)
+            async with BroadcastCluster() as pair:
+                await pair.start("first", manager=Slow([]), listen=address)
                 listed = [("first@127.0.0.1", address)]
-                second = await pair.add("second", manager=Static(listed, interval=0.1))
-                await async_wait_until(lambda: connected(second))
-                await pair.reaches_all(second, b"it is there")
+                second = await pair.start("second", manager=Static(listed, interval=0.1))
+                await async_wait_until(lambda: is_connected(second))
+                await pair.assert_broadcast_arrives(second, b"it is there")
                 for each in dialled:
                     await each.aclose()
 
-        run(main)
+        run_on_sockets(main)
 
-    @short_timeout
     @pytest.mark.medium
     def test_an_overlay_of_ones_own_is_the_example(self, run: Run) -> None:
-        ring = runpy.run_path(str(EXAMPLES / "ring.py"))["Ring"]
+        ring = runpy.run_path(str(EXAMPLES / "cluster" / "ring.py"))["Ring"]
 
         async def main() -> None:
-            async with group(5, lambda: Own(lambda spec, _: ring(spec))) as made:
+            async with overlay_cluster(5, lambda: Own(lambda spec, _: ring(spec))) as overlay:
                 await async_wait_until(
-                    lambda: all(len(neighbors(node)) == 2 for node in made.nodes)
+                    lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes)
                 )
-                await async_wait_until(lambda: all(map(connected, made.nodes)))
-                for each in made.nodes:
-                    await made.reaches_all(each, each.name.encode())
-                made.nothing_is_left()
+                await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
+                for each in overlay.nodes:
+                    await overlay.assert_broadcast_arrives(each, each.name.encode())
+                overlay.assert_no_unread_broadcasts()
 
         run(main)
 
@@ -443,16 +353,14 @@ class TestOtherManagers:
 
 
 class TestRelaying:
-    @short_timeout
-    @pytest.mark.thorough
     def test_transitive_messages_go_along_the_tree(self, run: Run) -> None:
         async def main() -> None:
-            async with group(4, lambda: HyParView(PAIRS)) as made:
+            async with overlay_cluster(4, lambda: HyParView(RING_VIEWS)) as overlay:
                 await async_wait_until(
-                    lambda: all(len(neighbors(node)) == 2 for node in made.nodes)
+                    lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes)
                 )
-                await async_wait_until(lambda: all(map(connected, made.nodes)))
-                source, *others = made.nodes
+                await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
+                source, *others = overlay.nodes
 
                 def strangers() -> list[Node]:
                     return [n for n in others if Atom(n.name) not in source._core.peers]
@@ -473,28 +381,24 @@ class TestRelaying:
 
         run(main)
 
-    @short_timeout
     def test_transitive_send_without_a_relay_raises(self, run: Run) -> None:
         async def main() -> None:
-            async with make_node("a", manager=HyParView(SMALL)) as a:
+            async with make_node("a", manager=HyParView(SMALL_VIEWS)) as a:
                 with pytest.raises(NotConnectedError, match="could forward the message"):
                     await a.send("b@127.0.0.1", "sink", b"", transitive=True)
 
         run(main)
 
-    @short_timeout
-    @pytest.mark.medium
     def test_the_configuration_limits_the_hops_of_a_message(self, run: Run) -> None:
         async def main() -> None:
-            async with AsyncExitStack() as stack:
-                line = Group(stack)
-                config = replace(SPREADING, relay=RelayConfig(ttl=0))
+            async with BroadcastCluster() as line:
+                config = replace(FAST_BROADCASTS, relay=RelayConfig(ttl=0))
                 for name in "abcd":
-                    await line.add(name, manager=Static([]), protocol=config)
+                    await line.start(name, manager=Static([]), protocol=config)
                 for one, other in pairwise(line.nodes):
                     await one.join(other.name, other.listen_addrs[0])
                     await other.join(one.name, one.listen_addrs[0])
-                await async_wait_until(lambda: all(map(connected, line.nodes)))
+                await async_wait_until(lambda: all(map(is_connected, line.nodes)))
                 a, _, c, d = line.nodes
                 near, far = c.register("sink"), d.register("sink")
                 await a.send(c.name, "sink", b"by one other", transitive=True)
@@ -507,15 +411,14 @@ class TestRelaying:
 
 
 class TestEviction:
-    @short_timeout
     def test_down_because_there_was_no_room(self, run: Run, telemetry_events: Captured) -> None:
         tiny = HyParViewConfig(active=1, passive=8)
 
         async def main() -> None:
-            async with group(2, lambda: HyParView(tiny)) as made:
-                a, b = made.nodes
-                await async_wait_until(lambda: connected(a) and connected(b))
-                c = await made.add("c", manager=HyParView(tiny))
+            async with overlay_cluster(2, lambda: HyParView(tiny)) as overlay:
+                a, b = overlay.nodes
+                await async_wait_until(lambda: is_connected(a) and is_connected(b))
+                c = await overlay.start("c", manager=HyParView(tiny))
                 await c.join(a.name, a.listen_addrs[0])
                 for node, other in ((a, b), (b, a)):
                     for event in ("peer.down", "neighbor.down"):
@@ -535,20 +438,20 @@ class TestHostility:
     @asynccontextmanager
     async def attacked(self) -> AsyncIterator[tuple[Node, Callable[..., None]]]:
         """Give a node, and what sends it messages by a connection of a neighbor."""
-        async with group(3, MANAGERS["hyparview"]) as made:
-            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
-            victim, attacker, _ = made.nodes
-            await async_wait_until(lambda: all(map(connected, made.nodes)))
+        async with overlay_cluster(3, MANAGERS["hyparview"]) as overlay:
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes))
+            victim, attacker, _ = overlay.nodes
+            await async_wait_until(lambda: all(map(is_connected, overlay.nodes)))
 
             def send(*messages: Message) -> None:
                 frames = b"".join([build_frame(encode(each.term())) for each in messages])
                 attacker._driver.link_to(victim.name, None).write(frames)
 
             yield victim, send
-            for node in made.nodes:
-                await made.reaches_all(node, node.name.encode())
+            for node in overlay.nodes:
+                await overlay.assert_broadcast_arrives(node, node.name.encode())
 
-    @pytest.mark.slow
+    @pytest.mark.medium
     def test_hostile_messages_are_counted_and_dropped(
         self, run: Run, telemetry_events: Captured
     ) -> None:
@@ -558,7 +461,7 @@ class TestHostility:
         crowd = tuple(map(spec, range(5_000)))
         me, other = Atom("n1@127.0.0.1"), Atom("n2@127.0.0.1")
         topic = Atom("news")
-        harmful: list[tuple[Callable[[NodeSpec], Message], str, str]] = [
+        invalid_messages: list[tuple[Callable[[NodeSpec], Message], str, str]] = [
             (lambda own: Shuffle((), -1, own), "membership", "malformed"),
             (lambda own: Shuffle((), 1 << 70, own), "membership", "malformed"),
             (lambda own: Shuffle(crowd, 3, own), "membership", "malformed"),
@@ -576,7 +479,7 @@ class TestHostility:
         async def main() -> None:
             async with self.attacked() as (victim, send):
                 own = NodeSpec(me, (ListenAddr("127.0.0.1", 9),), ())
-                for make_message, protocol, reason in harmful:
+                for make_message, protocol, reason in invalid_messages:
                     telemetry_events.clear()
                     send(make_message(own))
                     await telemetry_events.until(
@@ -594,15 +497,12 @@ class TestHostility:
 
         run(main)
 
-    @short_timeout
-    @pytest.mark.medium
     def test_messages_before_the_hello_are_not_trusted(self, run: Run) -> None:
         async def main() -> None:
-            async with make_node("a", manager=HyParView(SMALL)) as a:
+            async with make_node("a", manager=HyParView(SMALL_VIEWS)) as a:
                 liar = NodeSpec(Atom("liar@h"), (ListenAddr("127.0.0.1", 9),), ())
                 frames = build_frame(encode(Join(liar, UNDEFINED, 1).term()))
-                host, _, port = a.listen_addrs[0].rpartition(":")
-                async with await anyio.connect_tcp(host, int(port)) as stream:
+                async with await connect(a) as stream:
                     await stream.send(frames * 1_000)
                     await stream.send(build_frame(encode((Atom("ping"), Atom("liar@h"), 1, 1))))
                     await async_wait_until(a.connections)
@@ -618,9 +518,8 @@ class TestHostility:
                 intruder = NodeSpec(Atom("x@h"), (ListenAddr("127.0.0.1", 9),), ())
                 added = a._core.members.add(intruder, bytes(20))
                 gossip = Gossip(intruder, MembershipState(bytes(20), added).term())
-                host, _, port = a.listen_addrs[0].rpartition(":")
                 for last in ((), (ClientHello(Atom("x@h"), UNDEFINED),)):
-                    async with await anyio.connect_tcp(host, int(port)) as stream:
+                    async with await connect(a) as stream:
                         for message in (gossip, *last):
                             await stream.send(build_frame(encode(message.term())))
                         await async_wait_until(a.connections)

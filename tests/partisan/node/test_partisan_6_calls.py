@@ -14,7 +14,7 @@ BACKEND, MODULE = "partisan_rpc_backend", Atom("m")
 
 
 @pytest.mark.parametrize("options", [{}, {"manager": HyParView()}], ids=["mesh", "overlay"])
-def test_node_serves_calls_and_casts_of_partisan_6(run_asyncio, options):
+def test_node_serves_calls_and_casts_of_partisan_6(run, options):
     async def main():
         async with cluster("erlang", "python", **options) as (caller, server):
             responses = caller.register("origin")
@@ -44,4 +44,4 @@ def test_node_serves_calls_and_casts_of_partisan_6(run_asyncio, options):
             )
             assert not len(responses)
 
-    run_asyncio(main)
+    run(main)

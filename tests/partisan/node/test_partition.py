@@ -13,9 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.partisan.node.harm import Guard
-from tests.partisan.node.processes import Process, judge, settled
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.partisan.node.worker_process import WorkerProcess, pause_and_drain, verify_delivery
+from tests.support.fault_proxy import FaultProxy
 
 NAMES = ["n1@127.0.0.1", "n2@127.0.0.1", "n3@127.0.0.1"]
 NETWORK = "198.18.73"  # of the block for tests of networks
@@ -60,7 +59,7 @@ def may_make_namespaces() -> bool:
 
 
 @asynccontextmanager
-async def wired(folder: Path) -> AsyncIterator[tuple[list[Process], Wire]]:
+async def wired(folder: Path) -> AsyncIterator[tuple[list[WorkerProcess], Wire]]:
     """Give three processes, and what pulls and mends the wire of the first."""
     if may_make_namespaces():
         with namespaces() as found:
@@ -70,7 +69,7 @@ async def wired(folder: Path) -> AsyncIterator[tuple[list[Process], Wire]]:
 
             yield (
                 [
-                    Process(
+                    WorkerProcess(
                         name,
                         NAMES,
                         f"{NETWORK}.{number}:10200",
@@ -83,18 +82,18 @@ async def wired(folder: Path) -> AsyncIterator[tuple[list[Process], Wire]]:
                 wire,
             )
         return
-    async with Guard(1) as first, Guard(2) as second, Guard(3) as third:
-        guards = [first, second, third]
+    async with FaultProxy(1) as first, FaultProxy(2) as second, FaultProxy(3) as third:
+        proxies = [first, second, third]
 
         def silence(whole: bool) -> None:
-            first.silence([] if whole else NAMES[1:])
-            for guard in (second, third):
-                guard.silence([] if whole else NAMES[:1])
+            first.blackhole([] if whole else NAMES[1:])
+            for proxy in (second, third):
+                proxy.blackhole([] if whole else NAMES[:1])
 
         yield (
             [
-                Process(name, NAMES, f"127.0.0.1:{guard.target}", guard.address, folder)
-                for name, guard in zip(NAMES, guards, strict=True)
+                WorkerProcess(name, NAMES, proxy.node_address, proxy.address, folder)
+                for name, proxy in zip(NAMES, proxies, strict=True)
             ],
             silence,
         )
@@ -106,33 +105,26 @@ def test_a_partition_heals_and_nothing_is_lost(tmp_path: Path) -> None:
         async with wired(tmp_path) as (processes, wire):
             one, other, third = processes
             try:
-                await one.start({})
+                await one.start()
                 for process in (other, third):
-                    await process.start({one.name: one.advertise})
+                    await process.start(join=one)
                 for process in (other, third):
-                    await sees(one, process, "up")
-                    await sees(process, one, "up")
+                    await one.wait_for_peer_state(process, "up")
+                    await process.wait_for_peer_state(one, "up")
                 for _ in range(2):
                     wire(False)
                     for process in (other, third):
-                        await sees(one, process, "down")
-                        await sees(process, one, "down")
-                    await sees(other, third, "up")
+                        await one.wait_for_peer_state(process, "down")
+                        await process.wait_for_peer_state(one, "down")
+                    await other.wait_for_peer_state(third, "up")
                     wire(True)
                     for process in (other, third):
-                        await sees(one, process, "up")
-                await settled(processes, 120)
+                        await one.wait_for_peer_state(process, "up")
+                await pause_and_drain(processes, 120)
             finally:
                 for process in processes:
-                    await process.end()
-        figures = judge(tmp_path, set())
-        assert figures["delivered"] == figures["accepted"] > 100
+                    await process.stop()
+        counts = verify_delivery(tmp_path, set())
+        assert counts.delivered == counts.accepted > 100
 
     asyncio.run(main())
-
-
-async def sees(process: Process, peer: Process, state: str) -> None:
-    async with asyncio.timeout(WAIT_TIMEOUT_S):
-        # Another process's state is asked for, not waited for.
-        while (await process.ask())["members"].get(peer.name) != state:  # noqa: ASYNC110
-            await asyncio.sleep(0.05)

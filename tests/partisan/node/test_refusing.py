@@ -9,94 +9,78 @@ import anyio
 import pytest
 
 from heliograph.partisan import Inbox, InboxClosedError
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.partisan.node.test_arriving import take
-from tests.support.cluster import SLOW_PINGS, cluster
+from tests.partisan.node.support import Run, parse_numbers, receive_exactly, send_numbers
+from tests.support.cluster import NO_PINGS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
-
-
-async def send_all(a: Any, to: str, name: str, numbers: range, **options: Any) -> None:
-    """Send numbers as binaries of one size, as others, or by turns."""
-    for number in numbers:
-        message = b"%06d" % number if number % 3 else (number,)
-        await a.send(to, name, message, ack=True, **options)
-
-
-def numbers_of(messages: list[Any]) -> list[int]:
-    return [int(each) if type(each) is bytes else each[0] for each in messages]
 
 
 async def rest_of(inbox: Inbox) -> list[Any]:
     return [message async for message in inbox]
 
 
-@short_timeout
-@pytest.mark.thorough
+@pytest.mark.medium
 def test_messages_for_a_closed_inbox_wait_for_reregistration(run: Run) -> None:
     async def main() -> None:
         async with (
-            cluster("a", "b", protocol=SLOW_PINGS) as (a, b),
+            cluster("a", "b", protocol=NO_PINGS) as (a, b),
             anyio.create_task_group() as tasks,
         ):
             jobs, others = b.register("jobs"), b.register("others")
-            tasks.start_soon(send_all, a, b.name, "jobs", range(3000))
-            tasks.start_soon(send_all, a, b.name, "others", range(3000))
+            tasks.start_soon(send_numbers, a, b.name, "jobs", range(3000))
+            tasks.start_soon(send_numbers, a, b.name, "others", range(3000))
             await async_wait_until(lambda: len(jobs) > 500)
             jobs.close()
-            done = numbers_of(await rest_of(jobs))
+            done = parse_numbers(await rest_of(jobs))
             # Others get theirs, though jobs wait; and what waits is known.
-            assert numbers_of(await take(others, 3000)) == [*range(3000)]
+            assert parse_numbers(await receive_exactly(others, 3000)) == [*range(3000)]
             await async_wait_until(lambda: a._driver.unacknowledged_count() == 3000 - len(done))
             assert await a.flush(timeout=0.01) == 3000 - len(done)
-            await send_all(a, b.name, "jobs", range(3000, 3010))
+            await send_numbers(a, b.name, "jobs", range(3000, 3010))
             with pytest.raises(InboxClosedError):
                 jobs.receive_nowait()
             with b.register("jobs") as again:
-                done += numbers_of(await take(again, 3010 - len(done)))
+                done += parse_numbers(await receive_exactly(again, 3010 - len(done)))
                 assert done == [*range(3010)]
                 assert await a.flush(timeout=WAIT_TIMEOUT_S) == 0
                 # Now they go with the others again.
-                await send_all(a, b.name, "jobs", range(5))
-                assert numbers_of(await take(again, 5)) == [*range(5)]
+                await send_numbers(a, b.name, "jobs", range(5))
+                assert parse_numbers(await receive_exactly(again, 5)) == [*range(5)]
                 assert all(not stream.apart for stream in a._core.delivery.streams())
 
     run(main)
 
 
-@pytest.mark.thorough
+@pytest.mark.medium
 def test_a_worker_that_closes_and_ends_loses_nothing(run: Run) -> None:
     async def main() -> None:
         done: list[int] = []
-        async with cluster("a", protocol=SLOW_PINGS) as (a,):
+        async with make_node("a", protocol=NO_PINGS) as a:
             results = a.register("results")
             for life in range(4):
-                async with cluster("b", protocol=SLOW_PINGS) as (b,):
+                async with make_node("b", protocol=NO_PINGS) as b:
                     jobs = b.register("jobs")
                     await b.sync_join(a.name, a.listen_addrs[0])
                     # Some of them are on their way when the inbox is closed.
-                    await send_all(a, b.name, "jobs", range(life * 700, (life + 1) * 700))
+                    await send_numbers(a, b.name, "jobs", range(life * 700, (life + 1) * 700))
                     if life < 3:
                         jobs.close()
-                        done += numbers_of(await rest_of(jobs))
+                        done += parse_numbers(await rest_of(jobs))
                     else:
-                        done += numbers_of(await take(jobs, 2800 - len(done)))
+                        done += parse_numbers(await receive_exactly(jobs, 2800 - len(done)))
                     await b.send(a.name, "results", life, ack=True)
             assert done == [*range(2800)]
-            assert await take(results, 4) == [*range(4)]
+            assert await receive_exactly(results, 4) == [*range(4)]
 
     run(main)
 
 
-@short_timeout
-@pytest.mark.slow
 def test_closing_node_acknowledges_nothing(run: Run) -> None:
     async def main() -> None:
-        async with cluster("a", protocol=SLOW_PINGS) as (a,):
+        async with make_node("a", protocol=NO_PINGS) as a:
             async with (
                 anyio.create_task_group() as tasks,
-                cluster("b", protocol=SLOW_PINGS) as (b,),
+                make_node("b", protocol=NO_PINGS) as b,
             ):
                 jobs = b.register("jobs")
                 await b.sync_join(a.name, a.listen_addrs[0])
@@ -106,7 +90,7 @@ def test_closing_node_acknowledges_nothing(run: Run) -> None:
                 async def send_late() -> None:
                     await async_wait_until(lambda: jobs.closed)
                     assert b.running
-                    await send_all(a, b.name, "jobs", range(10))
+                    await send_numbers(a, b.name, "jobs", range(10))
 
                 tasks.start_soon(send_late)
             assert not len(jobs)
@@ -122,7 +106,7 @@ def test_a_full_inbox_holds_up_no_answer(run: Run, *, ack: bool) -> None:
 
     async def main() -> None:
         async with (
-            cluster("a", "b", protocol=SLOW_PINGS) as (a, b),
+            cluster("a", "b", protocol=NO_PINGS) as (a, b),
             anyio.create_task_group() as tasks,
         ):
             jobs, prices, states = (
@@ -152,7 +136,7 @@ def test_a_full_inbox_holds_up_no_answer(run: Run, *, ack: bool) -> None:
                 assert await a.call(b.name, "worker", "state", deadline=100) == b"well"
                 if ack:
                     assert await a.request(b.name, "states", number, deadline=100) == number
-            taken = await take(jobs, 19_995)
+            taken = await receive_exactly(jobs, 19_995)
             assert taken == [b"%06d" % number for number in range(5, 20_000)]
             tasks.cancel_scope.cancel()
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Nodes with a shared secret, over real sockets."""
+"""Nodes with a shared secret."""
 
 from __future__ import annotations
 
@@ -7,21 +7,25 @@ import logging
 from contextlib import AsyncExitStack
 
 import pytest
-import trustme
 from anyio.streams.buffered import BufferedByteReceiveStream
 
-from heliograph.partisan import Atom, HyParView, Limits, Node, Tls
+from heliograph.partisan import Atom, HyParView, Limits, Node
 from heliograph.partisan.discovery import ListSource
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import decode
 from heliograph.partisan.wire.authentication import REJECTED, DialerExchange, Keyring
-from tests.partisan.node.test_hostile import HELLO, connect, frame, read_all
-from tests.support.cluster import cluster, joins_in_vain, make_node, wait_until_connected
+from tests.partisan.node.support import (
+    HELLO_FRAME,
+    assert_elapsed,
+    connect,
+    encode_frame,
+    read_until_closed,
+)
+from tests.support.cluster import assert_join_fails, cluster, make_node, wait_until_connected
 from tests.support.waiting import async_wait_until
 
 KEY, OTHER_KEY = "correct-horse-battery", "staging-cluster-key-1"
 VARIABLE = "HELIOGRAPH_CLUSTER_SECRET"
-PATIENT = Limits(handshake=60, closing=2)
 
 
 @pytest.fixture
@@ -60,12 +64,8 @@ def test_nodes_with_the_same_secret_exchange_messages(run, options):
 
 
 @pytest.mark.medium
-def test_secret_combines_with_tls_and_discovery(run, tmp_path):
-    authority = trustme.CA()
-    authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    issued = authority.issue_cert("127.0.0.1")
-    issued.private_key_and_cert_chain_pem.write_to_path(tmp_path / "node.pem")
-    options = {"secret": KEY, "tls": Tls(tmp_path / "node.pem", tmp_path / "ca.pem")}
+def test_secret_combines_with_tls_and_discovery(run_on_sockets, issue_certificate):
+    options = {"secret": KEY, "tls": issue_certificate("127.0.0.1")}
 
     async def main():
         async with (
@@ -75,19 +75,18 @@ def test_secret_combines_with_tls_and_discovery(run, tmp_path):
             await wait_until_connected([a, b])
             await assert_delivers(a, b)
 
-    run(main)
+    run_on_sockets(main)
 
 
-@pytest.mark.medium
 def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events):
     caplog.set_level(logging.DEBUG)
 
     async def main():
         async with (
-            make_node("a", secret=KEY, limits=PATIENT) as a,
-            make_node("b", secret=OTHER_KEY, limits=PATIENT) as b,
+            make_node("a", secret=KEY) as a,
+            make_node("b", secret=OTHER_KEY) as b,
         ):
-            await joins_in_vain(b, a.name, *a.listen_addrs, "different secret")
+            await assert_join_fails(b, a.name, *a.listen_addrs, "different secret")
             assert len(a.members()) == len(b.members()) == 1
             return a.listen_addrs[0], repr([vars(a), vars(b)])
 
@@ -105,17 +104,15 @@ def test_wrong_secret_is_logged_once_on_both_sides(run, caplog, telemetry_events
     assert OTHER_KEY not in visible
 
 
-@pytest.mark.medium
 def test_node_without_a_secret_is_told_that_it_needs_one(run, caplog):
     async def main():
         async with make_node("a", secret=KEY) as a, make_node("b") as b:
-            await joins_in_vain(b, a.name, *a.listen_addrs, "requires a secret")
+            await assert_join_fails(b, a.name, *a.listen_addrs, "requires a secret")
 
     run(main)
     assert VARIABLE in caplog.text
 
 
-@pytest.mark.medium
 def test_hello_of_an_open_node_is_not_decoded(run, caplog, decoded):
     async def main():
         async with (
@@ -123,16 +120,16 @@ def test_hello_of_an_open_node_is_not_decoded(run, caplog, decoded):
             make_node("b", secret=KEY, discovery=[ListSource(a.listen_addrs)]) as b,
         ):
             await async_wait_until(lambda: "found by list:" in caplog.text)
-            await joins_in_vain(b, a.name, *a.listen_addrs, "does not authenticate")
+            await assert_join_fails(b, a.name, *a.listen_addrs, "does not authenticate")
 
     run(main)
     assert decoded == []
 
 
 UNAUTHENTICATED = {
-    "a hello": HELLO,
-    "a message": frame(Atom("forward_message"), Atom("sink"), b"hello"),
-    "two frames": HELLO + HELLO,
+    "a hello": HELLO_FRAME,
+    "a message": encode_frame(Atom("forward_message"), Atom("sink"), b"hello"),
+    "two frames": HELLO_FRAME + HELLO_FRAME,
     "an empty frame": build_frame(b""),
     "a length over the limit": (4_097).to_bytes(4),
     "another protocol": b"GET / HTTP/1.1\r\n\r\n",
@@ -140,33 +137,33 @@ UNAUTHENTICATED = {
 
 
 @pytest.mark.parametrize("name", UNAUTHENTICATED)
-def test_unauthenticated_data_is_rejected_without_decoding(run_asyncio, decoded, name):
+def test_unauthenticated_data_is_rejected_without_decoding(run, decoded, name):
     async def main():
         async with make_node("a", secret=KEY, limits=Limits(handshake=600)) as a:
             inbox = a.register("sink")
             async with await connect(a) as stream:
                 await stream.send(UNAUTHENTICATED[name])
-                assert (await read_all(stream)).endswith(build_frame(REJECTED))
+                assert (await read_until_closed(stream)).endswith(build_frame(REJECTED))
             await async_wait_until(lambda: not a.connections())
             assert not len(inbox)
 
-    run_asyncio(main)
+    run(main)
     assert decoded == []
 
 
 @pytest.mark.parametrize(("name", "admitted"), [("x@127.0.0.1", True), ("y@127.0.0.1", False)])
 def test_hello_must_have_the_authenticated_name(run, name, admitted):
     async def main():
-        async with make_node("a", secret=KEY, limits=PATIENT) as a, await connect(a) as stream:
+        async with make_node("a", secret=KEY) as a, await connect(a) as stream:
             exchange = DialerExchange(Keyring([KEY.encode()]), name, a.name)
             for byte in build_frame(exchange.receive(await read_frame(stream))):
                 await stream.send(bytes([byte]))
             exchange.receive(await read_frame(stream))
-            await stream.send(HELLO)
+            await stream.send(HELLO_FRAME)
             if admitted:
                 assert decode(await read_frame(stream))[0] == "state"
             else:
-                assert await read_all(stream) == b""
+                assert await read_until_closed(stream) == b""
 
     run(main)
 
@@ -177,7 +174,8 @@ def test_idle_connection_times_out(run, caplog):
             make_node("a", secret=KEY, limits=Limits(handshake=0.05)) as a,
             await connect(a) as stream,
         ):
-            assert (await read_all(stream)).endswith(build_frame(REJECTED))
+            with assert_elapsed(0.05):
+                assert (await read_until_closed(stream)).endswith(build_frame(REJECTED))
 
     run(main)
     assert "did not authenticate within 0.05 s" in caplog.text
@@ -195,7 +193,7 @@ def test_oldest_pending_connection_is_evicted_at_the_limit(run, monkeypatch):
             for _ in range(4):
                 idle.append(await stack.enter_async_context(await connect(a)))
                 await read_frame(idle[-1])
-            assert await read_all(idle[0]) == build_frame(REJECTED)
+            assert await read_until_closed(idle[0]) == build_frame(REJECTED)
             await async_wait_until(lambda: len(a.connections()) == 3)
             async with make_node("b", secret=KEY) as b:
                 await b.sync_join(a.name, *a.listen_addrs)

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
@@ -24,23 +23,33 @@ from heliograph.partisan.discovery import Found, ListSource, Source
 from heliograph.partisan.faults import Fault, Faults
 from heliograph.partisan.protocol.inputs import Fired, TimerKey
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.transport import statefile
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.wire import NodeSpec, encode
 from heliograph.partisan.wire.messages import Shuffle
 from heliograph.telemetry import set_propagator
 from heliograph.testing import Captured, capture
 from heliograph.testing.strict_checks import RunObserver
-from tests.markers import short_timeout
-from tests.partisan.node.conftest import Run
-from tests.partisan.node.telling import Carrying, polling
-from tests.partisan.node.test_causal_ordering import IMPATIENT, unfounded
-from tests.partisan.node.test_overlays import PAIRS, SMALL, SPREADING, group, neighbors
-from tests.partisan.node.test_xbot import OPTIMIZING, six
+from tests.partisan.node.overlays import (
+    FAST_BROADCASTS,
+    RING_VIEWS,
+    SMALL_VIEWS,
+    BroadcastCluster,
+    neighbors,
+    overlay_cluster,
+    xbot_cluster,
+)
+from tests.partisan.node.support import (
+    SHORT_CAUSAL_TIMEOUT,
+    RecordingPropagator,
+    Run,
+    make_orphan_message,
+    poll_gauges,
+    unresponsive_address,
+)
 from tests.support.cluster import (
+    FAST_TIMERS,
     MILLISECOND,
-    QUICK,
-    SLOW_PINGS,
+    NO_PINGS,
     cluster,
     make_node,
     wait_until_connected,
@@ -60,8 +69,8 @@ async def full_mesh() -> None:
     async with (
         cluster("a", "b", trace=True) as (a, b),
         # The third does not ping, so that those it has dialled ping it.
-        make_node("c", protocol=SLOW_PINGS) as c,
-        polling(a, b, c),
+        make_node("c", protocol=NO_PINGS) as c,
+        poll_gauges(a, b, c),
     ):
         await c.sync_join(a.name, a.listen_addrs[0])
         await wait_until_connected([a, b, c])
@@ -89,12 +98,14 @@ async def full_mesh() -> None:
 
 async def partial_views() -> None:
     """Nodes of which one fails; and one whose configuration is another."""
-    async with group(6, lambda: HyParView(SMALL)) as made, polling(made.nodes[0]):
-        first = made.nodes[0]
+    async with (
+        overlay_cluster(6, lambda: HyParView(SMALL_VIEWS)) as overlay,
+        poll_gauges(overlay.nodes[0]),
+    ):
+        first = overlay.nodes[0]
         with capture("partisan.membership.promotion", "partisan.membership.shuffle") as events:
             await events.until("partisan.membership.shuffle")
-            gone = made.nodes.pop()
-            await gone._driver.stop(0)
+            await overlay.crash(overlay.nodes[-1])
             await events.until("partisan.membership.promotion", None, {"outcome": "requested"})
         async with make_node("other") as other:
             with suppress(JoinError):
@@ -117,27 +128,30 @@ def to_the_next(mine: str) -> Callable[[NodeSpec], float]:
 async def optimization() -> None:
     """Nodes of which somebody would always rather have another neighbor."""
     with capture("partisan.membership.optimization") as events:
-        async with six(OPTIMIZING, to_the_next):
+        async with xbot_cluster(to_the_next):
             await events.until("partisan.membership.optimization", None, {"outcome": "requested"})
 
 
 async def trees() -> None:
     """A first broadcast is a flood, and who comes late misses something."""
-    async with anyio.create_task_group(), group(3, lambda: HyParView(SMALL)) as made:
+    async with (
+        anyio.create_task_group(),
+        overlay_cluster(3, lambda: HyParView(SMALL_VIEWS)) as overlay,
+    ):
         with capture("partisan.broadcast.prune", "partisan.broadcast.graft") as events:
-            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
-            for node in made.nodes:
-                await made.reaches_all(node, b"first")
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes))
+            for node in overlay.nodes:
+                await overlay.assert_broadcast_arrives(node, b"first")
             await events.until("partisan.broadcast.prune")
-            late = await made.add("late", manager=HyParView(SMALL))
-            await late.join(made.nodes[0].name, made.nodes[0].listen_addrs[0])
+            late = await overlay.start("late", manager=HyParView(SMALL_VIEWS))
+            await late.join(overlay.nodes[0].name, overlay.nodes[0].listen_addrs[0])
             await events.until("partisan.broadcast.graft")
 
 
 async def gap() -> None:
     """A traced node broadcasts more than it caches, and then an invalid term."""
     tiny = replace(
-        QUICK, broadcast=PlumtreeConfig.in_seconds(memory=1, lazy_tick=0.02, gap_timeout=0)
+        FAST_TIMERS, broadcast=PlumtreeConfig.in_seconds(memory=1, lazy_tick=0.02, gap_timeout=0)
     )
     async with make_node("a", protocol=tiny, trace=True) as a, make_node("b", protocol=tiny) as b:
         news = b.subscribe("news")
@@ -161,8 +175,8 @@ class Never(Source):
 async def discovery() -> None:
     """A node that is left while it looks for others, and while it asks one for its name."""
     async with make_node("found") as found:
-        with socket.create_server(("127.0.0.1", 0)) as silent:
-            addresses = [f"127.0.0.1:{silent.getsockname()[1]}", *found.listen_addrs]
+        with unresponsive_address() as silent_address:
+            addresses = [silent_address, *found.listen_addrs]
             sources: list[Source] = [Never(), ListSource(addresses)]
             with capture("partisan.discovery.contact.stop") as events:
                 async with make_node("seeker", discovery=sources):
@@ -173,7 +187,7 @@ async def calls() -> None:
     """A node calls another's functions, one with what is no term; one is left while it serves."""
     async with make_node("caller") as caller, anyio.create_task_group() as tasks:
 
-        async def in_vain(name: str) -> None:
+        async def call_until_disconnected(name: str) -> None:
             with suppress(NotConnectedError):
                 await caller.call(name, "orders", "never", deadline=100)
 
@@ -185,16 +199,16 @@ async def calls() -> None:
                 assert await caller.call(server.name, "orders", "echo", [1]) == 1
                 with suppress(EncodeError):
                     await caller.call(server.name, "orders", "echo", [object()])
-                tasks.start_soon(in_vain, server.name)
+                tasks.start_soon(call_until_disconnected, server.name)
                 await events.until("partisan.rpc.serve.start", None, {"function": "never"})
 
 
 async def ordering() -> None:
     """A message in causal order whose cause never comes."""
-    async with cluster("a", "b", causal_labels=["talk"], protocol=IMPATIENT) as (a, b):
+    async with cluster("a", "b", causal_labels=["talk"], protocol=SHORT_CAUSAL_TIMEOUT) as (a, b):
         b.register("sink")
         with capture("partisan.message.forced") as events:
-            await a.send(b.name, "sink", unfounded(b, 1))
+            await a.send(b.name, "sink", make_orphan_message(b, 1))
             await events.until("partisan.message.forced")
 
 
@@ -202,13 +216,13 @@ async def detection() -> None:
     """A peer that cannot be reached for a while."""
     options = {
         "protocol": replace(
-            QUICK,
+            FAST_TIMERS,
             ping_timeout=50 * MILLISECOND,
             detection=DetectionConfig(suspicion=50 * MILLISECOND, longest=1, late=10.0),
         ),
         "faults": Faults([Fault("partition", begin=1.0, end=60.0, groups=(("a@127.0.0.1",),))]),
     }
-    async with make_node("a", **options) as a, make_node("b", **options) as b, polling(a):
+    async with make_node("a", **options) as a, make_node("b", **options) as b, poll_gauges(a):
         with capture("partisan.membership.peer.judge", "partisan.detection.health") as events:
             await b.join(a.name, a.listen_addrs[0])
             await events.until("partisan.membership.peer.judge", None, {"outcome": "down"})
@@ -221,15 +235,12 @@ async def disk(folder: Path) -> None:
         await async_wait_until(lambda: keeper.unsaved is not None)
 
 
-@short_timeout
-@pytest.mark.slow
+@pytest.mark.medium
 def test_events_are_emitted_by_their_causes(
-    run: Run, strict: RunObserver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run: Run, catalog_observer: RunObserver, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(statefile, "_RETRY_DELAY_S", 0.02)
-
     async def main() -> None:
-        before = set_propagator(Carrying())
+        before = set_propagator(RecordingPropagator())
         try:
             await full_mesh()
             await partial_views()
@@ -246,45 +257,46 @@ def test_events_are_emitted_by_their_causes(
 
     run(main)
     known = {name for name in load("partisan").events if name.startswith("partisan.")}
-    assert known - strict.emitted == RENAMED
+    assert known - catalog_observer.emitted == RENAMED
 
 
-@pytest.mark.thorough
 def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None:
     async def main() -> None:
         # Nothing is announced before the test lets the time for it come.
         never = 1_000_000 * MILLISECOND
-        slow = replace(SPREADING, broadcast=PlumtreeConfig(lazy_tick=never, exchange_tick=never))
+        slow = replace(
+            FAST_BROADCASTS, broadcast=PlumtreeConfig(lazy_tick=never, exchange_tick=never)
+        )
         seen = telemetry_events.until
-        async with group(0, lambda: HyParView(PAIRS)) as made:
+        async with BroadcastCluster() as overlay:
             for name in ("a", "b", "c"):
-                node = await made.add(name, manager=HyParView(PAIRS), protocol=slow)
+                node = await overlay.start(name, manager=HyParView(RING_VIEWS), protocol=slow)
                 if name != "a":
-                    await node.sync_join("a@127.0.0.1", made.nodes[0].listen_addrs[0])
-            a, b, c = made.nodes
-            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in made.nodes))
+                    await node.sync_join("a@127.0.0.1", overlay.nodes[0].listen_addrs[0])
+            a, b, c = overlay.nodes
+            await async_wait_until(lambda: all(len(neighbors(node)) == 2 for node in overlay.nodes))
             # A node can't prune a neighbor before its own connection to it is open.
             await async_wait_until(
                 lambda: all(len(n._core.trees.plumtree.neighbors) == 2 for n in (a, b, c))
             )
             where = {"node": b.name}
-            async with polling(b):
+            async with poll_gauges(b):
                 await seen("partisan.membership.view", {"count": 2}, {**where, "view": "active"})
                 await seen("partisan.plumtree_broadcast.all_members", {"count": 3}, where)
                 await seen("partisan.plumtree_broadcast.neweagers", {"count": 2}, where)
             # The flood prunes one link of the triangle. Which one depends on the order of arrival,
             # so continue with a receiver that is at one end of it.
-            await made.reaches_all(a, b"flood")
+            await overlay.assert_broadcast_arrives(a, b"flood")
             await async_wait_until(
                 lambda: any(each._core.trees.plumtree.lazy(a.name) for each in (b, c))
             )
             b = b if b._core.trees.plumtree.lazy(a.name) else c
             where = {"node": b.name}
-            async with polling(b):
+            async with poll_gauges(b):
                 of_a = {**where, "root": a.name}
                 await seen("partisan.plumtree_broadcast.lazy_sets", {"count": 1}, of_a)
                 await seen("partisan.plumtree_broadcast.neweagers", {"count": 1}, of_a)
-                await made.reaches_all(a, b"announced")
+                await overlay.assert_broadcast_arrives(a, b"announced")
                 outstanding = "partisan.plumtree_broadcast.outstanding"
                 await async_wait_until(
                     lambda: any(
@@ -297,9 +309,9 @@ def test_gauges_of_views_and_trees(run: Run, telemetry_events: Captured) -> None
                 telemetry_events.clear()
                 await seen(outstanding, {"count": 0}, where, timeout=WAIT_TIMEOUT_S)
             # Who has lost a neighbor for want of room knows where to find another.
-            node = await made.add("d", manager=HyParView(PAIRS))
+            node = await overlay.start("d", manager=HyParView(RING_VIEWS))
             await node.join(a.name, a.listen_addrs[0])
-            async with polling(a):
+            async with poll_gauges(a):
                 await async_wait_until(
                     lambda: any(
                         event.metadata["view"] == "passive" and event.measurements["count"] > 0

@@ -9,10 +9,7 @@ import re
 import signal
 import subprocess
 import sys
-import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, suppress
-from pathlib import Path
 
 import anyio
 import pytest
@@ -22,10 +19,12 @@ from websockets.sync.client import connect
 from heliograph.partisan import FullMesh, ListenError, Node, NodeClosedError
 from tests.support.cluster import make_node, wait_until_connected
 from tests.support.ports import free_port
+from tests.support.processes import REPOSITORY
+from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.waiting import async_wait_until
+from tests.support.waiting import async_wait_until, wait_until
 
-GUIDE = Path(__file__).parents[3] / "docs" / "clustering" / "quickstart.md"
+GUIDE = REPOSITORY / "docs" / "clustering" / "quickstart.md"
 
 
 @pytest.mark.medium
@@ -53,7 +52,6 @@ def test_workers_find_each_other_and_reuse_the_name_of_one_that_exited(run, tmp_
     assert run(main) == [f"web-{number}@127.0.0.1" for number in (1, 2, 3, 2)]
 
 
-@pytest.mark.medium
 def test_workers_that_start_concurrently_find_each_other(run, tmp_path):
     async def serve(node, nodes):
         async with node:
@@ -126,7 +124,7 @@ def connect_to_each_worker(stack, port, *, excluded):
     """Return one websocket for each of four workers, by PID."""
     sockets = {}
 
-    def try_connect(_):
+    def try_connect():
         with suppress(OSError, WebSocketException), ExitStack() as attempt:
             url = f"ws://127.0.0.1:{port}/chat"
             socket = attempt.enter_context(
@@ -136,12 +134,11 @@ def connect_to_each_worker(stack, port, *, excluded):
             if pid not in excluded and sockets.setdefault(pid, socket) is socket:
                 stack.push(attempt.pop_all())
 
-    deadline = time.monotonic() + 4 * WAIT_TIMEOUT_S
-    with ThreadPoolExecutor(4) as pool:
-        while len(sockets) < 4:
-            assert time.monotonic() < deadline, f"only reached the workers {[*sockets]}"
-            [*pool.map(try_connect, range(4))]
-            time.sleep(0.1)
+    def has_reached_all():
+        run_concurrently(*[try_connect] * 4)
+        return len(sockets) >= 4
+
+    wait_until(has_reached_all, timeout=4 * WAIT_TIMEOUT_S, interval=0.1, describe=sockets.keys)
     return sockets
 
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A name server on loopback: real sockets, real messages, a zone that tests may change."""
+"""A DNS server on the loopback interface, with a zone that tests can change."""
 
 from __future__ import annotations
 
@@ -15,23 +15,21 @@ import dns.rdatatype
 import dns.rrset
 
 
-class NameServer:
-    """Answers over UDP and TCP from a zone, in a thread of its own.
+class FakeNameServer:
+    """Responds to DNS queries over UDP and TCP, in background threads.
 
     Attributes:
-        address: Where it is asked, `host:port`.
-        zone: Records as text by name and type: `{("orders.test.", "A"): ["127.0.0.1"]}`. A name
-            of which there is nothing does not exist.
-        cut: Whether answers over UDP say that they are cut short, so that TCP is asked.
-        silent: Whether it does not answer at all.
-        asked: Names and types that were asked for, with how.
+        address: The `host:port` on which it listens.
+        zone: The records by name and type, such as `{("orders.test.", "A"): ["127.0.0.1"]}`. A
+            name without any records gets an NXDOMAIN response.
+        truncate_udp: Whether UDP responses are marked as truncated, so that clients retry over TCP.
+        queries: The name, record type and transport of each query received.
     """
 
     def __init__(self) -> None:
         self.zone: dict[tuple[str, str], list[str]] = {}
-        self.cut = False
-        self.silent = False
-        self.asked: list[tuple[str, str, str]] = []
+        self.truncate_udp = False
+        self.queries: list[tuple[str, str, str]] = []
 
     def __enter__(self) -> Self:
         while True:
@@ -40,12 +38,12 @@ class NameServer:
             try:
                 self._udp.bind(self._tcp.getsockname())
                 break
-            except OSError:  # somebody else's
+            except OSError:  # the UDP port with this number is in use
                 self._tcp.close()
                 self._udp.close()
         host, self.port = self._tcp.getsockname()
         self.address = f"{host}:{self.port}"
-        self._ended = False
+        self._stopping = False
         self._threads = [
             threading.Thread(target=self._serve_udp),
             threading.Thread(target=self._serve_tcp),
@@ -55,9 +53,9 @@ class NameServer:
         return self
 
     def __exit__(self, *exc: object) -> None:
-        self._ended = True
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as wake:
-            wake.sendto(b"", ("127.0.0.1", self.port))
+        self._stopping = True
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as wakeup:
+            wakeup.sendto(b"", ("127.0.0.1", self.port))
         socket.create_connection(("127.0.0.1", self.port)).close()
         for thread in self._threads:
             thread.join()
@@ -67,32 +65,31 @@ class NameServer:
     def _serve_udp(self) -> None:
         while True:
             data, peer = self._udp.recvfrom(4096)
-            if self._ended:
+            if self._stopping:
                 return
-            if not self.silent:
-                self._udp.sendto(self._answer(data, "udp"), peer)
+            self._udp.sendto(self._build_response(data, "udp"), peer)
 
     def _serve_tcp(self) -> None:
         while True:
             connection, _ = self._tcp.accept()
             with connection, connection.makefile("rb") as file:
-                if self._ended:
+                if self._stopping:
                     return
                 (size,) = struct.unpack(">H", file.read(2))
-                answer = self._answer(file.read(size), "tcp")
-                connection.sendall(struct.pack(">H", len(answer)) + answer)
+                response = self._build_response(file.read(size), "tcp")
+                connection.sendall(struct.pack(">H", len(response)) + response)
 
-    def _answer(self, data: bytes, how: str) -> bytes:
+    def _build_response(self, data: bytes, transport: str) -> bytes:
         query = dns.message.from_wire(data)
         (question,) = query.question
-        name, kind = question.name.to_text(), dns.rdatatype.to_text(question.rdtype)
-        self.asked.append((name, kind, how))
+        name, record_type = question.name.to_text(), dns.rdatatype.to_text(question.rdtype)
+        self.queries.append((name, record_type, transport))
         response = dns.message.make_response(query)
         response.flags |= dns.flags.AA
-        if how == "udp" and self.cut:
+        if transport == "udp" and self.truncate_udp:
             response.flags |= dns.flags.TC
-        elif records := self.zone.get((name, kind)):
-            response.answer.append(dns.rrset.from_text_list(name, 0, "IN", kind, records))
-        elif not any(known == name for known, _ in self.zone):
+        elif records := self.zone.get((name, record_type)):
+            response.answer.append(dns.rrset.from_text_list(name, 0, "IN", record_type, records))
+        elif not any(zone_name == name for zone_name, _ in self.zone):
             response.set_rcode(dns.rcode.NXDOMAIN)
         return response.to_wire()
