@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import json
-import os
 import queue
 import re
 import signal
@@ -12,8 +11,6 @@ import socket
 import subprocess
 import sys
 import threading
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -26,7 +23,9 @@ from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
 from heliograph.cli.collect import _enqueuer
 from tests.support.cli import RunCli
-from tests.support.otlp_samples import TRACE, logs_request, metrics_request, traces_request
+from tests.support.http_client import http_get, http_request
+from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
+from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 ANYWHERE = ("--http", "127.0.0.1:0", "--grpc", "127.0.0.1:0")
@@ -57,13 +56,12 @@ class Collector:
 
 @contextmanager
 def collecting(*options: str, **variables: str) -> Iterator[Collector]:
-    clean = {"FORCE_COLOR": "", "NO_COLOR": "", "PYTHONUTF8": "1"}
     with subprocess.Popen(
         [sys.executable, "-m", "heliograph", "collect", *options],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        env=os.environ | clean | variables,
+        env=clean_environment(**variables),
     ) as process:
         try:
             yield Collector(process)
@@ -78,17 +76,10 @@ def addresses(talk: str) -> tuple[str, str]:
 
 
 def send(address: str, path: str = "/v1/traces", body: bytes | None = None) -> int:
-    request = urllib.request.Request(
-        f"http://{address}{path}",
-        data=PATHS[path]().SerializeToString() if body is None else body,
-        headers={"Content-Type": "application/x-protobuf"},
-    )
-    try:
-        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
-            return int(response.status)
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code
+    if body is None:
+        body = PATHS[path]().SerializeToString()
+    headers = {"Content-Type": "application/x-protobuf"}
+    return http_request(f"http://{address}{path}", body=body, headers=headers).status
 
 
 @pytest.mark.thorough
@@ -102,7 +93,7 @@ def test_received_data_is_printed_and_summarized() -> None:
                 "/opentelemetry.proto.collector.trace.v1.TraceService/Export"
             )
             export(traces_request().SerializeToString(), timeout=WAIT_TIMEOUT_S)
-        assert collector.read() == f"trace {TRACE}  shop  1 span  4.00 µs\n"
+        assert collector.read() == f"trace {TRACE_ID}  shop  1 span  4.00 µs\n"
         assert "checkout  4.00 µs  ━━━━━━━━━━━━  server  error: no money" in collector.read()
         send(http, "/v1/metrics")
         assert collector.read().startswith("exponential\t\tcount 0\t")
@@ -125,10 +116,9 @@ def test_received_data_also_appears_on_the_page() -> None:
         page = collector.said().split()[-1]
         http, _ = addresses(collector.said())
         assert send(http) == 200
-        with urllib.request.urlopen(f"{page}latest", timeout=WAIT_TIMEOUT_S) as answer:
-            items = json.loads(answer.read())["items"]
-        assert [each["id"] for topic, _, each in items if topic == "trace"] == [TRACE]
-        assert TRACE[:8] in collector.end()[0]
+        items = json.loads(http_get(f"{page}latest"))["items"]
+        assert [each["id"] for topic, _, each in items if topic == "trace"] == [TRACE_ID]
+        assert TRACE_ID[:8] in collector.end()[0]
 
 
 def test_a_page_that_cannot_be_served_is_an_error(run_cli: RunCli) -> None:
@@ -156,7 +146,7 @@ def test_metrics_of_a_service_stand_below_its_name() -> None:
     assert 'metrics  \x1b[0m"shop\\u001b[2J"' in shown
     assert "  gauge " in shown
     assert "\x1b[2J" not in shown
-    assert f"\x1b[1m{TRACE}" in shown
+    assert f"\x1b[1m{TRACE_ID}" in shown
 
 
 def many_logs(count: int) -> bytes:
@@ -222,7 +212,7 @@ def test_for_programs_each_thing_is_one_object_on_a_line() -> None:
     things = [json.loads(line) for line in found.splitlines()]
     assert [each["kind"] for each in things] == ["span", *["point"] * 8, "log", "summary"]
     assert {(each["version"], each["command"]) for each in [listening, *things]} == {(1, "collect")}
-    assert things[0]["trace_id"] == TRACE
+    assert things[0]["trace_id"] == TRACE_ID
     assert {key: things[-1][key] for key in ("spans", "points", "logs", "refused")} == {
         "spans": 1,
         "points": 8,
@@ -240,7 +230,7 @@ def test_collect_exits_when_idle() -> None:
         shown, talk = collector.process.communicate(timeout=WAIT_TIMEOUT_S)
 
     # What was not quite due yet is shown all the same.
-    assert f"trace {TRACE}" in shown
+    assert f"trace {TRACE_ID}" in shown
     assert talk.startswith("Received 1 span, ")
 
 
@@ -298,9 +288,7 @@ sys.modules[{missing!r}] = None
 from heliograph.cli import main
 sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{options!r}]))
 """
-    result = subprocess.run(
-        [sys.executable, "-c", code], capture_output=True, text=True, check=False
-    )
+    result = run_process(sys.executable, "-c", code)
 
     assert result.stderr == (
         f'heliograph: this command needs {needed}: pip install "heliograph[{extras}]"\n'

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.processes import EXAMPLES, run_process
 
 # Serves one application, asks it for an order, and ends.
 SERVED = """
@@ -143,26 +143,19 @@ def order(number: int): ...
 """
 
 
-def command(folder: Path, application: str, *options: str, server: str = ASGI) -> list[str]:
+def command(directory: Path, application: str, *options: str, server: str = ASGI) -> list[str]:
     """Write a service; return the command that runs it under `collect`."""
     program = SERVED.format(application=ORDER + application) + server
-    (folder / "service.py").write_text(program, "utf-8")
+    (directory / "service.py").write_text(program, "utf-8")
     collect = [sys.executable, "-m", "heliograph", "collect", "--json", *options]
     return [*collect, "--", sys.executable, "service.py"]
 
 
 def collected(
-    folder: Path, application: str, *options: str, server: str = ASGI
+    directory: Path, application: str, *options: str, server: str = ASGI
 ) -> tuple[list[dict], str]:
     """Run a service under `collect`; return what arrived, and what was said about it."""
-    done = subprocess.run(
-        command(folder, application, *options, server=server),
-        cwd=folder,
-        capture_output=True,
-        text=True,
-        timeout=WAIT_TIMEOUT_S,
-        check=False,
-    )
+    done = run_process(*command(directory, application, *options, server=server), cwd=directory)
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
 
 
@@ -255,7 +248,7 @@ def test_a_program_that_nothing_observes_explains_the_silence(tmp_path: Path) ->
 
 @pytest.mark.thorough
 def test_a_verdict_judges_only_what_the_program_exports_itself(tmp_path: Path) -> None:
-    catalog = Path(__file__).parents[2] / "examples" / "shop" / "shop.yaml"
+    catalog = EXAMPLES / "shop" / "shop.yaml"
 
     arrived, _ = collected(tmp_path, FASTAPI, "--catalog", str(catalog))
 

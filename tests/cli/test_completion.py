@@ -2,7 +2,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from click.shell_completion import ShellComplete
 
 from heliograph.cli.root import root
 from tests.support.cli import RunCli
+from tests.support.processes import run_process
 
 
 def completed(*words: str) -> list[str]:
@@ -40,7 +40,7 @@ def test_the_script_for_bash_is_sound_and_completes(run_cli: RunCli, workdir: Pa
         'COMPREPLY=()\n_heliograph_completion heliograph\necho "${COMPREPLY[@]}"\n'
     )
 
-    result = subprocess.run([bash, "-c", asking], capture_output=True, text=True, check=False)
+    result = run_process(bash, "-c", asking)
 
     assert (result.stdout, result.stderr) == ("check\n", "")
 

@@ -14,29 +14,12 @@ from pathlib import Path
 
 import pytest
 
-import heliograph as heliograph_package
+import heliograph
 from heliograph.cli import ExitCode, main
+from tests.support.cli import run_cli_process
+from tests.support.processes import run_process
 
 HEAVY = ("rich", "yaml", "asyncio", "tomllib", "heliograph.catalog", "opentelemetry")
-
-
-def python(
-    *arguments: str, env: dict[str, str] | None = None, cwd: Path | None = None
-) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, *arguments],
-        capture_output=True,
-        text=True,
-        check=False,
-        env={**os.environ, **(env or {})},
-        cwd=cwd,
-    )
-
-
-def heliograph(
-    *arguments: str, env: dict[str, str] | None = None, cwd: Path | None = None
-) -> subprocess.CompletedProcess[str]:
-    return python("-m", "heliograph", *arguments, env=env, cwd=cwd)
 
 
 @pytest.mark.thorough
@@ -53,7 +36,7 @@ def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> N
         print("heavy:", heavy, file=sys.stderr)
     """
 
-    result = python("-c", textwrap.dedent(code))
+    result = run_process(sys.executable, "-c", textwrap.dedent(code))
 
     assert result.stderr.splitlines()[-1] == "heavy: []"
 
@@ -67,12 +50,12 @@ def test_rows_in_a_pipe_need_no_rich() -> None:
         print("rich" in sys.modules, file=sys.stderr)
     """
 
-    assert python("-c", textwrap.dedent(code)).stderr == "False\n"
+    assert run_process(sys.executable, "-c", textwrap.dedent(code)).stderr == "False\n"
 
 
 @pytest.mark.medium
 def test_version_matches_the_distribution() -> None:
-    result = heliograph("--version")
+    result = run_cli_process("--version")
 
     assert result.stdout == f"heliograph {version('heliograph')}\n"
     assert result.returncode == ExitCode.OK
@@ -105,7 +88,7 @@ def test_a_missing_package_is_one_clear_line_with_an_extra_that_is_enough(
         sys.exit(main({arguments!r}))
     """
 
-    result = python("-c", textwrap.dedent(code), env={"FORCE_COLOR": "1"})
+    result = run_process(sys.executable, "-c", textwrap.dedent(code), FORCE_COLOR="1")
 
     assert result.stderr == (
         f'heliograph: this command needs {needed}: pip install "heliograph[{extras}]"\n'
@@ -117,7 +100,7 @@ def test_a_missing_package_is_one_clear_line_with_an_extra_that_is_enough(
 def test_the_version_needs_no_extra() -> None:
     code = "import sys; sys.modules['click'] = None; from heliograph.cli import main; "
 
-    result = python("-c", f"{code}sys.exit(main(['--version']))")
+    result = run_process(sys.executable, "-c", f"{code}sys.exit(main(['--version']))")
 
     assert result.stdout == f"heliograph {version('heliograph')}\n"
     assert result.returncode == ExitCode.OK
@@ -131,7 +114,7 @@ def test_another_missing_module_is_our_own_mistake() -> None:
         main([])
     """
 
-    assert "ModuleNotFoundError" in python("-c", textwrap.dedent(code)).stderr
+    assert "ModuleNotFoundError" in run_process(sys.executable, "-c", textwrap.dedent(code)).stderr
 
 
 @pytest.mark.medium
@@ -151,7 +134,7 @@ def test_exit_codes(arguments: list[str], code: ExitCode) -> None:
 
 @pytest.mark.medium
 def test_data_goes_to_standard_output_and_talk_to_standard_error(tmp_path: Path) -> None:
-    result = heliograph("catalog", "new", "shop", cwd=tmp_path)
+    result = run_cli_process("catalog", "new", "shop", cwd=tmp_path)
 
     assert result.stdout == "shop.yaml\n"
     assert result.stderr == "Next: edit it, then run: heliograph catalog check shop.yaml\n"
@@ -224,7 +207,7 @@ def test_an_interrupt_before_the_command_began(monkeypatch: pytest.MonkeyPatch) 
 def test_colour_is_for_people(env: dict[str, str], *, coloured: bool, table: bool) -> None:
     clean = {"FORCE_COLOR": "", "NO_COLOR": ""} | env
 
-    text = heliograph("catalog", "list", "modboss", env=clean).stdout
+    text = run_cli_process("catalog", "list", "modboss", **clean).stdout
 
     assert ("\x1b[36m" in text) is coloured
     assert ("─" in text) is table
@@ -239,13 +222,13 @@ def test_unencodable_output_does_not_fail(tmp_path: Path, forced: str, shown: st
     )
 
     env = {"PYTHONIOENCODING": "ascii", "FORCE_COLOR": forced}
-    result = heliograph("catalog", "list", "shop.yaml", env=env, cwd=tmp_path)
+    result = run_cli_process("catalog", "list", "shop.yaml", cwd=tmp_path, **env)
 
     assert result.returncode == ExitCode.OK
     assert shown in result.stdout
 
 
-MODULE = Path(heliograph_package.__file__).with_name("__main__.py")
+MODULE = Path(heliograph.__file__).with_name("__main__.py")
 
 
 def test_cli_runs_as_a_module(

@@ -3,10 +3,10 @@
 
 from __future__ import annotations
 
+import functools
 import json
-import subprocess
-import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -20,23 +20,28 @@ from heliograph.web.history import History
 from heliograph.web.history.database import FILE_NAME
 from tests.support import history_samples as samples
 from tests.support.cli import RunCli
-from tests.support.otlp_samples import span
+from tests.support.otlp_samples import build_span
+from tests.support.processes import run_python
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 # A service with a live page, two orders and a failure.
-SERVICE = """
+SERVICE = f"""
 import logging
 import sys
 
 from opentelemetry import trace
 
 from heliograph import otel, web
+from heliograph.web.history.recorder import Recorder
 
+Recorder.exit_timeout = {WAIT_TIMEOUT_S}  # a busy machine may need more than the default second
 bridge = otel.configure("none", service_name="shop", everything=True)
 web.wsgi(page=web.Page(folder=sys.argv[1] if sys.argv[1:] else None))
 tracer = trace.get_tracer("shop")
 for number in (14, 15):
     try:
-        with tracer.start_as_current_span(f"GET /orders/{number}", attributes={"order.id": number}):
+        attributes = {{"order.id": number}}
+        with tracer.start_as_current_span(f"GET /orders/{{number}}", attributes=attributes):
             logging.getLogger("shop").warning("order %s", number)
             if number == 14:
                 raise LookupError("no customer")
@@ -47,19 +52,38 @@ bridge.shutdown()
 """
 
 
+@pytest.fixture(scope="module")
+def run_service(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Path]:
+    """Run the service once for each set of arguments, and return its working directory."""
+
+    @functools.cache
+    def run(*arguments: str) -> Path:
+        directory = tmp_path_factory.mktemp("service")
+        (directory / "tmp").mkdir()
+        # The page's default directory depends on both of these variables.
+        variables = {"TMPDIR": str(directory / "tmp"), "PYTEST_VERSION": pytest.__version__}
+        run_python("-c", SERVICE, *arguments, cwd=directory, **variables)
+        return directory
+
+    return run
+
+
 @pytest.fixture
-def service(workdir: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
-    """A service that was started where the command is called, and has ended."""
-    temporary = workdir / "tmp"
-    temporary.mkdir()
-    monkeypatch.setenv("TMPDIR", str(temporary))
+def service(
+    run_service: Callable[..., Path],
+    workdir: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    request: pytest.FixtureRequest,
+) -> None:
+    """Change from `workdir` to the working directory of a service that has exited."""
+    has_named_directory = getattr(request, "param", False)
+    directory = run_service("kept") if has_named_directory else run_service()
+    monkeypatch.chdir(directory)
+    monkeypatch.setenv("TMPDIR", str(directory / "tmp"))
     monkeypatch.setattr(tempfile, "tempdir", None)
-    named = [str(workdir / "kept")] if getattr(request, "param", False) else []
-    subprocess.run([sys.executable, "-c", SERVICE, *named], check=True)
 
 
 @pytest.mark.medium
-@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 @pytest.mark.parametrize("service", [False, True], indirect=True, ids=["own folder", "named"])
 def test_a_failed_request_has_its_stack_trace_and_its_log_lines(run_cli: RunCli) -> None:
@@ -77,10 +101,10 @@ def test_a_failed_request_has_its_stack_trace_and_its_log_lines(run_cli: RunCli)
 @pytest.mark.parametrize("in_span", [False, True])
 def test_a_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_span: bool) -> None:
     told = {"exception.type": "Overdue", "exception.stacktrace": "Traceback\nfees.Overdue: 3 days"}
-    events = [(samples.NOW, "exception", {**told, "exception.type": "fees.Overdue"})] * in_span
-    spans = [("t", samples.span("GET /fees", status="error", events=events))]
-    logs = [samples.log(severity=17, trace_id="t", attributes=told)]
-    History(tmp_path / FILE_NAME).write(spans, logs, samples.worker())
+    events = [(samples.NOW_NS, "exception", {**told, "exception.type": "fees.Overdue"})] * in_span
+    spans = [("t", samples.build_span("GET /fees", status="error", events=events))]
+    logs = [samples.build_log(severity=17, trace_id="t", attributes=told)]
+    History(tmp_path / FILE_NAME).write(spans, logs, samples.build_worker())
 
     found = run_cli("search", "--failed", "--folder", str(tmp_path))
 
@@ -88,7 +112,6 @@ def test_a_logged_exception_is_printed_once(run_cli: RunCli, tmp_path: Path, in_
 
 
 @pytest.mark.medium
-@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_words_select_and_scripts_get_json(run_cli: RunCli) -> None:
     (request,) = json.loads(run_cli("search", "order.id=15", "--json").stdout)["requests"]
@@ -99,7 +122,6 @@ def test_words_select_and_scripts_get_json(run_cli: RunCli) -> None:
 
 
 @pytest.mark.medium
-@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_log_lines_outside_of_requests_are_found(run_cli: RunCli) -> None:
     assert run_cli("search", "closing").output.endswith("  closing\n")
@@ -109,7 +131,6 @@ def test_log_lines_outside_of_requests_are_found(run_cli: RunCli) -> None:
 
 
 @pytest.mark.medium
-@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_results_beyond_the_limit_are_mentioned(run_cli: RunCli) -> None:
     assert "Showing the newest 1." in run_cli("search", "orders", "--limit", "1").stderr
@@ -117,12 +138,11 @@ def test_results_beyond_the_limit_are_mentioned(run_cli: RunCli) -> None:
 
 
 @pytest.mark.medium
-@pytest.mark.flaky(reason="the exiting service has one second of real time to write its data")
 @pytest.mark.usefixtures("service")
 def test_a_service_is_found_by_the_folder_in_which_it_was_started(
-    workdir: Path, monkeypatch: pytest.MonkeyPatch, run_cli: RunCli
+    monkeypatch: pytest.MonkeyPatch, run_cli: RunCli
 ) -> None:
-    monkeypatch.chdir(workdir / "tmp")
+    monkeypatch.chdir("tmp")
 
     assert run_cli("search", "--failed").exit_code == ExitCode.UNREACHABLE
     assert "GET /orders/14" in run_cli("search", "--failed", "--folder", "..").output
@@ -134,7 +154,7 @@ def test_collect_page_is_searchable_while_it_runs(
     monkeypatch.setenv("TMPDIR", str(workdir))
     monkeypatch.setattr(tempfile, "tempdir", None)
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        page.take(Batch(spans=(span("a", name="GET /orders/14"),)))
+        page.take(Batch(spans=(build_span("a", name="GET /orders/14"),)))
 
         assert "GET /orders/14" in run_cli("search", "orders/14").output
 
@@ -150,9 +170,11 @@ def test_without_a_page_it_says_how_to_get_one(tmp_path: Path, run_cli: RunCli) 
 
 def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, workdir):
     stack = '  File "/site-packages/orm/a.py", line 7, in run\n  File "/srv/a.py", line 1, in f\nE'
-    events = [(samples.NOW, "exception", {"exception.stacktrace": stack})]
-    request = samples.span("a", status="error", attributes={"url.path": "/a\nb"}, events=events)
-    History(workdir / FILE_NAME).write([("t", request)], [], samples.worker())
+    events = [(samples.NOW_NS, "exception", {"exception.stacktrace": stack})]
+    request = samples.build_span(
+        "a", status="error", attributes={"url.path": "/a\nb"}, events=events
+    )
+    History(workdir / FILE_NAME).write([("t", request)], [], samples.build_worker())
 
     text = run_cli("search", "--folder", str(workdir)).output
 
@@ -164,7 +186,9 @@ def test_each_result_is_one_line_and_library_frames_are_only_in_json(run_cli, wo
 
 def test_requests_of_a_pytest_run_are_not_found_outside_of_it(run_cli, workdir, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(workdir))
-    History(Page().place() / FILE_NAME).write([("t", samples.span("a"))], [], samples.worker())
+    History(Page().place() / FILE_NAME).write(
+        [("t", samples.build_span("a"))], [], samples.build_worker()
+    )
     assert run_cli("search").exit_code == ExitCode.OK
 
     monkeypatch.delenv("PYTEST_VERSION")

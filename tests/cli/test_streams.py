@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.processes import run_process
+
 
 def run(command: str, closed: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     script = f'exec "$0" -m heliograph {command} {closed}'
-    return subprocess.run(
-        ["sh", "-c", script, sys.executable], cwd=cwd, capture_output=True, text=True, check=False
-    )
+    return run_process("sh", "-c", script, sys.executable, cwd=cwd)
 
 
 @pytest.mark.slow

@@ -9,7 +9,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 from collections import Counter
 from pathlib import Path
 from xml.etree import ElementTree
@@ -17,7 +16,9 @@ from xml.etree import ElementTree
 import pytest
 
 from heliograph.cli import ExitCode
-from tests.apps.verdict.telemetry import SHOP
+from tests.support.cli import run_cli_process
+from tests.support.conformance_samples import SHOP_CATALOG
+from tests.support.processes import EXAMPLES, clean_environment, run_python
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PROGRAM = """
@@ -49,23 +50,14 @@ if __name__ == "__main__":
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Path:
-    (tmp_path / "shop.yaml").write_text(SHOP, encoding="utf-8")
+    (tmp_path / "shop.yaml").write_text(SHOP_CATALOG, encoding="utf-8")
     (tmp_path / "program.py").write_text(PROGRAM, encoding="utf-8")
     (tmp_path / "sender.py").write_text(SENDER, encoding="utf-8")
     return tmp_path
 
 
-def collect(folder: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    clean = {"FORCE_COLOR": "", "NO_COLOR": "", "PYTHONUTF8": "1"}
-    return subprocess.run(
-        [sys.executable, "-m", "heliograph", "collect", *arguments],
-        capture_output=True,
-        text=True,
-        cwd=folder,
-        env=os.environ | clean | variables,
-        timeout=WAIT_TIMEOUT_S,
-        check=False,
-    )
+def collect(directory: Path, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    return run_cli_process("collect", *arguments, cwd=directory, **variables)
 
 
 @pytest.mark.thorough
@@ -146,11 +138,6 @@ def test_an_empty_run_is_no_success(shop: Path) -> None:
 # -- The official SDKs -----------------------------------------------------------------------------
 
 PROGRAMS = Path(__file__).parents[1] / "apps" / "verdict"
-NODE = (
-    "@opentelemetry/api@1.9.1",
-    "@opentelemetry/api-logs@0.223.2",
-    "@opentelemetry/sdk-node@0.223.2",
-)
 MISTAKES = {
     "undeclared": ("missing_attribute", "shop.checkout", "shop.coupon"),
     "misspelt": ("missing_attribute", "shop.checkout", "shop.metod"),
@@ -163,20 +150,20 @@ MISTAKES = {
 }
 
 
-def verdict(folder: Path, *command: str, **variables: str) -> dict[str, object]:
+def verdict(directory: Path, *command: str, **variables: str) -> dict[str, object]:
     run = collect(
-        folder, "--catalog", "shop.yaml", "--strict", "--json", "--", *command, **variables
+        directory, "--catalog", "shop.yaml", "--strict", "--json", "--", *command, **variables
     )
     found: dict[str, object] = json.loads(run.stdout.splitlines()[-1])
     assert run.returncode == {"passed": 0, "failed": 1, "nothing": 6}[str(found["result"])]
     return found
 
 
-def check_mistakes(folder: Path, *command: str, **variables: str) -> None:
+def check_mistakes(directory: Path, *command: str, **variables: str) -> None:
     """A right program has no finding, and each mistake of a wrong one is found once."""
-    right = verdict(folder, *command, **variables)
-    wrong = verdict(folder, *command, *MISTAKES, **variables)
-    misnamed = verdict(folder, *command, "span", **variables)
+    right = verdict(directory, *command, **variables)
+    wrong = verdict(directory, *command, *MISTAKES, **variables)
+    misnamed = verdict(directory, *command, "span", **variables)
 
     assert (right["result"], right["findings"], right["spans"]) == ("passed", [], 3)
     assert faults(wrong) == Counter(MISTAKES.values())
@@ -193,23 +180,6 @@ def faults(found: dict[str, object]) -> Counter[object]:
 @pytest.mark.thorough
 def test_the_python_sdk_is_judged(shop: Path) -> None:
     check_mistakes(shop, sys.executable, str(PROGRAMS / "sdk_shop.py"))
-
-
-@pytest.fixture(scope="session")
-def node_modules() -> Path:
-    """The official SDK for Node, installed once for all runs on this machine."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "heliograph-tests"
-    wanted = cache / "-".join(each.rpartition("@")[2] for each in NODE)
-    if not wanted.exists():
-        cache.mkdir(parents=True, exist_ok=True)
-        made = tempfile.mkdtemp(dir=cache)
-        options = ("--no-audit", "--no-fund", "--ignore-scripts", "--prefix", made)
-        subprocess.run(["npm", "install", *options, *NODE], check=True, timeout=280)
-        try:
-            Path(made).rename(wanted)
-        except OSError:  # another worker was faster
-            shutil.rmtree(made)
-    return wanted / "node_modules"
 
 
 @pytest.mark.slow
@@ -229,10 +199,9 @@ def test_the_node_sdk_is_judged(shop: Path, node_modules: Path, variables: dict[
 
 @pytest.mark.slow
 def test_the_example_of_a_node_program_passes(shop: Path, node_modules: Path) -> None:
-    examples = Path(__file__).parents[2] / "examples"
     for name in ("orders.js", "package.json"):
-        shutil.copy(examples / "ci" / name, shop)
-    options = ("--catalog", str(examples / "shop" / "shop.yaml"), "--strict")
+        shutil.copy(EXAMPLES / "ci" / name, shop)
+    options = ("--catalog", str(EXAMPLES / "shop" / "shop.yaml"), "--strict")
 
     run = collect(shop, *options, "--", "npm", "test", NODE_PATH=str(node_modules))
 
@@ -277,18 +246,28 @@ while True:
     time.sleep(60)
 """
 
+# If only `collect` is interrupted, it waits ten seconds before it forwards the signal.
+CLI_WITH_SHORT_FORWARD_DELAY = """
+import sys
+from heliograph.apps.verdict import command
+from heliograph.cli import main
+command._SIGNAL_FORWARD_DELAY_S = 0.1
+sys.exit(main())
+"""
+
 
 @pytest.mark.medium
-@pytest.mark.parametrize("everyone", [True, pytest.param(False, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("everyone", [True, False])
 def test_an_interrupt_ends_the_command_and_is_reported(shop: Path, everyone: bool) -> None:
     (shop / "sleeper.py").write_text(SLEEPER, encoding="utf-8")
     arguments = ("--catalog", "shop.yaml", "--", sys.executable, "sleeper.py")
+    cli = ("-m", "heliograph") if everyone else ("-c", CLI_WITH_SHORT_FORWARD_DELAY)
     with subprocess.Popen(
-        [sys.executable, "-m", "heliograph", "collect", *arguments],
+        [sys.executable, *cli, "collect", *arguments],
         stdout=subprocess.PIPE,
         text=True,
         cwd=shop,
-        env=os.environ | {"FORCE_COLOR": "", "PYTHONUTF8": "1"},
+        env=clean_environment(),
         start_new_session=True,
     ) as process:
         assert process.stdout is not None
@@ -394,17 +373,11 @@ def test_without_a_command_it_judges_what_others_send(shop: Path) -> None:
         stderr=subprocess.PIPE,
         text=True,
         cwd=shop,
-        env=os.environ | {"FORCE_COLOR": "", "PYTHONUTF8": "1"},
+        env=clean_environment(),
     ) as process:
         assert process.stdout is not None
         endpoint = f"http://{json.loads(process.stdout.readline())['http']}"
-        subprocess.run(
-            [sys.executable, "sender.py"],
-            check=True,
-            cwd=shop,
-            env=os.environ | {"OTEL_EXPORTER_OTLP_ENDPOINT": endpoint},
-            timeout=WAIT_TIMEOUT_S,
-        )
+        run_python("sender.py", cwd=shop, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint)
         process.send_signal(signal.SIGINT)
         printed, _ = process.communicate(timeout=WAIT_TIMEOUT_S)
 

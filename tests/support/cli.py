@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fixtures that run the `heliograph` command in this process, in a temporary working directory.
+"""Runs the `heliograph` command, either in this process or in a new one.
 
-They are available everywhere below `tests/cli`. Other directories import them.
+The fixtures are available everywhere below `tests/cli`. Other directories import them.
 """
 
 from __future__ import annotations
 
 import json
+import subprocess
+import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from heliograph.cli.root import root
+from tests.support.processes import run_process
 
 SHOP_CATALOG = """
 catalog: shop
@@ -72,3 +75,10 @@ def run_cli_json(run_cli: RunCli) -> Callable[..., Any]:
         return document
 
     return run
+
+
+def run_cli_process(
+    *arguments: str, cwd: Path | None = None, **variables: str
+) -> subprocess.CompletedProcess[str]:
+    """Run the command in a new process, with additional environment variables."""
+    return run_process(sys.executable, "-m", "heliograph", *arguments, cwd=cwd, **variables)

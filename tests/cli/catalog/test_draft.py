@@ -4,14 +4,13 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
 import sys
 
 import pytest
 
 from heliograph.catalog.loading.loader import load_document
 from tests.support.collectors import FakeCollector
+from tests.support.processes import run_process
 
 PROGRAM = """
 import atexit, sys
@@ -35,14 +34,7 @@ def run(tmp_path):
     (tmp_path / "first.py").write_text(PROGRAM)
 
     def run(*arguments, **variables):
-        return subprocess.run(
-            [sys.executable, *arguments],
-            cwd=tmp_path,
-            env={**os.environ, **variables},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        return run_process(sys.executable, *arguments, cwd=tmp_path, **variables)
 
     return run
 
@@ -55,9 +47,9 @@ def test_the_program_exports_with_its_draft_what_it_could_not_export_before(run,
     made = run(*DRAFT, "first.py", "--all")
 
     assert (made.returncode, made.stderr.splitlines()[0]) == (0, "Wrote shop.yaml mail.yaml")
-    with FakeCollector() as far:
-        alone = run("first.py", "--all", OTEL_EXPORTER_OTLP_ENDPOINT=far.http)
-        span, log = far.span("shop.checkout"), far.log("shop.order.placed")
+    with FakeCollector() as collector:
+        alone = run("first.py", "--all", OTEL_EXPORTER_OTLP_ENDPOINT=collector.http)
+        span, log = collector.span("shop.checkout"), collector.log("shop.order.placed")
     assert made.stdout == alone.stdout
     assert span.attributes == {"shop.order_id": "A-17", "shop.lines": 3}
     assert log.attributes == {"shop.order_id": "A-17", "shop.count": 1}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serves a web page that exports a span by the official JavaScript SDK, without a bundler."""
+"""Serves a web page that exports a span with the official JavaScript SDK, without a bundler."""
 
 from __future__ import annotations
 
@@ -10,9 +10,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-__all__ = ["page_of"]
-
-PAGE = """<!doctype html>
+_PAGE_HTML = """<!doctype html>
 <title>shop</title>
 <script type="importmap">IMPORTS</script>
 <script type="module">
@@ -28,56 +26,58 @@ provider.forceFlush().then(() => { document.title = "sent"; });
 """
 
 
-def _imports(modules: Path) -> dict[str, str]:
-    """Where a browser finds what the packages import by name."""
-    found = {}
-    for file in (modules / "@opentelemetry").glob("*/package.json"):
+def _build_import_map(node_modules: Path) -> dict[str, str]:
+    """Return the URL path of each module that the packages import by name."""
+    paths = {}
+    for file in (node_modules / "@opentelemetry").glob("*/package.json"):
         package = json.loads(file.read_text("utf-8"))
         name = package["name"]
-        for place, said in package.get("exports", {".": package}).items():
-            module = said.get("module") or said.get("default")
+        for subpath, export in package.get("exports", {".": package}).items():
+            module = export.get("module") or export.get("default")
             if isinstance(module, dict):
                 module = module["default"]
             if module is not None:
-                found[name + place[1:]] = f"/{name}/{module.removeprefix('./')}"
-    return found
+                paths[name + subpath[1:]] = f"/{name}/{module.removeprefix('./')}"
+    return paths
 
 
 @contextmanager
-def page_of(modules: Path) -> Iterator[str]:
-    """The address of the page.
-
-    Args:
-        modules: The folder `node_modules` with the packages.
-    """
-    page = PAGE.replace("IMPORTS", json.dumps({"imports": _imports(modules)}))
+def serve_sdk_page(node_modules: Path) -> Iterator[str]:
+    """Serve the page and the packages in `node_modules`, and yield the page's URL."""
+    page = _PAGE_HTML.replace("IMPORTS", json.dumps({"imports": _build_import_map(node_modules)}))
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             path = self.path.partition("?")[0]
-            file = modules / path[1:]
+            file = node_modules / path[1:]
             if path == "/":
-                self.answer(200, "text/html", page.encode())
+                self.respond(200, "text/html", page.encode())
             elif file.is_file():
-                self.answer(200, "text/javascript", file.read_bytes())
+                self.respond(200, "text/javascript", file.read_bytes())
             elif file.with_name(f"{file.name}.js").is_file():
-                self.answer(302, f"{path}.js")
-            elif (file / "browser" / "index.js").is_file():  # as the packages ask bundlers to do
-                self.answer(302, f"{path}/browser/index.js")
+                self.redirect(f"{path}.js")
+            elif (file / "browser" / "index.js").is_file():  # the packages' browser build
+                self.redirect(f"{path}/browser/index.js")
             elif (file / "index.js").is_file():
-                self.answer(302, f"{path}/index.js")
+                self.redirect(f"{path}/index.js")
             else:
-                self.answer(404, "text/plain")
+                self.respond(404, "text/plain")
 
-        def answer(self, status: int, about: str, body: bytes = b"") -> None:
+        def respond(self, status: int, content_type: str, body: bytes = b"") -> None:
             self.send_response(status)
-            self.send_header("Location" if status == 302 else "Content-Type", about)
+            self.send_header("Content-Type", content_type)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
 
+        def redirect(self, location: str) -> None:
+            self.send_response(302)
+            self.send_header("Location", location)
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
         def log_message(self, *_: object) -> None:
-            """Say nothing."""
+            """Suppress the access log."""
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
