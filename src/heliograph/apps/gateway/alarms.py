@@ -52,7 +52,8 @@ class Alarm:
     value: float
     limit: float
     told_by: str
-    since: float = field(default_factory=time.time, compare=False)
+    # The lambda looks the clock up on each call, so that a test can replace it.
+    since: float = field(default_factory=lambda: time.time(), compare=False)  # noqa: PLW0108
 
     @property
     def key(self) -> Key:
