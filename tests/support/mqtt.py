@@ -1,91 +1,125 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real MQTT broker, and a program that listens to it."""
+"""A real MQTT broker, and a client that records every message on it."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, Self
 
-from paho.mqtt.client import Client
+from paho.mqtt.client import Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
 
 from tests.support.ports import free_port
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 
 class Broker:
-    """A broker that can be stopped and started again at the same address."""
+    """A Mosquitto process, which starts immediately and can be restarted on the same port.
 
-    def __init__(self, program: Path, folder: Path, settings: str = "allow_anonymous true") -> None:
+    Args:
+        program: The `mosquitto` executable.
+        directory: Where to write `mosquitto.conf`.
+        settings: Further lines of that file.
+    """
+
+    def __init__(
+        self, program: Path, directory: Path, settings: str = "allow_anonymous true"
+    ) -> None:
         self.port = free_port()
         self.url = f"mqtt://127.0.0.1:{self.port}"
         self._program = program
-        self._file = folder / "mosquitto.conf"
-        # As root it would become another user, who may not read the test's files.
-        self._file.write_text(f"user root\nlistener {self.port} 127.0.0.1\n{settings}\n")
-        self._process: subprocess.Popen[bytes] | None = None
+        self._config_path = directory / "mosquitto.conf"
+        # If started as root, Mosquitto would switch to a user who can't read the test's files.
+        self._config_path.write_text(f"user root\nlistener {self.port} 127.0.0.1\n{settings}\n")
         self.start()
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.stop()
+
     def start(self) -> None:
-        self._process = subprocess.Popen([self._program, "-c", self._file], stderr=subprocess.PIPE)
+        """Start the broker, and wait until it accepts connections."""
+        command = [self._program, "-c", self._config_path]
+        self.process = subprocess.Popen(command, stderr=subprocess.PIPE)
         line = b""
         while b"running" not in line:
-            line = self._process.stderr.readline()
-            assert line, "the broker has ended"
-        self._reader = threading.Thread(target=self._process.stderr.read)
-        self._reader.start()
+            line = self.process.stderr.readline()
+            assert line, "the broker exited during startup"
+        # Drain the log, because a full pipe would block the broker.
+        self._log_reader = threading.Thread(target=self.process.stderr.read)
+        self._log_reader.start()
 
     def stop(self) -> None:
-        self._process.terminate()
-        self._process.wait()
-        self._reader.join()
-        self._process.stderr.close()
+        """Stop the broker, which discards its retained messages."""
+        self.process.terminate()
+        self.process.wait()
+        self._log_reader.join()
+        self.process.stderr.close()
+
+
+class Message(NamedTuple):
+    """A received message. Its payload is a dict if it was a JSON object, and otherwise a string."""
+
+    topic: str
+    payload: Any
+    retained: bool
 
 
 class Subscriber:
-    """A program that hears all messages, and may publish some."""
+    """A client that subscribes to all topics, and reconnects if the broker restarts.
+
+    Attributes:
+        messages: The messages received so far, oldest first.
+        client: The Paho client, with which a test can publish.
+    """
 
     def __init__(self, broker: Broker, user: str | None = None, password: str = "") -> None:
-        self.heard: list[tuple[str, Any, bool]] = []
-        self._news = threading.Condition()
+        self.messages: list[Message] = []
         self.client = Client(CallbackAPIVersion.VERSION2)
         self.client.reconnect_delay_set(min_delay=1, max_delay=1)
         if user is not None:
             self.client.username_pw_set(user, password)
+        subscribed = threading.Event()
         self.client.on_connect = lambda client, *_: client.subscribe("#", qos=1)
-        self.client.on_message = self._hear
+        self.client.on_subscribe = lambda *_: subscribed.set()
+        self.client.on_message = self._on_message
         self.client.connect("127.0.0.1", broker.port)
         self.client.loop_start()
+        wait_until(subscribed.is_set, interval=0.002)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
 
     def close(self) -> None:
+        """Disconnect from the broker."""
         self.client.disconnect()
         self.client.loop_stop()
-        self.client.on_connect = self.client.on_message = None  # else its sockets stay open
+        # Break the reference cycle, because the client only closes its sockets when it is freed.
+        self.client.on_connect = self.client.on_message = None
 
-    def _hear(self, _client: Any, _data: Any, message: Any) -> None:
+    def payloads(self, topic: str) -> list[Any]:
+        """Return the payloads received on `topic` so far."""
+        return [message.payload for message in list(self.messages) if message.topic == topic]
+
+    def wait_for(self, topic: str, predicate: Callable[[Any], object] = bool) -> Any:
+        """Block until a payload on `topic` satisfies `predicate`, and return the latest match."""
+        matches = wait_until(
+            lambda: [payload for payload in self.payloads(topic) if predicate(payload)],
+            interval=0.005,
+            describe=lambda: self.messages,
+        )
+        return matches[-1]
+
+    def _on_message(self, _client: Client, _userdata: object, message: MQTTMessage) -> None:
         text = message.payload.decode()
-        with self._news:
-            known = json.loads(text) if text.startswith("{") else text
-            self.heard.append((message.topic, known, message.retain))
-            self._news.notify_all()
-
-    def on(self, topic: str) -> list[Any]:
-        """What was heard at a topic so far."""
-        return [payload for place, payload, _ in [*self.heard] if place == topic]
-
-    def until(self, topic: str, wanted: Callable[[Any], bool] = bool) -> Any:
-        """Wait for a message at a topic, and return it."""
-        return self.wait(lambda: [each for each in self.on(topic) if wanted(each)])[-1]
-
-    def wait(self, wanted: Callable[[], Any]) -> Any:
-        """Look with each message whether what was heard is as wanted, and return what was found."""
-        end = time.monotonic() + WAIT_TIMEOUT_S
-        with self._news:
-            while not (found := wanted()):
-                assert self._news.wait(end - time.monotonic()), self.heard
-        return found
+        payload = json.loads(text) if text.startswith("{") else text
+        self.messages.append(Message(message.topic, payload, message.retain))

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A headless Chromium, told what to do over its DevTools protocol.
+"""Controls a headless Chromium through the DevTools protocol.
 
-Over a pair of pipes, as `--remote-debugging-pipe` has it: messages are JSON, each ended by a zero
-byte. So neither a library nor a port is needed, and nobody else can reach the browser.
+It uses `--remote-debugging-pipe`, which exchanges null-terminated JSON messages over two pipes.
+That needs neither a library nor a port, and no other process can reach the browser. Scripts import
+this file on its own, so it must only import the standard library.
 
-Source of the methods: https://chromedevtools.github.io/devtools-protocol/
+Reference: https://chromedevtools.github.io/devtools-protocol/
 """
 
 from __future__ import annotations
@@ -20,17 +21,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, Self
 
-from tests.support.timeouts import WAIT_TIMEOUT_S
-
 __all__ = ["Browser", "Page"]
 
-_PATIENCE: Final = max(WAIT_TIMEOUT_S, 90.0)  # some pages follow the demo, which runs for a minute
+# Like `WAIT_TIMEOUT_S`, but longer, because some pages follow the demo, which runs for a minute.
+_TIMEOUT_S: Final = max(float(os.environ.get("HELIOGRAPH_TEST_TIMEOUT", "0")), 90.0)
 _FLAGS: Final = (
     "--headless=new",
-    "--disable-dev-shm-usage",  # a container's is small
+    "--disable-dev-shm-usage",  # /dev/shm is small in containers
     "--disable-gpu",
     "--disable-background-networking",
-    "--disable-backgrounding-occluded-windows",  # a page that nobody sees is drawn all the same
+    "--disable-backgrounding-occluded-windows",  # keep rendering hidden pages
     "--disable-component-update",
     "--disable-default-apps",
     "--disable-extensions",
@@ -43,21 +43,21 @@ _FLAGS: Final = (
 
 
 class Browser:
-    """A browser, until it is closed.
+    """A Chromium process, which runs until `close` is called.
 
     Args:
-        program: Chromium.
-        folder: Where it may keep its profile and what it says.
+        program: The Chromium executable.
+        folder: The directory for its profile and its log.
     """
 
     def __init__(self, program: Path, folder: Path) -> None:
-        theirs_in, ours_out = _pipe()
-        ours_in, theirs_out = _pipe()
+        child_in, parent_out = _pipe()
+        parent_in, child_out = _pipe()
         sandbox = ["--no-sandbox"] if os.geteuid() == 0 else []
         flags = [*_FLAGS, *sandbox, f"--user-data-dir={folder / 'profile'}", "about:blank"]
         log = os.open(folder / "chromium.log", os.O_WRONLY | os.O_CREAT, 0o600)
-        # The protocol's descriptors are 3 and 4. The pipes' own are above, the log's may be one of
-        # them: it is taken first.
+        # The protocol uses descriptors 3 and 4. The log's descriptor may be one of those, so it is
+        # duplicated first. The pipes' descriptors are higher.
         self._pid = os.posix_spawn(
             program,
             [str(program), *flags],
@@ -65,20 +65,20 @@ class Browser:
             file_actions=[
                 (os.POSIX_SPAWN_DUP2, log, 1),
                 (os.POSIX_SPAWN_DUP2, log, 2),
-                (os.POSIX_SPAWN_DUP2, theirs_in, 3),
-                (os.POSIX_SPAWN_DUP2, theirs_out, 4),
+                (os.POSIX_SPAWN_DUP2, child_in, 3),
+                (os.POSIX_SPAWN_DUP2, child_out, 4),
             ],
             setpgroup=0,
         )
-        for each in (theirs_in, theirs_out, log):
-            os.close(each)
-        self._in, self._out = ours_in, ours_out
-        self._rest = b""
-        self._number = 0
+        for descriptor in (child_in, child_out, log):
+            os.close(descriptor)
+        self._in, self._out = parent_in, parent_out
+        self._buffer = b""
+        self._last_id = 0
         self._pages: dict[str, Page] = {}
 
     def page(self, url: str, *, width: int = 1280, height: int = 800, dark: bool = False) -> Page:
-        """Open a page in a window of its own."""
+        """Open `url` in a new window."""
         window = {"url": "about:blank", "newWindow": True}
         target = self.call("Target.createTarget", window)["targetId"]
         session = self.call("Target.attachToTarget", {"targetId": target, "flatten": True})
@@ -97,38 +97,38 @@ class Browser:
         """Call a method of the protocol and return its result.
 
         Raises:
-            RuntimeError: The browser refuses.
-            TimeoutError: It does not answer.
+            RuntimeError: The browser responded with an error, or has exited.
+            TimeoutError: The browser did not respond.
         """
-        self._number += 1
-        message = {"id": self._number, "method": method, "params": parameters or {}}
+        self._last_id += 1
+        message = {"id": self._last_id, "method": method, "params": parameters or {}}
         if session is not None:
             message["sessionId"] = session
         data = json.dumps(message).encode() + b"\0"
         while data:
             data = data[os.write(self._out, data) :]
-        until = time.monotonic() + _PATIENCE
+        deadline = time.monotonic() + _TIMEOUT_S
         while True:
-            answer = self._next(until, method)
-            if answer.get("id") == self._number:
-                if "error" in answer:
-                    raise RuntimeError(f"{method}: {answer['error']['message']}")
-                result: dict[str, Any] = answer["result"]
+            response = self._read_message(deadline, method)
+            if response.get("id") == self._last_id:
+                if "error" in response:
+                    raise RuntimeError(f"{method}: {response['error']['message']}")
+                result: dict[str, Any] = response["result"]
                 return result
-            page = self._pages.get(answer.get("sessionId", ""))
+            page = self._pages.get(response.get("sessionId", ""))
             if page is not None:
-                page.told(answer)
+                page.told(response)
 
-    def _next(self, until: float, method: str) -> dict[str, Any]:
-        while b"\0" not in self._rest:
-            ready, _, _ = select.select([self._in], [], [], max(0.0, until - time.monotonic()))
+    def _read_message(self, deadline: float, method: str) -> dict[str, Any]:
+        while b"\0" not in self._buffer:
+            ready, _, _ = select.select([self._in], [], [], max(0.0, deadline - time.monotonic()))
             if not ready:
-                raise TimeoutError(f"no answer to {method}")
+                raise TimeoutError(f"no response to {method}")
             part = os.read(self._in, 2**16)
             if not part:
-                raise RuntimeError("the browser is gone")
-            self._rest += part
-        line, _, self._rest = self._rest.partition(b"\0")
+                raise RuntimeError("the browser has exited")
+            self._buffer += part
+        line, _, self._buffer = self._buffer.partition(b"\0")
         message: dict[str, Any] = json.loads(line)
         return message
 
@@ -138,24 +138,24 @@ class Browser:
         self.call("Target.closeTarget", {"targetId": page.target})
 
     def close(self) -> None:
-        """End the browser."""
-        ended = os.pidfd_open(self._pid)
-        with suppress(RuntimeError, OSError):  # it may go before it answers
+        """Close the browser, or kill it if it doesn't exit in time."""
+        pidfd = os.pidfd_open(self._pid)
+        with suppress(RuntimeError, OSError):  # it may exit before it responds
             self.call("Browser.close")
-        if not select.select([ended], [], [], _PATIENCE)[0]:
+        if not select.select([pidfd], [], [], _TIMEOUT_S)[0]:
             os.killpg(self._pid, signal.SIGKILL)
         os.waitpid(self._pid, 0)
-        for each in (ended, self._in, self._out):
-            os.close(each)
+        for descriptor in (pidfd, self._in, self._out):
+            os.close(descriptor)
 
 
 class Page:
-    """One page.
+    """A page in its own window, which closes at the end of a `with` block.
 
     Attributes:
-        session: The protocol's session.
-        target: The protocol's target.
-        errors: What went wrong on the page, as it was told on its console.
+        session: The DevTools session ID.
+        target: The DevTools target ID.
+        errors: The uncaught exceptions, errors and warnings from the page's console.
     """
 
     def __init__(self, browser: Browser, target: str, session: str) -> None:
@@ -175,82 +175,86 @@ class Page:
         return self._browser.call(method, parameters, self.session)
 
     def told(self, message: dict[str, Any]) -> None:
-        """Take an event of the protocol."""
-        said = message.get("params", {})
+        """Handle a protocol event, and record it in `errors` if it reports one."""
+        params = message.get("params", {})
         match message.get("method"):
             case "Runtime.exceptionThrown":
-                details = said["exceptionDetails"]
-                self.errors.append(details.get("exception", details).get("description", str(said)))
-            case "Runtime.consoleAPICalled" if said["type"] in {"error", "warning", "assert"}:
-                self.errors.append(str([each.get("value") for each in said["args"]]))
-            case "Log.entryAdded" if said["entry"]["level"] in {"error", "warning"}:
-                entry = said["entry"]
+                details = params["exceptionDetails"]
+                self.errors.append(
+                    details.get("exception", details).get("description", str(params))
+                )
+            case "Runtime.consoleAPICalled" if params["type"] in {"error", "warning", "assert"}:
+                self.errors.append(str([arg.get("value") for arg in params["args"]]))
+            case "Log.entryAdded" if params["entry"]["level"] in {"error", "warning"}:
+                entry = params["entry"]
                 self.errors.append(f"{entry['text']} {entry.get('url', '')}".strip())
 
     def resize(self, width: int, height: int) -> None:
-        """Give the page a window of so many pixels."""
+        """Set the viewport's size in pixels."""
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 640}
         self.call("Emulation.setDeviceMetricsOverride", size)
 
     def prefer(self, *, dark: bool) -> None:
-        """Let the user prefer dark colours, or light ones."""
+        """Emulate a preference for a dark or a light color scheme."""
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.call("Emulation.setEmulatedMedia", {"features": [scheme]})
 
     def do(self, script: str) -> Any:
-        """Run an expression of JavaScript on the page and return its value, or its promise's.
+        """Evaluate a JavaScript expression, await it if it is a promise, and return its value.
 
         Raises:
-            AssertionError: It throws.
+            AssertionError: The expression threw an exception.
         """
         options = {"returnByValue": True, "awaitPromise": True, "userGesture": True}
-        answer = self.call("Runtime.evaluate", {"expression": script, **options})
-        details = answer.get("exceptionDetails")
+        response = self.call("Runtime.evaluate", {"expression": script, **options})
+        details = response.get("exceptionDetails")
         if details is not None:
-            said = details.get("exception", {}).get("description", details["text"])
-            raise AssertionError(f"{script}: {said}")
-        return answer["result"].get("value")
+            description = details.get("exception", {}).get("description", details["text"])
+            raise AssertionError(f"{script}: {description}")
+        return response["result"].get("value")
 
     def wait(self, condition: str) -> Any:
-        """Return the value of an expression as soon as it is true; it is looked at with each frame.
+        """Evaluate a JavaScript expression on every frame until it is truthy, and return it.
 
         Raises:
-            AssertionError: It did not come true; the message has what the page shows.
+            AssertionError: The wait timed out. The message includes the page's text.
         """
-        self.call("Page.bringToFront")  # what nobody can see is not drawn
-        limit = 1000 * (_PATIENCE - 5)
-        looked = f"""new Promise((resolve) => {{
-            const until = performance.now() + {limit};
-            const look = () => {{
+        self.call("Page.bringToFront")  # hidden pages get no animation frames
+        limit = 1000 * (_TIMEOUT_S - 5)
+        polling = f"""new Promise((resolve) => {{
+            const deadline = performance.now() + {limit};
+            const check = () => {{
                 let value = null;
                 try {{ value = {condition}; }} catch (error) {{ value = null; }}
-                if (value || performance.now() > until) resolve(value instanceof Node || value);
-                else requestAnimationFrame(look);
+                if (value || performance.now() > deadline) resolve(value instanceof Node || value);
+                else requestAnimationFrame(check);
             }};
-            look();
+            check();
         }})"""
-        found = self.do(looked)
-        if not found:
+        value = self.do(polling)
+        if not value:
             shown = str(self.do("document.body.innerText"))[:2000]
-            raise AssertionError(f"in vain waited for {condition}; errors {self.errors}; {shown}")
-        return found
+            raise AssertionError(
+                f"timed out waiting for {condition}; errors {self.errors}; {shown}"
+            )
+        return value
 
     def text(self, selector: str) -> str:
-        """The text that is shown of the first element that a selector finds."""
-        found = f"document.querySelector({json.dumps(selector)})"
-        return str(self.do(f"{found}.innerText ?? {found}.textContent"))
+        """Return the visible text of the first element that matches `selector`."""
+        element = f"document.querySelector({json.dumps(selector)})"
+        return str(self.do(f"{element}.innerText ?? {element}.textContent"))
 
     def count(self, selector: str) -> int:
-        """How many elements a selector finds."""
+        """Return the number of elements that match `selector`."""
         return int(self.do(f"document.querySelectorAll({json.dumps(selector)}).length"))
 
     def click(self, selector: str) -> None:
         """Click on the middle of an element with the mouse."""
         place = self.do(
             f"""(() => {{
-                const found = document.querySelector({json.dumps(selector)});
-                found.scrollIntoView({{block: "center"}});
-                const box = found.getBoundingClientRect();
+                const element = document.querySelector({json.dumps(selector)});
+                element.scrollIntoView({{block: "center"}});
+                const box = element.getBoundingClientRect();
                 return {{x: box.x + box.width / 2, y: box.y + box.height / 2}};
             }})()"""
         )
@@ -270,42 +274,42 @@ class Page:
             self.call("Input.dispatchKeyEvent", {"type": "keyUp", **event})
 
     def write(self, selector: str, text: str) -> None:
-        """Write into a field, in place of what is in it."""
-        found = f"document.querySelector({json.dumps(selector)})"
-        self.do(f"({found}.focus(), {found}.select())")
+        """Replace the contents of an input field."""
+        element = f"document.querySelector({json.dumps(selector)})"
+        self.do(f"({element}.focus(), {element}.select())")
         if text:
             self.call("Input.insertText", {"text": text})
         else:
             self.press_delete()
 
     def press_delete(self) -> None:
-        """Delete what is selected."""
+        """Delete the selection."""
         event = {"key": "Delete", "code": "Delete", "windowsVirtualKeyCode": 46}
         for kind in ("keyDown", "keyUp"):
             self.call("Input.dispatchKeyEvent", {"type": kind, **event})
 
     def choose(self, selector: str, value: str) -> None:
-        """Choose from a list."""
+        """Select an option of a `<select>` element."""
         self.do(
             f"""(() => {{
-                const found = document.querySelector({json.dumps(selector)});
-                found.value = {json.dumps(value)};
-                found.dispatchEvent(new Event("change", {{bubbles: true}}));
+                const element = document.querySelector({json.dumps(selector)});
+                element.value = {json.dumps(value)};
+                element.dispatchEvent(new Event("change", {{bubbles: true}}));
             }})()"""
         )
 
     def picture(self, *, whole: bool = False) -> bytes:
-        """What is seen, as PNG; the whole page on demand."""
+        """Return a PNG screenshot of the viewport, or with `whole`, of the entire page."""
         self.call("Page.bringToFront")
         options = {"format": "png", "captureBeyondViewport": whole}
         return base64.b64decode(self.call("Page.captureScreenshot", options)["data"])
 
 
 def _pipe() -> tuple[int, int]:
-    """A pipe whose ends are out of the way of the standard ones."""
+    """Create a pipe whose descriptors are at least 10, so that they can't be 3 or 4."""
     ends = []
-    for each in os.pipe():
-        ends.append(fcntl.fcntl(each, fcntl.F_DUPFD_CLOEXEC, 10))
-        os.close(each)
+    for descriptor in os.pipe():
+        ends.append(fcntl.fcntl(descriptor, fcntl.F_DUPFD_CLOEXEC, 10))
+        os.close(descriptor)
     reading, writing = ends
     return reading, writing

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import signal
 import subprocess
@@ -18,21 +17,16 @@ import pytest
 from heliograph.apps.collect import Receiver
 from heliograph.apps.demo import Demo
 from heliograph.cli import ExitCode
+from tests.support.ports import free_port
+from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.slow
 
 
 def run(*options: str, **variables: str) -> subprocess.CompletedProcess[str]:
-    plain = {name: value for name, value in os.environ.items() if name != "FORCE_COLOR"}
-    return subprocess.run(
-        [sys.executable, "-m", "heliograph", "demo", "--seconds", "5", *options],
-        env={**plain, "PYTHONUTF8": "1", **variables},
-        capture_output=True,
-        text=True,
-        encoding="utf-8",
-        check=False,
-    )
+    command = [sys.executable, "-m", "heliograph", "demo", "--seconds", "5", *options]
+    return run_process(*command, **variables)
 
 
 def children(folder: Path) -> set[str]:
@@ -82,7 +76,7 @@ def test_events_are_counted_by_catalog(seen: dict[str, Any]) -> None:
 
 def test_the_code_says_if_a_check_failed() -> None:
     # Nothing listens there.
-    done = run("--endpoint", "http://127.0.0.1:9", "--headless")
+    done = run("--endpoint", f"http://127.0.0.1:{free_port()}", "--headless")
 
     assert done.returncode == 1, done.stdout + done.stderr
     assert re.search(r"^FAILED +The collector could not be reached", done.stdout, re.MULTILINE)
@@ -136,7 +130,7 @@ def test_demo_cleans_up_however_it_is_stopped(number: int, tmp_path: Path) -> No
     command = [sys.executable, "-m", "heliograph", "demo", "--headless", "--seconds", "600"]
     with subprocess.Popen(
         command,
-        env={**os.environ, "PYTHONUTF8": "1", "PYTHONUNBUFFERED": "1", "TMPDIR": str(tmp_path)},
+        env=clean_environment(PYTHONUNBUFFERED="1", TMPDIR=str(tmp_path)),
         stdout=subprocess.PIPE,
         text=True,
     ) as demo:

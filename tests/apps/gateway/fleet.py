@@ -1,167 +1,196 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Gateways as processes, and the devices they poll as virtual ones, on this machine."""
+"""Runs gateways as separate processes, for tests of signals, exit codes and crashes.
+
+Other tests are faster with `tests.support.gateway`, which runs gateways on the test's event loop.
+"""
 
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
 import sys
 import threading
-import time
-from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Self
 
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
+from tests.support.http_client import http_request
 from tests.support.ports import free_port
+from tests.support.processes import clean_environment
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
-BOILER = """\
+BOILER_SCHEMA = """\
 schema: Boiler
 input_registers:
   flow_temp: {address: 0, codec: int16, scale: 0.1, unit: Cel, alarm_above: 75}
   return_temp: {address: 1, codec: int16, scale: 0.1, unit: Cel}
 """
-# Each of the three gateways has two of them.
-DEVICES = ("boiler", "chiller", "pump-north", "pump-south", "meter", "tank")
-PERIOD = 0.25
+GATEWAY_NAMES = ("g1@127.0.0.1", "g2@127.0.0.1", "g3@127.0.0.1")
+DEVICE_NAMES = ("boiler", "chiller", "pump-north", "pump-south", "meter", "tank")
+"""These are chosen so that each of the three gateways is assigned two of them."""
+POLL_INTERVAL_S = 0.25
 
 
-class Process:
-    """One gateway, and what it says, line by line."""
+class GatewayProcess:
+    """Runs `heliograph gateway FILE --json`, and collects its output.
 
-    def __init__(self, file: Path, told: threading.Condition) -> None:
-        clean = {"FORCE_COLOR": "", "PYTHONUTF8": "1"}
+    Attributes:
+        popen: The process.
+        lines: The parsed lines of its standard output so far.
+        stderr: Its standard error, which is available after `stop`.
+    """
+
+    def __init__(self, path: Path, **variables: str) -> None:
         self.popen = subprocess.Popen(
-            [sys.executable, "-m", "heliograph", "gateway", str(file), "--json"],
+            [sys.executable, "-m", "heliograph", "gateway", str(path), "--json"],
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            env={**os.environ, **clean},
+            env=clean_environment(**variables),
         )
         self.lines: list[dict[str, Any]] = []
         self.stderr = ""
-        self._told = told
-        self._threads = [
-            threading.Thread(target=self._read, daemon=True),
-            threading.Thread(target=self._read_errors, daemon=True),
+        self._readers = [
+            threading.Thread(target=self._read_stdout, daemon=True),
+            threading.Thread(target=self._read_stderr, daemon=True),
         ]
-        for thread in self._threads:
-            thread.start()
+        for reader in self._readers:
+            reader.start()
 
-    def _read(self) -> None:
-        assert self.popen.stdout is not None
+    def events(self, name: str, **metadata: str) -> list[dict[str, Any]]:
+        """Return the events printed so far that have this name and include this metadata."""
+        return [
+            line
+            for line in self.lines
+            if line.get("event") == name and metadata.items() <= line["metadata"].items()
+        ]
+
+    def wait_for_event(self, name: str, *, count: int = 1, **metadata: str) -> None:
+        """Wait until `events` returns at least `count` events."""
+        wait_until(lambda: len(self.events(name, **metadata)) >= count, describe=lambda: self.lines)
+
+    def stop(self, signum: int = signal.SIGTERM) -> int:
+        """Send a signal unless the process has exited, wait for it, and return its exit code."""
+        self.popen.send_signal(signum)
+        exit_code = self.popen.wait(WAIT_TIMEOUT_S)
+        for reader in self._readers:
+            reader.join()
+        self.popen.stdout.close()
+        self.popen.stderr.close()
+        return exit_code
+
+    def _read_stdout(self) -> None:
         for line in self.popen.stdout:
-            with self._told:
-                self.lines.append(json.loads(line))
-                self._told.notify_all()
+            self.lines.append(json.loads(line))
 
-    def _read_errors(self) -> None:
-        assert self.popen.stderr is not None
+    def _read_stderr(self) -> None:
         self.stderr = self.popen.stderr.read()
-
-    def events(self, name: str) -> list[dict[str, Any]]:
-        return [each for each in self.lines if each.get("event") == name]
-
-    def end(self, number: int = signal.SIGTERM) -> int:
-        if self.popen.poll() is None:
-            self.popen.send_signal(number)
-        code = self.popen.wait(WAIT_TIMEOUT_S)
-        for thread in self._threads:
-            thread.join()
-        for stream in (self.popen.stdout, self.popen.stderr):
-            assert stream is not None
-            stream.close()
-        return code
 
 
 class Fleet:
-    """Devices, and as many gateways as are started."""
+    """Serves virtual devices during a `with` block, and starts gateway processes that share them.
 
-    def __init__(self, folder: Path, devices: int = 6, **more: Any) -> None:
-        self.folder = folder
-        (folder / "boiler.yaml").write_text(BOILER)
-        schema = Schema.from_file(folder / "boiler.yaml")
-        self.plant = {
+    Args:
+        directory: Where to write the gateway files and the device file.
+        devices: The number of devices.
+        **settings: Further keys of every gateway file.
+
+    Attributes:
+        devices: The virtual devices, by name.
+        servers: Their servers, by device name.
+        cluster_ports: The port on which each gateway listens for the others.
+        health_ports: The port of each gateway's health endpoint.
+        gateways: The most recently started process of each gateway.
+    """
+
+    def __init__(self, directory: Path, devices: int = 6, **settings: Any) -> None:
+        self.directory = directory
+        (directory / "boiler.yaml").write_text(BOILER_SCHEMA)
+        schema = Schema.from_file(directory / "boiler.yaml")
+        self.devices = {
             name: VirtualDevice(schema, {"flow_temp": 60.0, "return_temp": 40.0})
-            for name in DEVICES[:devices]
+            for name in DEVICE_NAMES[:devices]
         }
-        self.servers = {name: VirtualServer(device) for name, device in self.plant.items()}
-        self.nodes = {f"g{number}@127.0.0.1": free_port() for number in (1, 2, 3)}
-        self.health = {name: free_port() for name in self.nodes}
-        self.processes: list[Process] = []
-        self.gateways: dict[str, Process] = {}
-        self.told = threading.Condition()
-        self.more = more
+        self.servers = {name: VirtualServer(device) for name, device in self.devices.items()}
+        self.cluster_ports = {name: free_port() for name in GATEWAY_NAMES}
+        self.health_ports = {name: free_port() for name in GATEWAY_NAMES}
+        self.gateways: dict[str, GatewayProcess] = {}
+        self._settings = settings
+        self._cleanup = ExitStack()
 
     def __enter__(self) -> Self:
         for server in self.servers.values():
-            server.__enter__()
+            self._cleanup.enter_context(server)
         return self
 
-    def __exit__(self, *exc: object) -> None:
-        for process in self.processes:
-            process.end(signal.SIGKILL)
-        for server in self.servers.values():
-            server.__exit__(None, None, None)
+    def __exit__(self, *exc_info: object) -> None:
+        self._cleanup.close()
 
-    def document(self, name: str) -> dict[str, Any]:
+    def config(self, name: str) -> dict[str, Any]:
+        """Return the default configuration of a gateway."""
         return {
             "devices": {
                 device: {
                     "address": server.url,
                     "schema": "boiler.yaml",
-                    "groups": {"default": {"every": PERIOD}},
+                    "groups": {"default": {"every": POLL_INTERVAL_S}},
                 }
                 for device, server in self.servers.items()
             },
             "cluster": {
                 "name": name,
-                "listen": f"127.0.0.1:{self.nodes[name]}",
-                "seeds": {each: f"127.0.0.1:{port}" for each, port in self.nodes.items()},
+                "listen": f"127.0.0.1:{self.cluster_ports[name]}",
+                "seeds": {seed: f"127.0.0.1:{port}" for seed, port in self.cluster_ports.items()},
             },
-            "health": f"127.0.0.1:{self.health[name]}",
-            **self.more,
+            "health": f"127.0.0.1:{self.health_ports[name]}",
+            **self._settings,
         }
 
-    def file(self, name: str, document: dict[str, Any] | None = None) -> Path:
-        path = self.folder / f"{name.partition('@')[0]}.yaml"
-        path.write_text(json.dumps(self.document(name) if document is None else document))
+    def write_config(self, name: str, config: dict[str, Any] | None = None) -> Path:
+        """Write `config` or the default configuration to a gateway's file, and return the path."""
+        path = self.directory / f"{name.partition('@')[0]}.yaml"
+        path.write_text(json.dumps(self.config(name) if config is None else config))
         return path
 
-    def start(self, *names: str) -> None:
-        for name in names or self.nodes:
-            self.begin(name)
-
-    def begin(self, name: str, document: dict[str, Any] | None = None) -> Process:
-        process = self.gateways[name] = Process(self.file(name, document), self.told)
-        self.processes.append(process)
+    def start_gateway(
+        self, name: str, config: dict[str, Any] | None = None, **variables: str
+    ) -> GatewayProcess:
+        """Start a gateway with extra environment variables. It is killed when the block exits."""
+        process = self.gateways[name] = GatewayProcess(self.write_config(name, config), **variables)
+        self._cleanup.callback(process.stop, signal.SIGKILL)
         return process
 
-    def wait(self, true: Callable[[], bool], what: str) -> None:
-        """Wait for lines until something is true of them."""
-        until = time.monotonic() + WAIT_TIMEOUT_S
-        with self.told:
-            while not true():
-                assert self.told.wait(until - time.monotonic()), what
+    def start(self, *names: str) -> None:
+        """Start the named gateways, or all three, with their default configurations."""
+        for name in names or GATEWAY_NAMES:
+            self.start_gateway(name)
 
-    def holders(self, *names: str) -> dict[str, set[str]]:
-        """Device -> the gateways that poll it, by what they say."""
-        held: dict[str, set[str]] = {device: set() for device in self.plant}
+    def get(self, name: str, path: str) -> tuple[int, Any]:
+        """Return the status code and the JSON body from a gateway's health endpoint."""
+        response = http_request(f"http://127.0.0.1:{self.health_ports[name]}{path}")
+        return response.status, json.loads(response.body)
+
+    def assignment(self, *names: str) -> dict[str, set[str]]:
+        """Return each device's pollers according to the events of the named gateways, or all."""
+        pollers: dict[str, set[str]] = {device: set() for device in self.devices}
         for name in names or self.gateways:
             for line in self.gateways[name].lines:
                 if line.get("event") == "gateway.device.taken":
-                    held[line["metadata"]["device"]].add(name)
+                    pollers[line["metadata"]["device"]].add(name)
                 elif line.get("event") == "gateway.device.given_up":
-                    held[line["metadata"]["device"]].discard(name)
-        return held
+                    pollers[line["metadata"]["device"]].discard(name)
+        return pollers
 
-    def shared(self, *names: str) -> bool:
-        """Whether each device is polled by one of these gateways, and each gateway polls some."""
-        held = self.holders(*names)
-        return all(len(each) == 1 for each in held.values()) and set.union(*held.values()) == {
-            *names
-        }
+    def wait_until_shared(self, *names: str) -> None:
+        """Wait until exactly one of these gateways polls each device, and none of them is idle."""
+
+        def is_shared() -> bool:
+            pollers = self.assignment(*names).values()
+            has_one_poller = all(len(gateways) == 1 for gateways in pollers)
+            return has_one_poller and set().union(*pollers) == set(names)
+
+        wait_until(is_shared, describe=lambda: self.assignment(*names))

@@ -11,7 +11,6 @@ import resource
 import shutil
 import socket
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +32,7 @@ from heliograph.store import Keep
 from heliograph.testing import capture
 from tests.support.gateway import RunningGateway, run_gateway
 from tests.support.mqtt import Broker, Subscriber
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 PUMP = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}"
 PLACE = "homeassistant/device/heliograph_{}/config"
@@ -81,8 +80,8 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
 ) -> None:
     """Both files are as `heliograph gateway init` writes them."""
 
-    def status(heard: Subscriber, name: str) -> str:
-        return heard.until(PLACE.format(name))["availability"][0]["topic"]
+    def status(subscriber: Subscriber, name: str) -> str:
+        return subscriber.wait_for(PLACE.format(name))["availability"][0]["topic"]
 
     async def main() -> None:
         house, barn = tmp_path / "house", tmp_path / "barn"
@@ -91,23 +90,23 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
         files = {
             each: document(server, each.name, tmp_path, broker=broker.url) for each in (house, barn)
         }
-        with closing(Subscriber(broker)) as heard:
+        with Subscriber(broker) as subscriber:
             async with run_gateway(house, files[house]) as first:
-                found = await asyncio.to_thread(status, heard, "house")
+                found = await asyncio.to_thread(status, subscriber, "house")
                 async with run_gateway(barn, files[barn]) as second:
-                    assert await asyncio.to_thread(status, heard, "barn") != found
+                    assert await asyncio.to_thread(status, subscriber, "barn") != found
                     for each in (first, second):
-                        assert not (await each.state())["troubles"]
-            await asyncio.to_thread(heard.until, found, lambda each: each == "offline")
-            assert heard.on(found) == ["online", "offline"]
-            assert "" not in heard.on(PLACE.format("house"))
+                        assert not (await each.health())["troubles"]
+            await asyncio.to_thread(subscriber.wait_for, found, lambda each: each == "offline")
+            assert subscriber.payloads(found) == ["online", "offline"]
+            assert "" not in subscriber.payloads(PLACE.format("house"))
 
             # While the house's gateway was off, its device got another name.
             files[house]["devices"] = {"home": files[house]["devices"]["house"]}
             async with run_gateway(house, files[house]):
-                assert await asyncio.to_thread(status, heard, "home") == found
+                assert await asyncio.to_thread(status, subscriber, "home") == found
                 gone = PLACE.format("house")
-                await asyncio.to_thread(heard.until, gone, lambda each: each == "")
+                await asyncio.to_thread(subscriber.wait_for, gone, lambda each: each == "")
         named = [
             *(
                 f"heliograph/{name}/{each}"
@@ -116,10 +115,10 @@ def test_two_gateways_of_one_machine_leave_each_other_alone(
             ),
             *(PLACE.format(name) for name in ("home", "barn")),
         ]
-        with closing(Subscriber(broker)) as later:
+        with Subscriber(broker) as later:
             for topic in named:
-                await asyncio.to_thread(later.until, topic)
-            assert {topic for topic, *_ in later.heard if "gateways" not in topic} == {*named}
+                await asyncio.to_thread(later.wait_for, topic)
+            assert {topic for topic, *_ in later.messages if "gateways" not in topic} == {*named}
 
     asyncio.run(main())
 
@@ -140,9 +139,9 @@ def test_two_gateways_with_a_device_of_one_name_are_told_so(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url)
         folders = two_folders(tmp_path)
-        with closing(Subscriber(broker)) as heard, capture("gateway.part.failing") as events:
+        with Subscriber(broker) as subscriber, capture("gateway.part.failing") as events:
             async with run_gateway(folders[0], file):
-                await asyncio.to_thread(heard.until, PLACE.format("pump"))
+                await asyncio.to_thread(subscriber.wait_for, PLACE.format("pump"))
                 async with run_gateway(folders[1], file):
                     failing = await events.until("gateway.part.failing")
         assert "also has a device pump" in str(failing.metadata["failure"])
@@ -160,33 +159,35 @@ def test_a_device_that_moves_to_another_gateway_stays(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url)
         folders = two_folders(tmp_path)
-        with closing(Subscriber(broker)) as heard, capture("gateway.part.failing") as events:
+        with Subscriber(broker) as subscriber, capture("gateway.part.failing") as events:
             async with run_gateway(folders[0], file) as first:
-                await asyncio.to_thread(heard.until, PLACE.format("pump"))
+                await asyncio.to_thread(subscriber.wait_for, PLACE.format("pump"))
                 async with run_gateway(folders[1], file) as second:
                     if at_once:  # the second has announced itself, but has not described it yet
-                        await asyncio.to_thread(heard.until, PLACE.format("pump"), names_both)
+                        await asyncio.to_thread(
+                            subscriber.wait_for, PLACE.format("pump"), names_both
+                        )
                     else:
                         await events.until("gateway.part.failing")
                     there, gone = (first, second) if leaving else (second, first)
                     renamed = {**file, "devices": {"other": file["devices"]["pump"]}}
                     (folders[leaving] / "gateway.yaml").write_text(json.dumps(renamed))
                     gone.gateway.reload()
-                    await asyncio.to_thread(heard.until, PLACE.format("other"))
-                    async with asyncio.timeout(WAIT_TIMEOUT_S):
-                        while await kept(broker) != own(there):  # noqa: ASYNC110 - by a listener
-                            await asyncio.sleep(0.2)
-                        while (await there.state())["troubles"]:  # noqa: ASYNC110 - asked by HTTP
-                            await asyncio.sleep(0.2)
+                    await asyncio.to_thread(subscriber.wait_for, PLACE.format("other"))
+                    await async_wait_until(lambda: is_retained(there), interval=0.2)
+                    await there.wait_for_health(lambda health: not health["troubles"])
+
+    async def is_retained(gateway: RunningGateway) -> bool:
+        return await kept(broker) == own(gateway)
 
     def names_both(description: dict[str, Any]) -> bool:
         return description["availability_mode"] == "any"
 
     async def kept(broker: Broker) -> dict[str, Any]:
         """What a program finds that comes now, such as Home Assistant after a restart."""
-        with closing(Subscriber(broker)) as later:
-            await asyncio.to_thread(later.until, "heliograph/other/status")
-            found = {topic: payload for topic, payload, _ in later.heard}
+        with Subscriber(broker) as later:
+            await asyncio.to_thread(later.wait_for, "heliograph/other/status")
+            found = {topic: payload for topic, payload, _ in later.messages}
         described = found.get(PLACE.format("pump"), {"availability": [{}]})
         return {
             "gateway": described["availability"][0].get("topic"),
@@ -219,14 +220,16 @@ def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
         file = document(server, "pump", tmp_path, broker=broker.url)
         (tmp_path / "gateway.yaml").write_text(json.dumps(file))
         host = load(tmp_path / "gateway.yaml").name.partition("@")[2]
-        with closing(Subscriber(broker)) as heard:
+        with Subscriber(broker) as subscriber:
             for name, device in ((host, "old"), ("another", "kept")):
                 place, text = PLACE.format(device), described(name, device)
-                heard.client.publish(place, text, qos=1, retain=True).wait_for_publish()
+                subscriber.client.publish(place, text, qos=1, retain=True).wait_for_publish()
             async with run_gateway(tmp_path, file):
-                await asyncio.to_thread(heard.until, PLACE.format("old"), lambda each: each == "")
-                await asyncio.to_thread(heard.until, PLACE.format("pump"))
-            assert len(heard.on(PLACE.format("kept"))) == 1
+                await asyncio.to_thread(
+                    subscriber.wait_for, PLACE.format("old"), lambda each: each == ""
+                )
+                await asyncio.to_thread(subscriber.wait_for, PLACE.format("pump"))
+            assert len(subscriber.payloads(PLACE.format("kept"))) == 1
 
     asyncio.run(main())
 
@@ -235,21 +238,21 @@ def test_discovery_from_0_1_0_is_removed_by_gateways_on_the_same_host(
 def test_a_program_that_comes_later_has_the_present_values(
     tmp_path: Path, broker: Broker, server: VirtualServer
 ) -> None:
+    def times(subscriber: Subscriber) -> set[str]:
+        return {each["time"] for each in subscriber.payloads("heliograph/pump/state")}
+
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url, home_assistant=False)
         file["devices"]["pump"]["groups"]["all"]["repeat"] = 0.3
-        with closing(Subscriber(broker)) as heard:
+        with Subscriber(broker) as subscriber:
             async with run_gateway(tmp_path, file):
-                await asyncio.to_thread(heard.until, "heliograph/pump/state")
-                with closing(Subscriber(broker)) as later:
-                    await asyncio.to_thread(later.until, "heliograph/pump/state")
-                    assert ("heliograph/pump/state", True) in {(t, r) for t, _, r in later.heard}
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state")
+                with Subscriber(broker) as later:
+                    await asyncio.to_thread(later.wait_for, "heliograph/pump/state")
+                    assert ("heliograph/pump/state", True) in {(t, r) for t, _, r in later.messages}
                 # The value does not change, but it is read again.
-                times = lambda: {each["time"] for each in heard.on("heliograph/pump/state")}  # noqa: E731
-                await asyncio.to_thread(
-                    heard.until, "heliograph/pump/state", lambda _: len(times()) > 2
-                )
-            assert len(times()) == len(heard.on("heliograph/pump/state"))
+                await async_wait_until(lambda: len(times(subscriber)) > 2)
+            assert len(times(subscriber)) == len(subscriber.payloads("heliograph/pump/state"))
 
     asyncio.run(main())
 
@@ -261,10 +264,10 @@ def test_reload_applies_some_settings_and_warns_about_the_rest(
     async def main() -> None:
         file = document(server, "pump", tmp_path, broker=broker.url, home_assistant=False)
         file["devices"]["old"] = {**file["devices"]["pump"], "unit": 1}
-        with closing(Subscriber(broker)) as heard, capture("gateway.reloaded") as events:
+        with Subscriber(broker) as subscriber, capture("gateway.reloaded") as events:
             async with run_gateway(tmp_path, file) as gateway:
                 first = (tmp_path / "gateway.yaml").read_text()
-                await asyncio.to_thread(heard.until, "heliograph/old/state")
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/old/state")
                 file["devices"]["pump"]["writes"] = {"speed": {"maximum": 100}}
                 del file["devices"]["old"]
                 file["mqtt"] |= {"topic": "barn", "user": "gateway"}
@@ -272,10 +275,12 @@ def test_reload_applies_some_settings_and_warns_about_the_rest(
                 (tmp_path / "gateway.yaml").write_text(json.dumps(file))
                 gateway.gateway.reload()
                 await events.until("gateway.reloaded")
-                await asyncio.to_thread(heard.until, "heliograph/old/state", lambda e: e == "")
-                heard.client.publish("heliograph/pump/speed/set", "70", qos=1)
+                await asyncio.to_thread(
+                    subscriber.wait_for, "heliograph/old/state", lambda e: e == ""
+                )
+                subscriber.client.publish("heliograph/pump/speed/set", "70", qos=1)
                 changed = lambda each: each["values"]["speed"] == 70  # noqa: E731
-                await asyncio.to_thread(heard.until, "heliograph/pump/state", changed)
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", changed)
                 (tmp_path / "gateway.yaml").write_text(first)  # as it runs
                 gateway.gateway.reload()
                 await events.until("gateway.reloaded", count=2)
@@ -495,26 +500,22 @@ def test_a_connection_that_ends_amid_missed_readings_leaves_the_rest(
     file.write_text(json.dumps({"devices": {}, "keep": keep, "mqtt": {"broker": broker.url}}))
     config = load(file)
 
-    async def main(heard: Subscriber) -> None:
+    async def main(subscriber: Subscriber) -> None:
         sending = publisher.Publisher(config.mqtt, lambda: config, None, lambda _: {})
         for energy, note in enumerate(("", "", "x" * 1000, ""), 1):
             sending.take(DeviceReading("boiler", energy, {"energy": energy, "note": note}))
         task = asyncio.create_task(sending.run())
-        async with asyncio.timeout(WAIT_TIMEOUT_S):
-            while sending.failure is None:  # noqa: ASYNC110 - as users see it
-                await asyncio.sleep(0.01)
+        await async_wait_until(lambda: sending.failure is not None)
         task.cancel()
         await asyncio.wait({task})
         assert left(sending._offline_buffer) == [3, 4]
-        heard.wait(lambda: len(heard.on(topic)) >= 2)
-        assert [each["values"]["energy"] for each in heard.on(topic)] == [1, 2]
+        await async_wait_until(lambda: len(subscriber.payloads(topic)) >= 2)
+        assert [each["values"]["energy"] for each in subscriber.payloads(topic)] == [1, 2]
 
     topic = "heliograph/boiler/missed"
     try:
-        with closing(Subscriber(broker)) as heard:
-            heard.client.publish("subscribed", "yes", retain=True)
-            heard.until("subscribed")
-            asyncio.run(main(heard))
+        with Subscriber(broker) as subscriber:
+            asyncio.run(main(subscriber))
     finally:
         broker.stop()
 

@@ -10,7 +10,6 @@ import tty
 from contextlib import asynccontextmanager, suppress
 
 import pytest
-from pymodbus.client import AsyncModbusTcpClient
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
@@ -21,23 +20,17 @@ from heliograph.apps.gateway.mqtt.publisher import Publisher
 from heliograph.apps.gateway.serving.served_devices import ServedDevice
 from heliograph.modboss import AsyncDevice, Link, Polling
 from heliograph.testing import capture
-from tests.support.gateway import run_gateway
+from tests.support.gateway import modbus_client, run_gateway
 from tests.support.mqtt import Subscriber
 from tests.support.ports import free_port
-
-pytestmark = pytest.mark.slow
+from tests.support.virtual_time import real_time, virtual_time
+from tests.support.waiting import async_wait_until
 
 SCHEMA = "holding_registers:\n  level: {address: 0, codec: uint16, mode: rw}\n"
 
 
 def simulated(level):
     return SimDevice(1, [SimData(0, values=[level], datatype=DataType.REGISTERS)])
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - there is no event to wait for
-            await asyncio.sleep(0.02)
 
 
 @asynccontextmanager
@@ -80,19 +73,19 @@ class Site:
         return sum(e.event == event and e.metadata.get("device") == device for e in self.events)
 
     async def reaches(self, state):
-        await until(lambda: self.device("tank").get("state") == state)
+        await async_wait_until(lambda: self.device("tank").get("state") == state)
 
     async def exports(self, level, device="tank"):
         def latest():
             values = [e for e in self.events if e.event == "gateway.device.value"]
             return [e.measurements["value"] for e in values if e.metadata["device"] == device][-1:]
 
-        await until(lambda: latest() == [level])
+        await async_wait_until(lambda: latest() == [level])
 
     async def keeps_polling(self):
         """Wait for enough polls of the pump to span at least one of the gateway's 1 s ticks."""
         target = self.count("modboss.poll.cycle", "pump") + 12
-        await until(lambda: self.count("modboss.poll.cycle", "pump") >= target)
+        await async_wait_until(lambda: self.count("modboss.poll.cycle", "pump") >= target)
         assert self.device("pump")["state"] == "ok"
 
 
@@ -134,52 +127,48 @@ def tracebacks(caplog):
     return [each.getMessage().partition(" failed")[0] for each in caplog.records if each.exc_info]
 
 
-def test_serial_device_follows_its_symlink_through_unplugging(tmp_path, caplog):
+@virtual_time
+async def test_serial_device_follows_its_symlink_through_unplugging(tmp_path, caplog):
     symlink = tmp_path / "usb-Adapter-if00-port0"
 
-    async def main():
-        async with site(tmp_path, {"address": f"rtu://{symlink}?baudrate=9600"}) as found:
-            await found.reaches("failing")  # the gateway starts before the adapter appears
-            async with adapter(symlink, 1):
-                await found.exports(1)
-                await found.keeps_polling()
-                first_port = symlink.readlink()
-            await found.reaches("failing")
+    async with site(tmp_path, {"address": f"rtu://{symlink}?baudrate=9600"}) as found:
+        await found.reaches("failing")  # the gateway starts before the adapter appears
+        async with adapter(symlink, 1):
+            await found.exports(1)
             await found.keeps_polling()
-            taken = os.openpty()  # so that the adapter gets a different port
-            async with adapter(symlink, 2):
-                assert symlink.readlink() != first_port
-                await found.exports(2)
-                await found.keeps_polling()
-                assert found.device("tank")["state"] == "ok"
-            for descriptor in taken:
-                os.close(descriptor)
-        assert found.count("gateway.device.given_up", "tank") == 1
-
-    asyncio.run(main())
+            first_port = symlink.readlink()
+        await found.reaches("failing")
+        await found.keeps_polling()
+        taken = os.openpty()  # so that the adapter gets a different port
+        async with adapter(symlink, 2):
+            assert symlink.readlink() != first_port
+            await found.exports(2)
+            await found.keeps_polling()
+            assert found.device("tank")["state"] == "ok"
+        for descriptor in taken:
+            os.close(descriptor)
+    assert found.count("gateway.device.given_up", "tank") == 1
     assert [each for each in tracebacks(caplog) if each.startswith("tank")] == []
 
 
-def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_path):
+@virtual_time
+async def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_path):
     old, new, file = tmp_path / "usb-old", tmp_path / "usb-new", tmp_path / "gateway.yaml"
 
-    async def main():
-        async with adapter(new, 1), adapter(tmp_path / "other", 2):
-            old.symlink_to(new.readlink())
-            async with site(tmp_path, {"address": f"rtu://{old}?baudrate=9600"}) as found:
-                await found.exports(1)
-                old.unlink()
-                old.symlink_to((tmp_path / "other").readlink())
-                document = json.loads(file.read_text())
-                devices = document["devices"]
-                devices["valve"] = {**devices["tank"], "address": f"rtu://{new}?baudrate=9600"}
-                file.write_text(json.dumps(document))
-                found.gateway.reload()
-                await until(lambda: found.count("gateway.device.taken", "valve"))
-                links = [found.gateway._polls.device(each).link for each in ("tank", "valve")]
-                assert [each.transport.address[0] for each in links] == [str(old), str(new)]
-
-    asyncio.run(main())
+    async with adapter(new, 1), adapter(tmp_path / "other", 2):
+        old.symlink_to(new.readlink())
+        async with site(tmp_path, {"address": f"rtu://{old}?baudrate=9600"}) as found:
+            await found.exports(1)
+            old.unlink()
+            old.symlink_to((tmp_path / "other").readlink())
+            document = json.loads(file.read_text())
+            devices = document["devices"]
+            devices["valve"] = {**devices["tank"], "address": f"rtu://{new}?baudrate=9600"}
+            file.write_text(json.dumps(document))
+            found.gateway.reload()
+            await async_wait_until(lambda: found.count("gateway.device.taken", "valve"))
+            links = [found.gateway._polls.device(each).link for each in ("tank", "valve")]
+            assert [each.transport.address[0] for each in links] == [str(old), str(new)]
 
 
 @pytest.mark.parametrize(
@@ -191,34 +180,32 @@ def test_device_added_after_a_replug_does_not_share_the_wrong_port(tmp_path):
     ],
     ids=["setup", "export", "repeat"],
 )
-def test_exception_fails_one_device_until_it_stops(
+@virtual_time
+async def test_exception_fails_one_device_until_it_stops(
     tmp_path, monkeypatch, caplog, operation, owner, method, applies
 ):
     inject(monkeypatch, owner, method, applies)
 
-    async def main():
-        async with site(tmp_path) as found:
-            await found.reaches("failing")
-            await found.keeps_polling()
-            assert found.device("tank")["failure"] == "injected"
-            assert found.count("gateway.device.recovered", "tank") == 0
-            monkeypatch.undo()
-            await found.reaches("ok")
-            await found.exports(7)
-
-    asyncio.run(main())
+    async with site(tmp_path) as found:
+        await found.reaches("failing")
+        await found.keeps_polling()
+        assert found.device("tank")["failure"] == "injected"
+        assert found.count("gateway.device.recovered", "tank") == 0
+        monkeypatch.undo()
+        await found.reaches("ok")
+        await found.exports(7)
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
-def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(tmp_path, monkeypatch, caplog):
+@virtual_time
+async def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(
+    tmp_path, monkeypatch, caplog
+):
     inject(monkeypatch, AlarmWatch, "_execute", lambda *_: True)
 
-    async def main():
-        async with site(tmp_path, {"alarms": {"level": {"above": 5, "for": 0.1}}}) as found:
-            await until(lambda: tracebacks(caplog))
-            await found.keeps_polling()
-
-    asyncio.run(main())
+    async with site(tmp_path, {"alarms": {"level": {"above": 5, "for": 0.1}}}) as found:
+        await async_wait_until(lambda: tracebacks(caplog))
+        await found.keeps_polling()
     assert tracebacks(caplog) == ["tank: alarms"]
 
 
@@ -226,81 +213,71 @@ def test_exception_in_a_delayed_alarm_does_not_stop_the_gateway(tmp_path, monkey
     ("operation", "owner", "method"),
     [("serving", ServedDevice, "answer"), ("writing", AsyncDevice, "write")],
 )
-def test_exception_in_a_request_becomes_a_device_failure_response(
+@virtual_time
+async def test_exception_in_a_request_becomes_a_device_failure_response(
     tmp_path, monkeypatch, caplog, operation, owner, method
 ):
     port = free_port()
     serve = [{"listen": f"127.0.0.1:{port}", "writes": ["level"]}]
     inject(monkeypatch, owner, method, lambda *_: True)
 
-    async def main():
-        async with site(tmp_path, {"serve": serve, "writes": {"level": {}}}) as found:
-            await found.reaches("ok")
-            async with AsyncModbusTcpClient("127.0.0.1", port=port, retries=0) as client:
-                for _ in range(2):
-                    assert (await client.write_register(0, 3)).exception_code == 4
-                monkeypatch.undo()
-                assert not (await client.write_register(0, 3)).isError()
-            await found.exports(3)
-
-    asyncio.run(main())
+    async with site(tmp_path, {"serve": serve, "writes": {"level": {}}}) as found:
+        await found.reaches("ok")
+        async with modbus_client(port) as client:
+            for _ in range(2):
+                assert (await client.write_register(0, 3)).exception_code == 4
+            monkeypatch.undo()
+            assert not (await client.write_register(0, 3)).isError()
+        await found.exports(3)
     assert tracebacks(caplog) == [f"tank: {operation}"]
 
 
-def test_lease_is_reverted_after_an_exception(tmp_path, monkeypatch, caplog):
+@virtual_time
+async def test_lease_is_reverted_after_an_exception(tmp_path, monkeypatch, caplog):
     inject(monkeypatch, set_points.SetPoints, "_revert", lambda *_: True)
 
-    async def main():
-        async with site(tmp_path, {"writes": {"level": {"for": 0.1, "safe": 5}}}) as found:
-            await found.reaches("ok")
-            await found.gateway._set_points.write("tank", {"level": 3}, "test")
-            await until(lambda: found.count("gateway.write.refused", "tank"))
-            await found.keeps_polling()
-            monkeypatch.undo()
-            await found.exports(5)
-
-    asyncio.run(main())
+    async with site(tmp_path, {"writes": {"level": {"for": 0.1, "safe": 5}}}) as found:
+        await found.reaches("ok")
+        await found.gateway._set_points.write("tank", {"level": 3}, "test")
+        await async_wait_until(lambda: found.count("gateway.write.refused", "tank"))
+        await found.keeps_polling()
+        monkeypatch.undo()
+        await found.exports(5)
     assert tracebacks(caplog) == ["tank: writing"]
 
 
-def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatch, caplog, broker):
+@pytest.mark.medium
+@real_time
+async def test_mqtt_exception_does_not_affect_other_devices(tmp_path, monkeypatch, caplog, broker):
     inject(monkeypatch, Publisher, "_publish_state", lambda _, device, __: device == "tank")
-    listener = Subscriber(broker)
 
-    async def main():
+    with Subscriber(broker) as listener:
         async with site(tmp_path, mqtt={"broker": broker.url, "topic": "site"}) as found:
-            await until(lambda: listener.on("site/pump/state"))
+            await async_wait_until(lambda: listener.payloads("site/pump/state"))
             await found.exports(7)
             found.gateway.reload()  # publishes every device again
-            await found.events.until("gateway.reloaded", timeout=30)
-            assert not listener.on("site/tank/state")
+            await found.events.until("gateway.reloaded")
+            assert not listener.payloads("site/tank/state")
             monkeypatch.undo()
             found.gateway.reload()
-            await until(lambda: listener.on("site/tank/state"))
-
-    try:
-        asyncio.run(main())
-    finally:
-        listener.close()
+            await async_wait_until(lambda: listener.payloads("site/tank/state"))
     assert set(tracebacks(caplog)) == {"tank: mqtt"}
 
 
-def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, caplog):
+@virtual_time
+async def test_shutdown_continues_after_an_exception(tmp_path, monkeypatch, caplog):
     close = Link.close
 
-    async def main():
-        async with site(tmp_path) as found:
-            await found.reaches("ok")
-            tank = found.gateway._polls.device("tank").link
+    async with site(tmp_path) as found:
+        await found.reaches("ok")
+        tank = found.gateway._polls.device("tank").link
 
-            async def faulty(link):
-                await close(link)
-                if link is tank:
-                    raise RuntimeError("injected")
+        async def faulty(link):
+            await close(link)
+            if link is tank:
+                raise RuntimeError("injected")
 
-            monkeypatch.setattr(Link, "close", faulty)
-        assert [found.count("gateway.device.given_up", each) for each in ("tank", "pump")] == [1, 1]
-        assert "gateway.stopped" in found.events.names
-
-    asyncio.run(main())
+        monkeypatch.setattr(Link, "close", faulty)
+    assert [found.count("gateway.device.given_up", each) for each in ("tank", "pump")] == [1, 1]
+    assert "gateway.stopped" in found.events.names
     assert tracebacks(caplog) == ["tank: closing the connection"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +20,7 @@ from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.gateway import run_gateway
 from tests.support.mqtt import Broker, Subscriber
+from tests.support.waiting import async_wait_until
 
 PLACE = "homeassistant/device/heliograph_pump/config"
 
@@ -48,7 +48,7 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
     device = VirtualDevice(Schema.from_file(tmp_path / before), {"speed": 7, "power_l1": 9})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
+        with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             groups = {"all": {"every": 0.1}}
             pump = {"address": server.url, "schema": before, "groups": groups}
             pump["writes"] = {"limit": {}}
@@ -57,16 +57,16 @@ def test_a_value_that_changes_its_kind_or_goes_is_removed_first(
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
             async with run_gateway(tmp_path, file):
-                found = await asyncio.to_thread(heard.until, PLACE)
+                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
             was = {"speed": "sensor", "power": "sensor", "power_l1": "sensor", "limit": "number"}
             assert kinds(found) == was
 
             pump |= {"schema": after, "writes": {"speed": {}}}
-            count = len(heard.on(PLACE))
+            count = len(subscriber.payloads(PLACE))
             async with run_gateway(tmp_path, file):
-                new = lambda _: len(heard.on(PLACE)) > count + 1  # noqa: E731
-                await asyncio.to_thread(heard.until, PLACE, new)
-            [removing, last] = heard.on(PLACE)[count:]
+                new = lambda _: len(subscriber.payloads(PLACE)) > count + 1  # noqa: E731
+                await asyncio.to_thread(subscriber.wait_for, PLACE, new)
+            [removing, last] = subscriber.payloads(PLACE)[count:]
             now = {"speed": "number", "load": "sensor", "power_l1": "sensor", "limit": "sensor"}
             assert kinds(last) == now
             assert kinds(removing) == {**now, "speed": "gone", "power": "gone", "limit": "gone"}
@@ -91,15 +91,15 @@ def test_discovery_is_republished_if_the_broker_loses_it_at_night(
             pump = {"address": server.url, "schema": "pump.yaml", "groups": groups}
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
-                with closing(Subscriber(broker)) as heard:
-                    await asyncio.to_thread(heard.until, PLACE)
+                with Subscriber(broker) as subscriber:
+                    await asyncio.to_thread(subscriber.wait_for, PLACE)
                     device["power"] = None
                     missing = lambda each: each["values"]["power"] is None  # noqa: E731
-                    await asyncio.to_thread(heard.until, "heliograph/pump/state", missing)
+                    await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", missing)
                 broker.stop()
                 broker.start()
-                with closing(Subscriber(broker)) as heard:
-                    found = await asyncio.to_thread(heard.until, PLACE)
+                with Subscriber(broker) as subscriber:
+                    found = await asyncio.to_thread(subscriber.wait_for, PLACE)
         assert [*found["cmps"]] == ["power", "speed"]
 
     asyncio.run(main())
@@ -121,14 +121,14 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
         def described() -> dict[str, Any]:
             found = {
                 payload["dev"]["name"]: payload
-                for topic, payload, _ in heard.heard
+                for topic, payload, _ in subscriber.messages
                 if topic.startswith("homeassistant/") and payload
             }
             return found if found.keys() == values.keys() else {}
 
         async with run_gateway(tmp_path, file):
-            with closing(Subscriber(broker)) as heard:
-                found = await asyncio.to_thread(heard.wait, described)
+            with Subscriber(broker) as subscriber:
+                found = await async_wait_until(described)
         return {
             name: (each["dev"]["ids"][0], *(part["unique_id"] for part in each["cmps"].values()))
             for name, each in found.items()
@@ -150,10 +150,10 @@ def test_entity_ids_are_unique_and_stable(tmp_path: Path, broker: Broker, *, in_
                 }
                 old = {"o": {"name": "heliograph"}, "state_topic": f"{topic}/state"}
                 old |= {"dev": {"ids": ["heliograph_heat_pump"], "name": "heat_pump"}}
-                with closing(Subscriber(broker)) as heard:
+                with Subscriber(broker) as subscriber:
                     place = "homeassistant/device/heliograph_heat_pump/config"
                     text = json.dumps({**old, "cmps": {"power": part}})
-                    heard.client.publish(place, text, qos=1, retain=True).wait_for_publish()
+                    subscriber.client.publish(place, text, qos=1, retain=True).wait_for_publish()
             first = await ids(file)
             assert len({each for pair in first.values() for each in pair}) == 8
             keeps = "heat_pump" if in_use else "heat"
@@ -170,25 +170,25 @@ def test_a_value_becomes_a_setting_with_the_reload(tmp_path: Path, broker: Broke
     device = VirtualDevice(Schema.from_file(tmp_path / name), {"speed": 7})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
+        with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": name, "groups": {"all": {"every": 3600}}}
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}) as gateway:
-                found = await asyncio.to_thread(heard.until, PLACE)
+                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
                 assert kinds(found) == {"speed": "sensor"}
                 pump["writes"] = {"speed": {}}
                 file = {"devices": {"pump": pump}, "mqtt": mqtt}
                 (tmp_path / "gateway.yaml").write_text(json.dumps(file))
                 gateway.gateway.reload()
                 is_number = lambda each: kinds(each) == {"speed": "number"}  # noqa: E731
-                await asyncio.to_thread(heard.until, PLACE, is_number)
+                await asyncio.to_thread(subscriber.wait_for, PLACE, is_number)
 
                 # Home Assistant logs an error for each value of an empty state.
                 (tmp_path / "gateway.yaml").write_text(json.dumps({"devices": {}, "mqtt": mqtt}))
                 gateway.gateway.reload()
                 state = "heliograph/pump/state"
-                await asyncio.to_thread(heard.until, state, lambda each: each == "")
-                removed = [topic for topic, payload, _ in heard.heard if payload == ""]
+                await asyncio.to_thread(subscriber.wait_for, state, lambda each: each == "")
+                removed = [topic for topic, payload, _ in subscriber.messages if payload == ""]
                 assert removed[:2] == [PLACE, state]
 
     asyncio.run(main())
@@ -206,20 +206,20 @@ def test_a_written_value_is_shown_before_the_next_reading(tmp_path: Path, broker
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), start)
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
+        with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": "pump.yaml"}
             pump |= {"writes": {name: {} for name in start}, "groups": {"all": {"every": 3600}}}
             file = {"devices": {"pump": pump}, "mqtt": {"broker": broker.url}}
             async with run_gateway(tmp_path, file):
-                await asyncio.to_thread(heard.until, "heliograph/pump/state")
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state")
                 for name, text, value in (
                     ("limit", "7.5", 7.5),
                     ("level", "high", "high"),
                     ("valve", "true", True),
                 ):
-                    heard.client.publish(f"heliograph/pump/{name}/set", text, qos=1)
+                    subscriber.client.publish(f"heliograph/pump/{name}/set", text, qos=1)
                     shown = lambda each, n=name, v=value: each["values"][n] == v  # noqa: E731
-                    await asyncio.to_thread(heard.until, "heliograph/pump/state", shown)
+                    await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", shown)
 
     asyncio.run(main())
 
@@ -233,26 +233,28 @@ def test_a_device_stays_available_while_another_gateway_takes_it_over(
     former = [{"topic": "heliograph/gateways/g1@a/status"}, {"topic": "heliograph/pump/status"}]
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
+        with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": name}
             mqtt = {"broker": broker.url, "home_assistant": True}
             file = {"devices": {"pump": pump}, "mqtt": mqtt}
             async with run_gateway(tmp_path, file):
-                found = await asyncio.to_thread(heard.until, PLACE)
+                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
             text = json.dumps({**found, "availability": former})
-            heard.client.publish(PLACE, text, qos=1, retain=True).wait_for_publish()
-            await asyncio.to_thread(heard.until, PLACE, lambda each: each["availability"] == former)
-            count = len(heard.on(PLACE))
+            subscriber.client.publish(PLACE, text, qos=1, retain=True).wait_for_publish()
+            await asyncio.to_thread(
+                subscriber.wait_for, PLACE, lambda each: each["availability"] == former
+            )
+            count = len(subscriber.payloads(PLACE))
             async with run_gateway(tmp_path, file):
-                last = lambda each: len(heard.on(PLACE)) >= count + 2  # noqa: E731
-                await asyncio.to_thread(heard.until, PLACE, last)
-            [both, alone] = heard.on(PLACE)[count:]
+                last = lambda each: len(subscriber.payloads(PLACE)) >= count + 2  # noqa: E731
+                await asyncio.to_thread(subscriber.wait_for, PLACE, last)
+            [both, alone] = subscriber.payloads(PLACE)[count:]
         own = found["availability"]
         assert (both["availability"], both["availability_mode"]) == ([own[0], *former], "any")
         assert (alone["availability"], alone["availability_mode"]) == (own, "all")
         assert both["cmps"] == alone["cmps"]
-        with closing(Subscriber(broker)) as later:
-            assert await asyncio.to_thread(later.until, PLACE) == alone
+        with Subscriber(broker) as later:
+            assert await asyncio.to_thread(later.wait_for, PLACE) == alone
 
     asyncio.run(main())
 
@@ -388,17 +390,17 @@ def test_a_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broker) -> N
     device = VirtualDevice(Schema.from_file(tmp_path / "pump.yaml"), {"pump": 0, "valve": 1})
 
     async def main() -> None:
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as heard:
+        with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": "pump.yaml", "writes": {"pump": {}}}
             pump["groups"] = {"all": {"every": 0.1}}
             mqtt = {"broker": broker.url, "home_assistant": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
-                found = await asyncio.to_thread(heard.until, PLACE)
+                found = await asyncio.to_thread(subscriber.wait_for, PLACE)
                 assert kinds(found) == {"pump": "switch", "valve": "binary_sensor"}
                 part = found["cmps"]["pump"]
-                heard.client.publish(part["command_topic"], part["payload_on"], qos=1)
+                subscriber.client.publish(part["command_topic"], part["payload_on"], qos=1)
                 is_on = lambda each: each["values"]["pump"] == 1  # noqa: E731
-                await asyncio.to_thread(heard.until, "heliograph/pump/state", is_on)
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state", is_on)
 
     asyncio.run(main())
 

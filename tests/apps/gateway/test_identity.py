@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from heliograph.apps.gateway import load
 from heliograph.apps.gateway.device_assignment import identity
+from tests.support.processes import run_python
 
 SCHEMA = "schema: Meter\nholding_registers:\n"
 POWER = "  power: {address: 2-3, codec: uint32, unit: W}\n"
@@ -85,17 +82,7 @@ def test_a_device_is_the_same_in_every_process(tmp_path):
         "print(identity(load('gateway.yaml').devices['pump']))"
     )
 
-    found = {
-        subprocess.run(
-            [sys.executable, "-c", code],
-            cwd=tmp_path,
-            env={**os.environ, "PYTHONHASHSEED": seed},
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout
-        for seed in ("1", "2", "3")
-    }
+    found = {run_python("-c", code, cwd=tmp_path, PYTHONHASHSEED=seed) for seed in ("1", "2", "3")}
 
     assert len(found) == 1
 

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import closing
 from pathlib import Path
 
 import yaml
@@ -46,14 +45,14 @@ def test_imported_entities_are_announced_with_their_classes(tmp_path: Path, brok
     device = VirtualDevice(Schema.from_file(tmp_path / "roof.yaml"))
 
     async def announce():
-        with VirtualServer(device) as server, closing(Subscriber(broker)) as listener:
+        with VirtualServer(device) as server, Subscriber(broker) as listener:
             file = {
                 "devices": {"roof": {"address": server.url, "schema": "roof.yaml"}},
                 "mqtt": {"broker": broker.url, "home_assistant": True},
             }
             async with run_gateway(tmp_path, file):
                 topic = "homeassistant/device/heliograph_roof/config"
-                return await asyncio.to_thread(listener.until, topic)
+                return await asyncio.to_thread(listener.wait_for, topic)
 
     announced = {
         each["name"]: tuple(map(each.get, KEYS))

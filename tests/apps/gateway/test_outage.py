@@ -40,20 +40,20 @@ def test_readings_of_an_outage_arrive_with_their_own_time(tmp_path: Path) -> Non
                 for speed in range(1, 11):
                     device["speed"] = speed
                     await events.until("gateway.device.value", {"value": speed})
-                assert (await gateway.state())["export"]["metrics"]["queued"] >= 10
-                far_side = FakeCollector(port)
-                await asyncio.to_thread(far_side.wait, lambda: len(arrived(far_side)) >= 10)
+                assert (await gateway.health())["export"]["metrics"]["queued"] >= 10
+                collector = FakeCollector(port)
+                await asyncio.to_thread(collector.wait_until, lambda: len(arrived(collector)) >= 10)
         told = [each.measurements for each in events]
-        assert [(each["system_time"], each["value"]) for each in told] == sorted(arrived(far_side))
-        far_side.close()
+        assert [(each["system_time"], each["value"]) for each in told] == sorted(arrived(collector))
+        collector.close()
 
     with capture("gateway.device.value") as events:
         asyncio.run(main())
 
 
-def arrived(far_side: FakeCollector) -> list[tuple[int, float]]:
+def arrived(collector: FakeCollector) -> list[tuple[int, float]]:
     """When the values of devices were read, and what they were."""
-    values = [each for each in far_side.metrics if each.name == "gateway.device.value"]
+    values = [each for each in collector.metrics if each.name == "gateway.device.value"]
     return [(point.time, point.value) for each in values for point in each.points]
 
 

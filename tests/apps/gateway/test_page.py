@@ -9,18 +9,13 @@ import re
 import signal
 import socket
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable
-from contextlib import AsyncExitStack
 from itertools import count
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from heliograph.apps.free_ports import reserve_ports
-from heliograph.apps.gateway import Gateway
 from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.page.event_stats import EventStats, SlidingWindow
 from heliograph.apps.gateway.page.failover import carry_over_state
@@ -30,12 +25,15 @@ from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
 from heliograph.modboss.virtual import Refuse, WrongCount
 from heliograph.testing import capture
 from heliograph.web.routes import WebRequest
+from tests.apps.gateway.clock_steps import wall_clock_step
 from tests.apps.gateway.fleet import Fleet
-from tests.apps.gateway.test_values import served
-from tests.support.gateway import run_gateway
+from tests.support.gateway import run_cluster, run_gateway, serve_device
+from tests.support.http_client import http_request
 from tests.support.mqtt import Broker
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time, virtual_time
+from tests.support.waiting import async_wait_until, wait_until
 
 SCHEMA = """
 input_registers:
@@ -46,166 +44,130 @@ coils: {running: {address: 0, codec: boolean}}
 
 
 def get(port: int | None, path: str = "/state", **headers: str) -> tuple[int, bytes]:
-    request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
-    try:
-        with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as error:
-        with error:
-            return error.code, error.read()
+    response = http_request(f"http://127.0.0.1:{port}{path}", headers=headers)
+    return response.status, response.body
 
 
-async def shown(
-    gateway: Gateway, wanted: Callable[[dict[str, Any]], object], path: str = "/state"
-) -> dict[str, Any]:
-    """What the page gets, as soon as it is as wanted."""
-    async with asyncio.timeout(WAIT_TIMEOUT_S):
-        while True:
-            if gateway.page_port is not None:
-                _, body = await asyncio.to_thread(get, gateway.page_port, path)
-                if wanted(found := json.loads(body)):
-                    return found
-            await asyncio.sleep(0.05)
+@virtual_time
+async def test_curves_and_writes_outlast_a_clock_that_is_set_back(tmp_path: Path) -> None:
+    schema = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}"
+
+    async with (
+        serve_device(tmp_path, schema, {"speed": 1}, writes={"speed": {}}) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.wait_for_page(lambda state: state["devices"][0]["state"] == "ok")
+        await run.write("pump", speed=2)
+        with wall_clock_step(-3600):
+            await run.write("pump", speed=3)
+            state = await run.wait_for_page(lambda state: len(state["writes"]) == 2)
+        assert [each["new"] for each in state["writes"]] == ["3", "2"]
+        assert state["curves"]["since"] <= state["now"]
 
 
-def test_curves_and_writes_outlast_a_clock_that_is_set_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    schema, clock = "holding_registers: {speed: {address: 0, codec: uint16, mode: rw}}", time.time
-
-    async def main() -> None:
-        with served(tmp_path, schema, {"speed": 1}, writes={"speed": {}}) as (_, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
-                about = {"device": "pump", "writer": "operator", "reason": ""}
-                await run.gateway._handle_command({**about, "values": {"speed": 2}})
-                monkeypatch.setattr(time, "time", lambda: clock() - 3600)
-                await run.gateway._handle_command({**about, "values": {"speed": 3}})
-                state = await shown(run.gateway, lambda state: len(state["writes"]) == 2)
-                assert [each["new"] for each in state["writes"]] == ["3", "2"]
-                assert state["curves"]["since"] <= state["now"]
-
-    asyncio.run(main())
-
-
-def test_a_value_of_two_groups_is_that_of_the_latest_reading(tmp_path: Path) -> None:
+@virtual_time
+async def test_a_value_of_two_groups_is_that_of_the_latest_reading(tmp_path: Path) -> None:
     groups = {"fast": {"every": 0.1, "names": ["level"]}, "slow": {"every": 3600}}
 
     def named(device: dict[str, Any]) -> dict[str, Any]:
         return {each["name"]: each for each in device["values"]}
 
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {"level": 1}, groups=groups) as (device, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                path = "/device?name=pump"
-                await shown(run.gateway, lambda it: "temp" in named(it), path)
-                device["level"] = 2
-                found = await shown(run.gateway, lambda it: named(it)["level"]["value"] == 2, path)
-                assert {name for name, each in named(found).items() if "age" in each} == {
-                    "temp",
-                    "running",
-                }
+    async with (
+        serve_device(tmp_path, SCHEMA, {"level": 1}, groups=groups) as (device, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        path = "/device?name=pump"
+        await run.wait_for_page(lambda it: "temp" in named(it), path)
+        device["level"] = 2
+        found = await run.wait_for_page(lambda it: named(it)["level"]["value"] == 2, path)
+        assert {name for name, each in named(found).items() if "age" in each} == {
+            "temp",
+            "running",
+        }
 
-    asyncio.run(main())
 
-
-def test_a_silence_keeps_its_length_when_the_clock_is_set(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    clock = time.time
-
-    async def main() -> None:
-        with (
-            served(tmp_path, SCHEMA, {}, attempts=1) as (device, document),
-            device.inject(Refuse(4)),
-        ):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "failing")
-                monkeypatch.setattr(time, "time", lambda: clock() - 3600)
-                [pump] = (await shown(run.gateway, bool))["devices"]
+@virtual_time
+async def test_a_silence_keeps_its_length_when_the_clock_is_set(tmp_path: Path) -> None:
+    async with serve_device(tmp_path, SCHEMA, attempts=1) as (device, document):
+        device.inject(Refuse(4))
+        async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            await run.wait_for_page(lambda state: state["devices"][0]["state"] == "failing")
+            with wall_clock_step(-3600):
+                [pump] = (await run.page())["devices"]
                 assert pump["age"] >= 0
                 assert pump["since"] <= 1000 * time.time() + 1
 
-    asyncio.run(main())
+
+@virtual_time
+async def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None:
+    async with serve_device(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (
+        _,
+        document,
+    ):
+        document["devices"]["pump"]["tags"] = {"plant.hall": "north"}
+        async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            found = await run.wait_for_page(lambda state: state["alarms"])
+            detail = await run.wait_for_page(
+                lambda device: 90 in device["values"][0].get("curve", ()),
+                "/device?name=pump",
+            )
+    [device], [alarm] = found["devices"], found["alarms"]
+    assert (device["state"], device["group"]) == ("ok", "north")
+    assert device["values"] == [
+        {"name": "temp", "unit": "Cel", "value": 90, "above": 85, "alarm": True},
+        {"name": "level", "unit": "%", "value": 62},
+        {"name": "running", "unit": "", "value": True},
+    ]
+    assert (alarm["device"], alarm["value"], alarm["now"], alarm["limit"]) == (
+        ("pump", "temp", 90, 85)
+    )
+    assert found["since"] <= alarm["since"] <= found["now"]
+    assert detail["name"] == "pump"
 
 
-def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {"temp": 90, "level": 62, "running": True}) as (_, document):
-            document["devices"]["pump"]["tags"] = {"plant.hall": "north"}
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                found = await shown(run.gateway, lambda state: state["alarms"])
-                detail = await shown(
-                    run.gateway,
-                    lambda device: 90 in device["values"][0].get("curve", ()),
-                    "/device?name=pump",
-                )
-        [device], [alarm] = found["devices"], found["alarms"]
-        assert (device["state"], device["group"]) == ("ok", "north")
-        assert device["values"] == [
-            {"name": "temp", "unit": "Cel", "value": 90, "above": 85, "alarm": True},
-            {"name": "level", "unit": "%", "value": 62},
-            {"name": "running", "unit": "", "value": True},
-        ]
-        assert (alarm["device"], alarm["value"], alarm["now"], alarm["limit"]) == (
-            ("pump", "temp", 90, 85)
-        )
-        assert found["since"] <= alarm["since"] <= found["now"]
-        assert detail["name"] == "pump"
-
-    asyncio.run(main())
+@virtual_time
+async def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
+    async with (
+        serve_device(tmp_path, SCHEMA, {}) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.page()
+        port = run.gateway.page_port
+        for headers in ({"Host": "evil.example"}, {"X-Forwarded-For": "10.0.0.9"}):
+            status, text = await asyncio.to_thread(get, port, **headers)
+            assert (status, b"authenticated: true" in text) == (403, True)
+        settings = {"listen": "127.0.0.1:0", "authenticated": True}
+        (tmp_path / "gateway.yaml").write_text(json.dumps({**document, "page": settings}))
+        run.gateway.reload()
+        await async_wait_until(lambda: run.gateway.page_port not in {port, None})
+        port = run.gateway.page_port
+        status, _ = await asyncio.to_thread(get, port, Host="plant.example")
+        assert status == 200
 
 
-def test_only_browsers_on_this_machine_see_it(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, bool)
-                port = run.gateway.page_port
-                for headers in ({"Host": "evil.example"}, {"X-Forwarded-For": "10.0.0.9"}):
-                    status, text = await asyncio.to_thread(get, port, **headers)
-                    assert (status, b"authenticated: true" in text) == (403, True)
-                settings = {"listen": "127.0.0.1:0", "authenticated": True}
-                (tmp_path / "gateway.yaml").write_text(json.dumps({**document, "page": settings}))
-                run.gateway.reload()
-                async with asyncio.timeout(WAIT_TIMEOUT_S):
-                    while run.gateway.page_port in {port, None}:  # noqa: ASYNC110 - as users see it
-                        await asyncio.sleep(0.05)
-                port = run.gateway.page_port
-                status, _ = await asyncio.to_thread(get, port, Host="plant.example")
-                assert status == 200
-
-    asyncio.run(main())
-
-
-def test_at_another_address_it_has_a_token_that_outlives_a_restart(
+@virtual_time
+async def test_at_another_address_it_has_a_token_that_outlives_a_restart(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level("INFO", "heliograph.gateway")
     # A test listens at no address that others reach, so this one is taken for such an address.
     monkeypatch.setattr("heliograph.apps.gateway.page.gateway_page.is_loopback", lambda _: False)
 
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
-            for _ in range(2):
-                async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                    async with asyncio.timeout(WAIT_TIMEOUT_S):
-                        while run.gateway.page_port is None:  # noqa: ASYNC110 - as users see it
-                            await asyncio.sleep(0.05)
-                    port = run.gateway.page_port
-                    [said] = [text for text in caplog.messages if f":{port}/" in text]
-                    tokens.append(said.rpartition(f":{port}/")[2].strip("/"))
-                    for path, status in (("/state", 403), (f"/{tokens[-1]}/state", 200)):
-                        assert (await asyncio.to_thread(get, port, path))[0] == status
-
     tokens: list[str] = []
-    asyncio.run(main())
+    async with serve_device(tmp_path, SCHEMA, {}) as (_, document):
+        for _ in range(2):
+            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+                port = await async_wait_until(lambda: run.gateway.page_port)
+                [said] = [text for text in caplog.messages if f":{port}/" in text]
+                tokens.append(said.rpartition(f":{port}/")[2].strip("/"))
+                for path, status in (("/state", 403), (f"/{tokens[-1]}/state", 200)):
+                    assert (await asyncio.to_thread(get, port, path))[0] == status
     assert tokens[0] == tokens[1]
     assert (tmp_path / "gateway.page").stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.slow
-def test_page_includes_devices_polled_by_another_gateway(
+@virtual_time
+async def test_page_includes_devices_polled_by_another_gateway(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = ["g1@127.0.0.1", "g2@127.0.0.1"]
@@ -214,67 +176,49 @@ def test_page_includes_devices_polled_by_another_gateway(
         f"  set_{at}: {{address: {at}, codec: uint16}}\n" for at in range(3)
     )
 
-    async def main() -> None:
-        with served(tmp_path, SCHEMA + more, {"temp": 40}) as (_, document):
-            devices = {name: {**document["devices"]["pump"], "schema": "../pump.yaml"}}
-            async with AsyncExitStack() as stack, AsyncExitStack() as second:
-                ports = stack.enter_context(reserve_ports(2))
-                places = [f"127.0.0.1:{port}" for port in ports]
-                seeds = dict(zip(names, places, strict=True))
-                runs: list[Any] = []
-                for own, place, until in zip(names, places, (stack, second), strict=True):
-                    folder = tmp_path / own
-                    folder.mkdir()
-                    cluster = {"name": own, "listen": place, "seeds": seeds}
-                    given = {"devices": devices, "cluster": cluster}
-                    if not runs:
-                        given["page"] = "127.0.0.1:0"
-                    runs.append(await until.enter_async_context(run_gateway(folder, given)))
-                gateway = runs[0].gateway
+    async with serve_device(tmp_path, SCHEMA + more, {"temp": 40}, name=name) as (_, document):
+        configs = {names[0]: {**document, "page": "127.0.0.1:0"}, names[1]: document}
+        async with run_cluster(tmp_path, configs) as gateways:
+            first, second = gateways.values()
 
-                # No browser has asked yet: the curves of all values must grow without one.
-                async with asyncio.timeout(WAIT_TIMEOUT_S):
-                    while not gateway._page_state._curves.of(name, "set_2"):  # noqa: ASYNC110 - it grows
-                        await asyncio.sleep(0.05)
-                whole = await shown(
-                    gateway,
-                    lambda device: (
-                        device["by"] == names[1]
-                        and len(device["values"]) == 6
-                        and device["values"][0].get("curve", [None])[-1] == 40
-                    ),
-                    f"/device?name={name}",
-                )
-                assert whole["state"] == "ok"
-                state = await shown(gateway, lambda state: state["gateways"][-1]["devices"])
+            # No browser has asked yet: the curves of all values must grow without one.
+            await async_wait_until(lambda: first.gateway._page_state._curves.of(name, "set_2"))
+            whole = await first.wait_for_page(
+                lambda device: (
+                    device["by"] == names[1]
+                    and len(device["values"]) == 6
+                    and device["values"][0].get("curve", [None])[-1] == 40
+                ),
+                f"/device?name={name}",
+            )
+            assert whole["state"] == "ok"
+            state = await first.wait_for_page(lambda state: state["gateways"][-1]["devices"])
+            [device] = state["devices"]
+            assert (device["values"][0]["value"], len(device["values"])) == (40, 4)
+            assert [each["devices"] for each in state["gateways"]] == [0, 1]
+
+            # After it has stood still, the other gateway describes a reading that is old.
+            peers, old = second.gateway._fleet.peers, {**device, "age": 30.0}
+            read_here, peers.describe_local_devices = (
+                peers.describe_local_devices,
+                lambda _: [old],
+            )
+            await first.wait_for_page(lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
+            # A gateway that hangs says nothing, and its last word on the device runs out.
+            monkeypatch.setattr("heliograph.apps.gateway.page.page_state.STALE_AFTER_S", 0)
+            state = await first.page()
+            assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
+            monkeypatch.undo()
+            peers.describe_local_devices = read_here
+
+            def back(state: dict[str, Any]) -> bool:
                 [device] = state["devices"]
-                assert (device["values"][0]["value"], len(device["values"])) == (40, 4)
-                assert [each["devices"] for each in state["gateways"]] == [0, 1]
+                return (device["by"], device["state"]) == (names[0], "ok")
 
-                # After it has stood still, the other gateway describes a reading that is old.
-                peers, old = runs[1].gateway._fleet.peers, {**device, "age": 30.0}
-                read_here, peers.describe_local_devices = (
-                    peers.describe_local_devices,
-                    lambda _: [old],
-                )
-                await shown(gateway, lambda it: it["curves"][name]["temp"][-1] is None, "/curves")
-                # A gateway that hangs says nothing, and its last word on the device runs out.
-                monkeypatch.setattr("heliograph.apps.gateway.page.page_state.STALE_AFTER_S", 0)
-                state = await shown(gateway, bool)
-                assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
-                monkeypatch.undo()
-                peers.describe_local_devices = read_here
-
-                def back(state: dict[str, Any]) -> bool:
-                    [device] = state["devices"]
-                    return (device["by"], device["state"]) == (names[0], "ok")
-
-                await second.aclose()
-                await shown(gateway, back)
-                curves = await shown(gateway, bool, "/curves")
-                assert 40 in curves["curves"][name]["temp"]
-
-    asyncio.run(main())
+            await second.stop()
+            await first.wait_for_page(back)
+            curves = await first.page("/curves")
+            assert 40 in curves["curves"][name]["temp"]
 
 
 @pytest.mark.slow
@@ -282,29 +226,29 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
     one, two = names = "g1@127.0.0.1", "g2@127.0.0.1"
     page, serve, collector = free_port(), free_port(), free_port()
 
-    def until(wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
-        end = time.monotonic() + WAIT_TIMEOUT_S
-        while not wanted(state := json.loads(get(page)[1])):
-            assert time.monotonic() < end, state
-            time.sleep(0.1)
-        return dict(state)
+    def wait_for_page(wanted: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
+        return wait_until(
+            lambda: wanted(state := json.loads(get(page)[1])) and state,
+            interval=0.1,
+            describe=lambda: get(page),
+        )
 
     with Fleet(tmp_path) as fleet:
-        del fleet.nodes["g3@127.0.0.1"]
-        name = next(each for each in fleet.plant if owner(each, names) == two)
-        documents = {each: fleet.document(each) for each in names}
+        del fleet.cluster_ports["g3@127.0.0.1"]
+        name = next(each for each in fleet.devices if owner(each, names) == two)
+        documents = {each: fleet.config(each) for each in names}
         documents[one]["page"] = f"127.0.0.1:{page}"
         documents[two]["otlp"] = {"endpoint": f"http://127.0.0.1:{collector}"}
         documents[two]["devices"][name]["serve"] = [{"listen": f"127.0.0.1:{serve}"}]
         for each in names:
-            fleet.begin(each, documents[each])
-        fleet.wait(lambda: fleet.shared(*names), "the devices were not shared")
-        until(lambda state: all(each["state"] == "ok" for each in state["devices"]))
+            fleet.start_gateway(each, documents[each])
+        fleet.wait_until_shared(*names)
+        wait_for_page(lambda state: all(each["state"] == "ok" for each in state["devices"]))
         with socket.create_connection(("127.0.0.1", serve), WAIT_TIMEOUT_S) as client:
             for function in (4, 4, 6):  # two reads, and a write that the file does not allow
                 client.sendall(bytes((0, 1, 0, 0, 0, 6, 1, function, 0, 0, 0, 1)))
                 assert client.recv(100)
-        state = until(
+        state = wait_for_page(
             lambda state: (
                 [each["requests"] for each in state["clients"]] == [3]
                 and state["sending"][0]["away"]
@@ -314,8 +258,8 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
         assert {each["gateway"] for each in (reader, write, target)} == {two}
         assert (reader["refused"], write["device"], "refused" in write) == (1, name, True)
 
-        fleet.gateways[two].end(signal.SIGKILL)
-        state = until(lambda state: all(each["by"] == one for each in state["devices"]))
+        fleet.gateways[two].stop(signal.SIGKILL)
+        state = wait_for_page(lambda state: all(each["by"] == one for each in state["devices"]))
         assert [each["state"] for each in state["gateways"]] == ["here", "gone"]
         assert name in state["gateways"][1]["took"]
         assert (state["clients"], state["writes"], state["sending"]) == ([], [write], [])
@@ -346,96 +290,86 @@ def test_rows_of_another_gateway_are_limited_checked_and_soon_old(
 
 
 @pytest.mark.medium
-def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Path) -> None:
-    async def main() -> None:
-        with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
-            otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
-            given = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
-            async with run_gateway(tmp_path, given) as run:
-                state = await shown(
-                    run.gateway,
-                    lambda state: state["sending"][0]["away"] and state["sending"][0]["waiting"],
-                )
-        [target] = state["sending"]
-        assert (target["address"], target["kept"]) == (f"http://127.0.0.1:{port}", True)
-        assert target["error"]
-
-    asyncio.run(main())
+@real_time
+async def test_page_reports_the_backlog_of_an_unreachable_collector(tmp_path: Path) -> None:
+    port = free_port()
+    async with serve_device(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
+        otlp = {"endpoint": f"http://127.0.0.1:{port}", "metric_interval": 1}
+        given = {**document, "otlp": otlp, "page": "127.0.0.1:0"}
+        async with run_gateway(tmp_path, given) as run:
+            state = await run.wait_for_page(
+                lambda state: state["sending"][0]["away"] and state["sending"][0]["waiting"],
+            )
+    [target] = state["sending"]
+    assert (target["address"], target["kept"]) == (f"http://127.0.0.1:{port}", True)
+    assert target["error"]
 
 
-def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
+@real_time
+async def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
     (tmp_path / "gateway.kept").write_text("a file in the place of the folder")
 
-    async def main() -> None:
-        with reserve_ports(1) as [port], served(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
-            otlp = {"endpoint": f"http://127.0.0.1:{port}"}
-            mqtt = {"broker": f"mqtt://127.0.0.1:{port}"}
-            given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
-            async with run_gateway(tmp_path, given) as run:
-                state = await shown(run.gateway, lambda state: state["sending"][-1]["waiting"])
-        assert [(bool(each["unkept"]), each["lost"]) for each in state["sending"]] == [
-            (True, 0)
-        ] * 2
-
-    asyncio.run(main())
+    port = free_port()
+    async with serve_device(tmp_path, SCHEMA, {"temp": 40}) as (_, document):
+        otlp = {"endpoint": f"http://127.0.0.1:{port}"}
+        mqtt = {"broker": f"mqtt://127.0.0.1:{port}"}
+        given = {**document, "otlp": otlp, "mqtt": mqtt, "page": "127.0.0.1:0"}
+        async with run_gateway(tmp_path, given) as run:
+            state = await run.wait_for_page(lambda state: state["sending"][-1]["waiting"])
+    assert [(bool(each["unkept"]), each["lost"]) for each in state["sending"]] == [(True, 0)] * 2
 
 
 @pytest.mark.slow
-def test_a_broker_is_away_while_it_hangs_and_no_longer(
+@real_time
+async def test_a_broker_is_away_while_it_hangs_and_no_longer(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("heliograph.apps.gateway.mqtt.broker_connection._CONNECT_TIMEOUT_S", 0.2)
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path)
 
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
+    broker.process.send_signal(signal.SIGSTOP)
+    try:
+        async with serve_device(tmp_path, SCHEMA, {}) as (_, document):
             given = {**document, "mqtt": {"broker": broker.url}, "page": "127.0.0.1:0"}
             async with run_gateway(tmp_path, given) as run:
-                state = await shown(run.gateway, lambda state: state["sending"][0]["away"])
+                state = await run.wait_for_page(lambda state: state["sending"][0]["away"])
                 assert state["sending"][0]["error"] == "no response"
                 monkeypatch.undo()
-                broker._process.send_signal(signal.SIGCONT)
-                state = await shown(run.gateway, lambda state: state["sending"][0]["sent"])
+                broker.process.send_signal(signal.SIGCONT)
+                state = await run.wait_for_page(lambda state: state["sending"][0]["sent"])
                 assert state["sending"][0]["error"] == ""
-                await shown(run.gateway, lambda state: not state["sending"][0]["away"])
-
-    broker._process.send_signal(signal.SIGSTOP)
-    try:
-        asyncio.run(main())
+                await run.wait_for_page(lambda state: not state["sending"][0]["away"])
     finally:
-        broker._process.send_signal(signal.SIGCONT)
+        broker.process.send_signal(signal.SIGCONT)
         broker.stop()
 
 
-def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with run_gateway(tmp_path, document) as run:
-                for page in ({"page": "127.0.0.1:0"}, {}, {"page": "127.0.0.1:0"}):
-                    (tmp_path / "gateway.yaml").write_text(json.dumps({**document, **page}))
-                    run.gateway.reload()
-                    async with asyncio.timeout(WAIT_TIMEOUT_S):
-                        while (run.gateway.page_port is not None) is not bool(page):  # noqa: ASYNC110 - as users see it
-                            await asyncio.sleep(0.05)
-                assert (await shown(run.gateway, bool))["devices"]
+@virtual_time
+async def test_a_reload_adds_the_page_and_takes_it_away(tmp_path: Path) -> None:
+    async with (
+        serve_device(tmp_path, SCHEMA, {}) as (_, document),
+        run_gateway(tmp_path, document) as run,
+    ):
+        for page in ({"page": "127.0.0.1:0"}, {}, {"page": "127.0.0.1:0"}):
+            (tmp_path / "gateway.yaml").write_text(json.dumps({**document, **page}))
+            run.gateway.reload()
+            await asyncio.sleep(1.1)  # the next tick opens the port
+            assert (run.gateway.page_port is not None) is bool(page)
+        assert (await run.page())["devices"]
 
-    asyncio.run(main())
 
-
-def test_a_taken_port_costs_the_page_alone(tmp_path: Path) -> None:
-    async def main() -> None:
-        with socket.socket() as taken, served(tmp_path, SCHEMA, {}) as (_, document):
-            taken.bind(("127.0.0.1", 0))
-            taken.listen()
-            port = taken.getsockname()[1]
-            async with run_gateway(tmp_path, {**document, "page": f"127.0.0.1:{port}"}) as run:
-                failing = await events.until("gateway.part.failing")
-                assert failing.metadata["part"] == "page"
-                taken.close()
-                assert (await shown(run.gateway, bool))["devices"]
-
-    with capture("gateway.part.*") as events:
-        asyncio.run(main())
+@virtual_time
+async def test_a_taken_port_costs_the_page_alone(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken, capture("gateway.part.*") as events:
+        page = f"127.0.0.1:{taken.getsockname()[1]}"
+        async with (
+            serve_device(tmp_path, SCHEMA) as (_, document),
+            run_gateway(tmp_path, {**document, "page": page}) as run,
+        ):
+            failing = await events.until("gateway.part.failing")
+            assert failing.metadata["part"] == "page"
+            taken.close()
+            assert (await run.page())["devices"]
 
 
 def test_a_browser_keeps_all_files_but_the_page_that_names_them() -> None:
@@ -448,48 +382,46 @@ def test_a_browser_keeps_all_files_but_the_page_that_names_them() -> None:
     assert all("immutable" in routes[each](request).headers["Cache-Control"] for each in named)
 
 
-def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (device, document):
-            device.inject(WrongCount(100), only="read", times=10**6)
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                state = await shown(run.gateway, lambda state: "refused" in state["devices"][0])
-        assert state["devices"][0]["refused"] == "invalid"
-
-    asyncio.run(main())
+@virtual_time
+async def test_device_with_invalid_responses_is_not_shown_as_unresponsive(tmp_path: Path) -> None:
+    async with serve_device(tmp_path, SCHEMA, {}) as (device, document):
+        device.inject(WrongCount(100), only="read", times=10**6)
+        async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            state = await run.wait_for_page(lambda state: "refused" in state["devices"][0])
+    assert state["devices"][0]["refused"] == "invalid"
 
 
-def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (device, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
-                device.inject(Refuse(4), only="read", times=10**6)
-                state = await shown(run.gateway, lambda state: "refused" in state["devices"][0])
-                noticed = run.gateway.state()["devices"]["pump"]["since"]
-        [pump] = state["devices"]
-        assert (pump["state"], pump["refused"], pump["failed"] > 0) == ("failing", 4, True)
-        assert pump["since"] < round(1000 * noticed)
+@virtual_time
+async def test_a_device_that_refuses_has_failed_since_its_last_values(tmp_path: Path) -> None:
+    async with (
+        serve_device(tmp_path, SCHEMA, {}) as (device, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.wait_for_page(lambda state: state["devices"][0]["state"] == "ok")
+        device.inject(Refuse(4), only="read", times=10**6)
+        state = await run.wait_for_page(lambda state: "refused" in state["devices"][0])
+        noticed = run.gateway.state()["devices"]["pump"]["since"]
+    [pump] = state["devices"]
+    assert (pump["state"], pump["refused"], pump["failed"] > 0) == ("failing", 4, True)
+    assert pump["since"] < round(1000 * noticed)
 
-    asyncio.run(main())
 
-
-def test_a_refused_file_is_shown_until_another_one_is_taken(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, SCHEMA, {}) as (_, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, bool)
-                file = tmp_path / "gateway.yaml"
-                right = file.read_text()
-                file.write_text(right.replace('"prometheus"', '"promethium"'))
-                run.gateway.reload()
-                state = await shown(run.gateway, lambda state: "promethium" in str(state))
-                assert state["problems"][0]["part"] == "file"
-                file.write_text(right)
-                run.gateway.reload()
-                await shown(run.gateway, lambda state: "promethium" not in str(state))
-
-    asyncio.run(main())
+@virtual_time
+async def test_a_refused_file_is_shown_until_another_one_is_taken(tmp_path: Path) -> None:
+    async with (
+        serve_device(tmp_path, SCHEMA, {}) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.page()
+        file = tmp_path / "gateway.yaml"
+        right = file.read_text()
+        file.write_text(right.replace('"prometheus"', '"promethium"'))
+        run.gateway.reload()
+        state = await run.wait_for_page(lambda state: "promethium" in str(state))
+        assert state["problems"][0]["part"] == "file"
+        file.write_text(right)
+        run.gateway.reload()
+        await run.wait_for_page(lambda state: "promethium" not in str(state))
 
 
 def test_a_silent_device_stays_silent_when_it_changes_its_gateway() -> None:

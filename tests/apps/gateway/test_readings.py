@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import enum
 import logging
 from collections.abc import Callable
 from pathlib import Path
@@ -15,32 +13,12 @@ import pytest
 from heliograph.apps.gateway import Gateway
 from heliograph.apps.gateway.alarms import AlarmWatch
 from heliograph.apps.gateway.devices.readings import DeviceReading
-from heliograph.modboss import Schema, holding_register
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
+from tests.apps.gateway.pump_schema import Fan, Fault, Pump
 from tests.support.gateway import run_gateway
-from tests.support.timeouts import WAIT_TIMEOUT_S
-
-
-class Fan(enum.IntEnum):
-    OFF = 0
-    FAST = 2
-
-
-class Fault(enum.IntFlag):
-    HOT = 1
-    DRY = 2
-
-
-class Pump(Schema):
-    speed = holding_register(0, "uint16", unit="Hz", alarm_above=60)
-    flow = holding_register(1, "int16", scale=0.5, missing=-32768)
-    fan = holding_register(2, Fan)
-    faults = holding_register(3, Fault)
-    name = holding_register(range(4, 6), "ascii")
-    on = holding_register(6, "boolean")
-    counter = holding_register(range(7, 11), "uint64")
-
+from tests.support.virtual_time import virtual_time
+from tests.support.waiting import async_wait_until
 
 START = {
     "speed": 50,
@@ -59,27 +37,22 @@ class Taker:
 
     def __init__(self) -> None:
         self.readings: list[DeviceReading] = []
-        self.news = asyncio.Event()
 
     def take(self, reading: DeviceReading) -> None:
         self.readings.append(reading)
-        self.news.set()
 
     async def until(self, mapping: str, value: Any) -> DeviceReading:
         """Wait for the reading that says so."""
-        async with asyncio.timeout(WAIT_TIMEOUT_S):
-            while True:
-                for each in self.readings:
-                    if each.values.get(mapping, "") == value:
-                        return each
-                self.news.clear()
-                await self.news.wait()
+        matches = await async_wait_until(
+            lambda: [each for each in self.readings if each.values.get(mapping, "") == value]
+        )
+        return matches[0]
 
 
 def document(server: VirtualServer, **group: Any) -> dict[str, Any]:
     """A gateway's file with the pump."""
     groups = {"all": {"every": 0.05, **group}}
-    schema = "tests.apps.gateway.test_readings:Pump"
+    schema = "tests.apps.gateway.pump_schema:Pump"
     return {"devices": {"pump": {"address": server.url, "schema": schema, "groups": groups}}}
 
 
@@ -93,35 +66,34 @@ def taking(**takers: Callable[[DeviceReading], object]) -> Callable[[Gateway], N
     return add
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("log", [True, False])
-def test_a_reading_has_all_values_as_the_device_file_types_them(
+@virtual_time
+async def test_a_reading_has_all_values_as_the_device_file_types_them(
     tmp_path: Path, *, log: bool
 ) -> None:
-    async def main() -> None:
-        taker = Taker()
-        device = VirtualDevice(Pump, START)
-        with VirtualServer(device) as server:
-            async with run_gateway(tmp_path, document(server, log=log), taking(test=taker.take)):
-                first = await taker.until("speed", 50)
-                device["name"] = "B2"
-                second = await taker.until("name", "B2")
-                device["flow"] = None
-                third = await taker.until("flow", None)
-        assert first.values == READ
-        assert {name: type(each) for name, each in first.values.items()} == {
-            name: type(each) for name, each in READ.items()
-        }
-        assert first.units == {"speed": "Hz"}
-        # What alone has changed has its own time, whatever it is.
-        assert (second.values, third.values) == ({"name": "B2"}, {"flow": None})
-        assert first.at < second.at < third.at
+    taker = Taker()
+    device = VirtualDevice(Pump, START)
+    async with (
+        VirtualServer(device) as server,
+        run_gateway(tmp_path, document(server, log=log), taking(test=taker.take)),
+    ):
+        first = await taker.until("speed", 50)
+        device["name"] = "B2"
+        second = await taker.until("name", "B2")
+        device["flow"] = None
+        third = await taker.until("flow", None)
+    assert first.values == READ
+    assert {name: type(each) for name, each in first.values.items()} == {
+        name: type(each) for name, each in READ.items()
+    }
+    assert first.units == {"speed": "Hz"}
+    # What alone has changed has its own time, whatever it is.
+    assert (second.values, third.values) == ({"name": "B2"}, {"flow": None})
+    assert first.at < second.at < third.at
 
-    asyncio.run(main())
 
-
-@pytest.mark.medium
-def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
+@virtual_time
+async def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def fail(*_: Any) -> None:
@@ -129,20 +101,22 @@ def test_a_part_that_fails_is_named_once_and_costs_the_others_nothing(
 
     monkeypatch.setattr(AlarmWatch, "check_limits", fail)
 
-    async def main() -> None:
+    with (
+        caplog.at_level(logging.ERROR, "heliograph.gateway"),
+        capture("gateway.device.value") as events,
+    ):
         taker, device = Taker(), VirtualDevice(Pump, START)
-        with VirtualServer(device) as server, capture("gateway.device.value") as events:
-            async with run_gateway(tmp_path, document(server), taking(page=fail, test=taker.take)):
-                for speed in (50, 70, 71):
-                    device["speed"] = speed
-                    await taker.until("speed", speed)
+        async with (
+            VirtualServer(device) as server,
+            run_gateway(tmp_path, document(server), taking(page=fail, test=taker.take)),
+        ):
+            for speed in (50, 70, 71):
+                device["speed"] = speed
+                await taker.until("speed", speed)
         found = {
             each.measurements["value"] for each in events if each.metadata["mapping"] == "speed"
         }
         assert found == {50, 70, 71}
-
-    with caplog.at_level(logging.ERROR, "heliograph.gateway"):
-        asyncio.run(main())
     failures = [each for each in caplog.records if each.exc_info]
     assert sorted(each.getMessage().split(" failed")[0] for each in failures) == [
         "pump: alarms",

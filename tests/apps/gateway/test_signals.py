@@ -6,16 +6,16 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 FILE = """\
 devices:
-  boiler: {address: "tcp://127.0.0.1:9", schema: "heliograph.modboss.sample:Boiler"}
+  boiler: {address: "tcp://127.0.0.1:PORT", schema: "heliograph.modboss.sample:Boiler"}
 stop_within: 2
 """
 
@@ -31,27 +31,26 @@ def catches(pid: int, number: int) -> bool:
 @pytest.mark.parametrize("loop", ["uvloop", "asyncio"])
 def test_a_hangup_during_the_start_and_signals_during_the_end(tmp_path: Path, loop: str) -> None:
     file, log = tmp_path / "gateway.yaml", tmp_path / "log"
-    file.write_text(FILE)
+    file.write_text(FILE.replace("PORT", str(free_port())))
     without = "import sys; sys.modules['uvloop'] = None; " if loop == "asyncio" else ""
     code = f"{without}import sys; from heliograph.cli import main; sys.exit(main())"
     with (
         log.open("w") as errors,
         subprocess.Popen([sys.executable, "-c", code, "gateway", file], stderr=errors) as process,
     ):
-        until = time.monotonic() + WAIT_TIMEOUT_S
-        while not catches(process.pid, signal.SIGHUP):
-            assert time.monotonic() < until
+        wait_until(lambda: catches(process.pid, signal.SIGHUP), interval=0, process=process)
         process.send_signal(signal.SIGHUP)  # a second before its loop runs
-        while "gateway.reloaded" not in log.read_text():
-            assert process.poll() is None, log.read_text()
-            assert time.monotonic() < until
-            time.sleep(0.05)
-        process.send_signal(signal.SIGTERM)
-        while process.poll() is None:
+        wait_until(
+            lambda: "gateway.reloaded" in log.read_text(), process=process, describe=log.read_text
+        )
+
+        def signal_again() -> bool:
             process.send_signal(signal.SIGHUP)
             process.send_signal(signal.SIGTERM)
-            time.sleep(0.001)
-            assert time.monotonic() < until
+            return process.poll() is not None
+
+        process.send_signal(signal.SIGTERM)
+        wait_until(signal_again, interval=0.001)
 
     assert process.returncode == 0, log.read_text()
     assert "Traceback" not in log.read_text()

@@ -7,7 +7,6 @@ import asyncio
 import enum
 import json
 import urllib.parse
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -21,13 +20,15 @@ from heliograph.modboss.profiles import profile
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.apps.gateway.test_values import served
 from tests.support.collectors import FakeCollector, Rotel
-from tests.support.gateway import run_gateway
+from tests.support.gateway import gateway_with_device, run_gateway, serve_device
+from tests.support.http_client import http_get
+from tests.support.processes import REPOSITORY
 from tests.support.sunspec import model_block, sunspec_device
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
+from tests.support.waiting import wait_until
 
-ROOT = Path(__file__).parents[3]
 STATUS = "gateway_device_status"
 BOILER = """
 holding_registers:
@@ -52,7 +53,7 @@ VALUES = {
 def make_database(monkeypatch: pytest.MonkeyPatch, foreign_tool: Callable[..., Path]) -> Any:
     """The benchmarks' database, wherever the tests were started."""
     foreign_tool("victoria-metrics", "victoria-metrics")
-    monkeypatch.syspath_prepend(str(ROOT))
+    monkeypatch.syspath_prepend(str(REPOSITORY))
     from benchmarks.gateway.database import Database
 
     return Database
@@ -81,31 +82,34 @@ def statuses(events: Any, mapping: str) -> dict[str, int]:
     }
 
 
-def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) -> None:
-    async def main() -> None:
-        with served(tmp_path, BOILER, VALUES, tags={"site": "north"}) as (boiler, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows("gateway_device_value", lambda found: len(found) == 3)
-                assert await gateway.series("gateway_device_value") == {
-                    "pump": 1,
-                    "drive.running": 1,
-                    "drive.speed": 5,
-                }
-                first = changes(events)
-                boiler["state"] = "heating"
-                await seen(events, "changed", before="off")
-                boiler["alarms"] = {"hot"}
-                warned = await seen(events, "warned")
-                boiler["alarms"] = {"hot", "dry"}
-                await seen(events, "warned", present="dry, hot")
-                boiler["alarms"] = {"dry"}
-                await seen(events, "changed", present="dry")
-                for number in (8, 9):
-                    boiler.set_raw("holding_register", 0, number)
-                    await seen(events, "changed", present=str(number))
-                boiler["firmware"] = "1.3"
-                await seen(events, "changed", present="1.3")
-                assert "state" not in await gateway.series("gateway_device_value")
+@virtual_time
+async def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) -> None:
+    with capture("gateway.device.*") as events:
+        async with gateway_with_device(tmp_path, BOILER, VALUES, tags={"site": "north"}) as (
+            gateway,
+            boiler,
+        ):
+            await gateway.wait_for_metric("gateway_device_value", lambda found: len(found) == 3)
+            assert await gateway.metric("gateway_device_value") == {
+                "pump": 1,
+                "drive.running": 1,
+                "drive.speed": 5,
+            }
+            first = changes(events)
+            boiler["state"] = "heating"
+            await seen(events, "changed", before="off")
+            boiler["alarms"] = {"hot"}
+            warned = await seen(events, "warned")
+            boiler["alarms"] = {"hot", "dry"}
+            await seen(events, "warned", present="dry, hot")
+            boiler["alarms"] = {"dry"}
+            await seen(events, "changed", present="dry")
+            for number in (8, 9):
+                boiler.set_raw("holding_register", 0, number)
+                await seen(events, "changed", present=str(number))
+            boiler["firmware"] = "1.3"
+            await seen(events, "changed", present="1.3")
+            assert "state" not in await gateway.metric("gateway_device_value")
 
         assert sorted(first) == [
             ("alarms", None, "none"),
@@ -134,20 +138,20 @@ def test_state_change_reports_the_old_and_the_new_value(tmp_path: Path) -> None:
         }
         assert kinds == {("state", "state"), ("alarms", "alarm"), ("valves", "bit")}
 
-    with capture("gateway.device.*") as events:
-        asyncio.run(main())
 
-
-def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(tmp_path: Path) -> None:
+@virtual_time
+async def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(
+    tmp_path: Path,
+) -> None:
     present = [("state", None, "off"), ("alarms", None, "none"), ("valves", None, "inlet")]
 
-    async def main() -> None:
-        with served(tmp_path, BOILER, VALUES, attempts=1) as (boiler, document):
+    with capture("gateway.device.*") as events:
+        async with serve_device(tmp_path, BOILER, VALUES, attempts=1) as (boiler, document):
             boiler["alarms"] = {"hot"}
             async with run_gateway(tmp_path, document) as gateway:
                 await seen(events, "warned", present="hot")
                 with boiler.inject(Refuse(4)):
-                    await gateway.shows(STATUS, {}.__eq__)
+                    await gateway.wait_for_metric(STATUS, {})
                     boiler["alarms"] = {"dry"}  # no reading sees it
                     boiler["alarms"] = set()
                     events.clear()
@@ -166,11 +170,9 @@ def test_after_a_gap_the_present_state_is_reported_and_nothing_is_made_up(tmp_pa
         assert statuses(events, "alarms") == {"dry": 0, "hot": 0}
         events.assert_none("gateway.device.warned")
 
-    with capture("gateway.device.*") as events:
-        asyncio.run(main())
 
-
-def test_states_are_repeated_and_end_with_their_value(tmp_path: Path) -> None:
+@virtual_time
+async def test_states_are_repeated_and_end_with_their_value(tmp_path: Path) -> None:
     schema = """
 holding_registers:
   state: {address: 0, enum: {0: off, 1: on}, missing: 9}
@@ -178,23 +180,18 @@ holding_registers:
 """
     groups = {"all": {"every": 0.05, "repeat": 0.2, "log": False}}
 
-    async def main() -> None:
-        with served(tmp_path, schema, {"state": "on", "flow": 2}, groups=groups) as (
-            pump,
-            document,
-        ):
-            async with run_gateway(tmp_path, document) as gateway:
-                await events.until(
-                    "gateway.device.status", {"state_now": 1}, count=3, timeout=WAIT_TIMEOUT_S
-                )
-                pump["state"] = None
-                await gateway.shows(STATUS, {}.__eq__)
-                assert "state" in (await gateway.state())["devices"]["pump"]["missing"]
-                assert await gateway.series("gateway_device_value") == {"flow": 2}
-        events.assert_none("gateway.device.changed")
-
     with capture("gateway.device.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(
+            tmp_path, schema, {"state": "on", "flow": 2}, groups=groups
+        ) as (gateway, pump):
+            await events.until(
+                "gateway.device.status", {"state_now": 1}, count=3, timeout=WAIT_TIMEOUT_S
+            )
+            pump["state"] = None
+            await gateway.wait_for_metric(STATUS, {})
+            assert "state" in (await gateway.health())["devices"]["pump"]["missing"]
+            assert await gateway.metric("gateway_device_value") == {"flow": 2}
+        events.assert_none("gateway.device.changed")
 
 
 class Valve(enum.Enum):
@@ -247,18 +244,18 @@ def test_a_list_of_numbers_is_no_set_of_bits() -> None:
     assert to_text_value(mapping, [True] * 65) is None
 
 
-def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:
-    async def main() -> None:
+@virtual_time
+async def test_a_profile_has_alarm_bits(tmp_path: Path) -> None:
+    with capture("gateway.device.*") as events:
         virtual = VirtualDevice(profile("huawei/sun2000").schema, {"alarms_1": {"grid loss"}})
-        with VirtualServer(virtual) as server:
+        async with VirtualServer(virtual) as server:
             barn = {"address": server.url, "schema": "huawei/sun2000", "connect_delay": 0}
             async with run_gateway(tmp_path, {"devices": {"barn": barn}}) as gateway:
                 warned = await seen(events, "warned", bits=["grid loss"])
                 assert warned.metadata["mapping"] == "alarms_1"
-                await gateway.shows("gateway_alarm_active", lambda found: found["alarms_1"] == 1)
-
-    with capture("gateway.device.*") as events:
-        asyncio.run(main())
+                await gateway.wait_for_metric(
+                    "gateway_alarm_active", lambda found: found["alarms_1"] == 1
+                )
 
 
 def inverter(events: int) -> Any:
@@ -287,14 +284,14 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
             async with run_gateway(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
                 await seen(events, "changed", mapping="103.Evt1")
                 await asyncio.to_thread(change, server, 1 << 7)
-                await asyncio.to_thread(far.wait, lambda: status("OVER_TEMP")[-1:] == [1])
+                await asyncio.to_thread(backend.wait_until, lambda: status("OVER_TEMP")[-1:] == [1])
                 await asyncio.to_thread(change, server, 0)
-                await asyncio.to_thread(far.wait, lambda: status("OVER_TEMP")[-1:] == [0])
+                await asyncio.to_thread(backend.wait_until, lambda: status("OVER_TEMP")[-1:] == [0])
 
     def status(state: str) -> list[float]:
         points = [
             (point.time, point.value)
-            for metric in far.metrics
+            for metric in backend.metrics
             if metric.name == "gateway.device.status"
             for point in metric.points
             if point.attributes["gateway.device.state"] == state
@@ -302,12 +299,12 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
         return [value for _, value in sorted(points)]
 
     with (
-        FakeCollector() as far,
-        Rotel(far.http, "http", tmp_path) as collector,
+        FakeCollector() as backend,
+        Rotel(backend.http, "http", tmp_path) as collector,
         capture("gateway.device.*") as events,
     ):
         asyncio.run(main(collector.endpoint("http/protobuf")))
-        warning = far.log("gateway.device.warned")
+        warning = backend.log("gateway.device.warned")
         assert status("MPPT")[-1] == 1
     assert (warning.severity, warning.attributes["gateway.device.alarm_bits"]) == (
         13,
@@ -319,7 +316,7 @@ def test_a_collector_gets_the_alarm_bits_of_a_sunspec_inverter(tmp_path: Path) -
 def test_the_alert_on_alarm_bits_finds_them_in_a_database(
     tmp_path: Path, make_database: Callable[..., Any]
 ) -> None:
-    rules = yaml.safe_load((ROOT / "catalogs" / "devices" / "alerts.yaml").read_text("utf-8"))
+    rules = yaml.safe_load((REPOSITORY / "catalogs" / "devices" / "alerts.yaml").read_text("utf-8"))
     [expression] = [
         each["expr"] for each in rules["groups"][0]["rules"] if each["alert"] == "DeviceAlarm"
     ]
@@ -330,8 +327,7 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
     def firing() -> list[str]:
         query = urllib.parse.urlencode({"query": expression, "nocache": 1})
         url = f"http://127.0.0.1:{database.port}/api/v1/query?{query}"
-        with urllib.request.urlopen(url, timeout=WAIT_TIMEOUT_S) as answer:
-            found = json.load(answer)["data"]["result"]
+        found = json.loads(http_get(url))["data"]["result"]
         return [each["metric"]["gateway_device_state"] for each in found]
 
     async def main() -> None:
@@ -339,10 +335,8 @@ def test_the_alert_on_alarm_bits_finds_them_in_a_database(
             roof = {"address": server.url, "schema": "sunspec"}
             otlp = {"endpoint": database.endpoint, "metric_interval": 0.1}
             async with run_gateway(tmp_path, {"devices": {"roof": roof}, "otlp": otlp}):
-                async with asyncio.timeout(WAIT_TIMEOUT_S):
-                    while len(found := await asyncio.to_thread(firing)) < 2:  # noqa: ASYNC110 - asked by HTTP
-                        await asyncio.sleep(0.1)
-        assert sorted(found) == ["CABINET_OPEN", "OVER_TEMP"]
+                await asyncio.to_thread(wait_until, lambda: len(firing()) >= 2, interval=0.1)
+                assert sorted(firing()) == ["CABINET_OPEN", "OVER_TEMP"]
 
     database.start()
     try:

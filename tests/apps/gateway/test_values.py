@@ -5,10 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from itertools import pairwise
 from pathlib import Path
@@ -24,47 +21,35 @@ from heliograph.catalog import ConfigError
 from heliograph.modboss import Link, Schema, Tcp
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
-from tests.markers import short_timeout
-from tests.support.gateway import run_gateway
+from tests.support.gateway import gateway_with_device, run_gateway, serve_device
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import real_time, virtual_time
+from tests.support.waiting import async_wait_until
 
 VALUE = "gateway_device_value"
 SPEED = "holding_registers: {speed: {address: 0, codec: uint16}}"
 
 
-@contextmanager
-def served(
-    folder: Path, schema: str, values: dict[str, Any], **options: Any
-) -> Iterator[tuple[VirtualDevice, dict[str, Any]]]:
-    """A device, and a gateway's file that names it."""
-    (folder / "pump.yaml").write_text(schema, encoding="utf-8")
-    device = VirtualDevice(Schema.from_file(folder / "pump.yaml"), values)
-    with VirtualServer(device) as server:
-        given = {"address": server.url, "schema": "pump.yaml", "groups": {"all": {"every": 0.1}}}
-        yield device, {"devices": {"pump": {**given, **options}}}
-
-
-def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
+@virtual_time
+async def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
     schema = "holding_registers: {temp: {address: 0, codec: int16, scale: 0.1, alarm_above: 85}}"
     groups = {"all": {"every": 0.1, "dead_bands": {"temp": 5}}}
 
-    async def main() -> None:
-        with served(tmp_path, schema, {"temp": 84.0}, groups=groups) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"temp": 84.0}.__eq__)
-                device["temp"] = 87.0
-                raised = await events.until("gateway.alarm.raised")
-                assert raised.measurements == {"value": 87.0, "limit": 85}
-                assert await gateway.series(VALUE) == {"temp": 84.0}
-                device["temp"] = 89.5
-                await gateway.shows(VALUE, {"temp": 89.5}.__eq__)
-
     with capture("gateway.alarm.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(tmp_path, schema, {"temp": 84.0}, groups=groups) as (
+            gateway,
+            device,
+        ):
+            await gateway.wait_for_metric(VALUE, {"temp": 84.0})
+            device["temp"] = 87.0
+            raised = await events.until("gateway.alarm.raised")
+            assert raised.measurements == {"value": 87.0, "limit": 85}
+            assert await gateway.metric(VALUE) == {"temp": 84.0}
+            device["temp"] = 89.5
+            await gateway.wait_for_metric(VALUE, {"temp": 89.5})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "well", "ill", "value"),
     [
@@ -74,44 +59,39 @@ def test_a_dead_band_moves_no_limit(tmp_path: Path) -> None:
         ("codec: boolean, alarm_below: 1", True, False, 0.0),
     ],
 )
-def test_a_limit_holds_for_whatever_has_numbers(
+@virtual_time
+async def test_a_limit_holds_for_whatever_has_numbers(
     tmp_path: Path, options: str, well: Any, ill: Any, value: float
 ) -> None:
-    async def main() -> None:
-        schema = f"holding_registers: {{state: {{address: 0, {options}}}}}"
-        with served(tmp_path, schema, {"state": well}) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows("gateway_alarm_active", {"state": 0.0}.__eq__)
-                device["state"] = ill
-                raised = await events.until("gateway.alarm.raised")
-                assert raised.measurements["value"] == value
-                device["state"] = well
-                await events.until("gateway.alarm.cleared")
-
     with capture("gateway.alarm.*") as events:
-        asyncio.run(main())
+        schema = f"holding_registers: {{state: {{address: 0, {options}}}}}"
+        async with gateway_with_device(tmp_path, schema, {"state": well}) as (gateway, device):
+            await gateway.wait_for_metric("gateway_alarm_active", {"state": 0.0})
+            device["state"] = ill
+            raised = await events.until("gateway.alarm.raised")
+            assert raised.measurements["value"] == value
+            device["state"] = well
+            await events.until("gateway.alarm.cleared")
 
 
-def test_the_worst_element_of_a_list_is_judged(tmp_path: Path) -> None:
+@virtual_time
+async def test_the_worst_element_of_a_list_is_judged(tmp_path: Path) -> None:
     schema = (
         "holding_registers: {cells: {address: 0-2, codec: 'int16[]', alarm_above: 50, "
         "alarm_below: 5}}"
     )
 
-    async def main() -> None:
-        with served(tmp_path, schema, {"cells": [20, 61, 20]}) as (device, document):
-            async with run_gateway(tmp_path, document):
-                above = await events.until("gateway.alarm.raised")
-                assert (above.metadata["side"], above.measurements["value"]) == ("above", 61)
-                device["cells"] = [20, 20, 3]
-                below = await events.until("gateway.alarm.raised", count=2)
-                assert (below.metadata["side"], below.measurements["value"]) == ("below", 3)
-
     with capture("gateway.alarm.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(tmp_path, schema, {"cells": [20, 61, 20]}) as (_, device):
+            above = await events.until("gateway.alarm.raised")
+            assert (above.metadata["side"], above.measurements["value"]) == ("above", 61)
+            device["cells"] = [20, 20, 3]
+            below = await events.until("gateway.alarm.raised", count=2)
+            assert (below.metadata["side"], below.measurements["value"]) == ("below", 3)
 
 
-def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
+@virtual_time
+async def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
     schema = """
     holding_registers:
       temp: {address: 0, codec: int16, scale: 0.1, ignore_below: -40, alarm_above: 85}
@@ -119,26 +99,25 @@ def test_an_impossible_value_reaches_no_database(tmp_path: Path) -> None:
     """
     ignore = {"temp": {"above": 120}}
 
-    async def main() -> None:
-        with served(tmp_path, schema, {"temp": 20, "speed": 1}, ignore=ignore) as (device, file):
-            async with run_gateway(tmp_path, file) as gateway:
-                await gateway.shows(VALUE, {"temp": 20.0, "speed": 1.0}.__eq__)
-                for speed, impossible, possible in ((2, 3200, 21), (3, -100, 22)):
-                    device.set_raw("holding_register", 0, [10 * impossible % 65536, speed])
-                    await gateway.shows(VALUE, {"speed": float(speed)}.__eq__)
-                    missing = (await gateway.state())["devices"]["pump"]["missing"]
-                    assert f"an impossible value: {impossible}.0 is" in str(missing["temp"])
-                    device["temp"] = possible
-                    await gateway.shows(VALUE, {"temp": possible, "speed": speed}.__eq__)
-                found = await gateway.ask("/metrics")
-                assert re.search(r'\nmodboss_values_ignored_total{.*modboss_mapping="temp"', found)
-
     with capture("gateway.value.missing", "gateway.value.returned", "gateway.alarm.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(
+            tmp_path, schema, {"temp": 20, "speed": 1}, ignore=ignore
+        ) as (gateway, device):
+            await gateway.wait_for_metric(VALUE, {"temp": 20.0, "speed": 1.0})
+            for speed, impossible, possible in ((2, 3200, 21), (3, -100, 22)):
+                device.set_raw("holding_register", 0, [10 * impossible % 65536, speed])
+                await gateway.wait_for_metric(VALUE, {"speed": float(speed)})
+                missing = (await gateway.health())["devices"]["pump"]["missing"]
+                assert f"an impossible value: {impossible}.0 is" in str(missing["temp"])
+                device["temp"] = possible
+                await gateway.wait_for_metric(VALUE, {"temp": possible, "speed": speed})
+            found = await gateway.get("/metrics")
+            assert re.search(r'\nmodboss_values_ignored_total{.*modboss_mapping="temp"', found)
     assert [event.event for event in events] == ["gateway.value.missing", "gateway.value.returned"]
 
 
-def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
+@virtual_time
+async def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
     schema = """
     holding_registers:
       cells: {address: 0-2, codec: 'int16[]', missing: 0x7FFF}
@@ -151,27 +130,24 @@ def test_lists_and_moments_are_numbers_too(tmp_path: Path) -> None:
         "service": date(2025, 3, 4),
     }
 
-    async def main() -> None:
-        with served(tmp_path, schema, values) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, lambda found: len(found) == 5)
-                assert await gateway.series(VALUE) == {
-                    "cells.1": 20,
-                    "cells.2": 61,
-                    "cells.3": 20,
-                    "clock": 1767312000,
-                    "service": datetime(2025, 3, 4).timestamp(),  # noqa: DTZ001 - as it is here
-                }
-                device["cells"] = [20, None, 21]
-                await gateway.shows(VALUE, lambda found: found.get("cells.3") == 21)
-                assert "cells.2" not in await gateway.series(VALUE)
-
-    asyncio.run(main())
+    async with gateway_with_device(tmp_path, schema, values) as (gateway, device):
+        await gateway.wait_for_metric(VALUE, lambda found: len(found) == 5)
+        assert await gateway.metric(VALUE) == {
+            "cells.1": 20,
+            "cells.2": 61,
+            "cells.3": 20,
+            "clock": 1767312000,
+            "service": datetime(2025, 3, 4).timestamp(),  # noqa: DTZ001 - as it is here
+        }
+        device["cells"] = [20, None, 21]
+        await gateway.wait_for_metric(VALUE, lambda found: found.get("cells.3") == 21)
+        assert "cells.2" not in await gateway.metric(VALUE)
 
 
-def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) -> None:
+@virtual_time
+async def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) -> None:
     schema = "holding_registers: {label: {address: 0-3, codec: utf8, alarm_above: 5}}"
-    with served(tmp_path, schema, {"label": "a"}) as (_, document):
+    async with serve_device(tmp_path, schema, {"label": "a"}) as (_, document):
         (tmp_path / "gateway.yaml").write_text(str(document))
         with pytest.raises(
             ConfigError, match="label has a limit, but its codec utf8 does not produce num"
@@ -179,7 +155,6 @@ def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) ->
             load(tmp_path / "gateway.yaml")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("schema", "good", "raw", "reason"),
     [
@@ -193,7 +168,8 @@ def test_a_limit_that_nothing_can_be_compared_with_is_refused(tmp_path: Path) ->
         ("codec: bcd", [0x0012], [0xFFFF], "vibration"),
     ],
 )
-def test_a_value_that_is_missing_ends(
+@virtual_time
+async def test_a_value_that_is_missing_ends(
     tmp_path: Path, schema: str, good: list[int], raw: list[int], reason: str
 ) -> None:
     text = (
@@ -201,93 +177,91 @@ def test_a_value_that_is_missing_ends(
         "  speed: {address: 5, codec: uint16}\n"
     )
 
-    async def main() -> None:
-        with served(tmp_path, text, {"speed": 1480}) as (device, document):
+    with capture("gateway.value.*") as events:
+        async with serve_device(tmp_path, text, {"speed": 1480}) as (device, document):
             device.set_raw("holding_register", 0, good)
             async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, lambda found: found.keys() == {"vibration", "speed"})
+                await gateway.wait_for_metric(
+                    VALUE, lambda found: found.keys() == {"vibration", "speed"}
+                )
                 device.set_raw("holding_register", 0, raw)
                 lost = await events.until("gateway.value.missing")
                 assert reason in lost.metadata["reason"]
-                assert await gateway.series(VALUE) == {"speed": 1480.0}
-                pump = (await gateway.state())["devices"]["pump"]
+                assert await gateway.metric(VALUE) == {"speed": 1480.0}
+                pump = (await gateway.health())["devices"]["pump"]
                 assert pump["state"] == "ok"
                 assert pump["missing"]["vibration"]["reason"] == lost.metadata["reason"]
                 assert pump["missing"]["vibration"]["since"] > 1e9
 
                 device.set_raw("holding_register", 0, good)
                 await events.until("gateway.value.returned")
-                await gateway.shows(VALUE, lambda found: found.keys() == {"vibration", "speed"})
-                assert "missing" not in (await gateway.state())["devices"]["pump"]
+                await gateway.wait_for_metric(
+                    VALUE, lambda found: found.keys() == {"vibration", "speed"}
+                )
+                assert "missing" not in (await gateway.health())["devices"]["pump"]
 
-    with capture("gateway.value.*") as events:
-        asyncio.run(main())
 
-
-def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> None:
+@virtual_time
+async def test_value_that_was_never_available_emits_no_event(tmp_path: Path) -> None:
     text = (
         "holding_registers: {unused: {address: 0, codec: int16, missing: 0x8000}, "
         "speed: {address: 1, codec: uint16}}"
     )
 
-    async def main() -> None:
-        with served(tmp_path, text, {"unused": None, "speed": 1}) as (_, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"speed": 1.0}.__eq__)
-                assert "unused" in (await gateway.state())["devices"]["pump"]["missing"]
-
     with capture("gateway.value.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(tmp_path, text, {"unused": None, "speed": 1}) as (
+            gateway,
+            _,
+        ):
+            await gateway.wait_for_metric(VALUE, {"speed": 1.0})
+            assert "unused" in (await gateway.health())["devices"]["pump"]["missing"]
     events.assert_none("gateway.value.*")
 
 
-@pytest.mark.thorough
-def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: Path) -> None:
+@virtual_time
+async def test_the_values_of_a_device_that_fails_end_until_it_answers(tmp_path: Path) -> None:
     text = (
         "holding_registers: {speed: {address: 0, codec: uint16, alarm_above: 5}, "
         "load: {address: 1, codec: uint16}}"
     )
 
-    async def main() -> None:
-        values = {"speed": 9, "load": 2}
-        with served(tmp_path, text, values, attempts=1) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"speed": 9.0, "load": 2.0}.__eq__)
-                await gateway.shows("gateway_device_failing", {"pump": 0.0}.__eq__)
-                with device.inject(Refuse(4)):
-                    await gateway.shows("gateway_device_failing", {"pump": 1.0}.__eq__)
-                    assert await gateway.series(VALUE) == {}
-                    # It is not known to be gone.
-                    assert await gateway.series("gateway_alarm_active") == {"speed": 1.0}
-                    assert "exception 4" in (await gateway.state())["devices"]["pump"]["failure"]
-                await gateway.shows(VALUE, {"speed": 9.0, "load": 2.0}.__eq__)
-                await gateway.shows("gateway_device_failing", {"pump": 0.0}.__eq__)
-                assert "failure" not in (await gateway.state())["devices"]["pump"]
-
-    asyncio.run(main())
+    values = {"speed": 9, "load": 2}
+    async with gateway_with_device(tmp_path, text, values, attempts=1) as (gateway, device):
+        await gateway.wait_for_metric(VALUE, {"speed": 9.0, "load": 2.0})
+        await gateway.wait_for_metric("gateway_device_failing", {"pump": 0.0})
+        with device.inject(Refuse(4)):
+            await gateway.wait_for_metric("gateway_device_failing", {"pump": 1.0})
+            assert await gateway.metric(VALUE) == {}
+            # It is not known to be gone.
+            assert await gateway.metric("gateway_alarm_active") == {"speed": 1.0}
+            assert "exception 4" in (await gateway.health())["devices"]["pump"]["failure"]
+        await gateway.wait_for_metric(VALUE, {"speed": 9.0, "load": 2.0})
+        await gateway.wait_for_metric("gateway_device_failing", {"pump": 0.0})
+        assert "failure" not in (await gateway.health())["devices"]["pump"]
 
 
-def test_a_register_that_the_device_lacks_costs_only_itself(tmp_path: Path) -> None:
+@virtual_time
+async def test_a_register_that_the_device_lacks_costs_only_itself(tmp_path: Path) -> None:
     text = (
         "holding_registers: {temp: {address: 1, codec: int16, alarm_above: 75}, "
         "humidity: {address: 2, codec: uint16}}"
     )
 
-    async def main() -> None:
-        with served(tmp_path, text, {"temp": 90, "humidity": 40}) as (device, document):
+    with capture("gateway.alarm.*") as events:
+        async with serve_device(tmp_path, text, {"temp": 90, "humidity": 40}) as (device, document):
             device.remove("holding_register", [2])
             async with run_gateway(tmp_path, document) as gateway:
                 await events.until("gateway.alarm.raised")
-                await gateway.shows(VALUE, {"temp": 90.0}.__eq__)
-                pump = (await gateway.state())["devices"]["pump"]
+                await gateway.wait_for_metric(VALUE, {"temp": 90.0})
+                pump = (await gateway.health())["devices"]["pump"]
                 assert pump["state"] == "ok"
                 assert "humidity" in pump["missing"]
 
-    with capture("gateway.alarm.*") as events:
-        asyncio.run(main())
 
-
-def test_units_at_one_address_share_a_connection_whatever_their_options(tmp_path: Path) -> None:
+@virtual_time
+async def test_units_at_one_address_share_a_connection_whatever_their_options(
+    tmp_path: Path,
+) -> None:
     (tmp_path / "room.yaml").write_text("holding_registers: {temp: {address: 0, codec: int16}}")
     schema = Schema.from_file(tmp_path / "room.yaml")
     rooms = [VirtualDevice(schema, {"temp": unit}, unit=unit) for unit in (1, 2)]
@@ -296,161 +270,139 @@ def test_units_at_one_address_share_a_connection_whatever_their_options(tmp_path
         2: {"timeout": 10, "on_refusal": "raise", "single_writes": False, "close_after": 30},
     }
 
-    async def main(server: VirtualServer) -> None:
-        devices = {
-            f"room-{unit}": {
-                "address": f"{server.url}?timeout={unit * 30}",
-                "schema": "room.yaml",
-                "unit": unit,
-                **given,
+    with capture("modboss.link.*", "gateway.device.value") as events:
+        async with VirtualServer(*rooms) as server:
+            devices = {
+                f"room-{unit}": {
+                    "address": f"{server.url}?timeout={unit * 30}",
+                    "schema": "room.yaml",
+                    "unit": unit,
+                    **given,
+                }
+                for unit, given in options.items()
             }
-            for unit, given in options.items()
-        }
-        async with run_gateway(tmp_path, {"devices": devices}):
-            await events.until("gateway.device.value", count=2)
-
-    with (
-        VirtualServer(*rooms) as server,
-        capture("modboss.link.*", "gateway.device.value") as events,
-    ):
-        asyncio.run(main(server))
+            async with run_gateway(tmp_path, {"devices": devices}):
+                await events.until("gateway.device.value", count=2)
     assert events.names.count("modboss.link.connected") == 1
 
 
-def test_a_register_that_was_refused_is_tried_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(polls, "REJECTED_RETRY_NS", 1)
+@virtual_time
+async def test_a_register_that_was_refused_is_tried_again(tmp_path: Path) -> None:
     text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
-
-    async def main() -> None:
-        with served(tmp_path, text, {"a": 1, "b": 2}) as (device, document):
-            device.remove("holding_register", [1])
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"a": 1.0}.__eq__)
-                device.set_raw("holding_register", 1, 3)  # another module was added
-                await gateway.shows(VALUE, {"a": 1.0, "b": 3.0}.__eq__)
-
-    asyncio.run(main())
-
-
-@short_timeout
-@pytest.mark.slow
-def test_a_register_that_the_device_was_silent_about_is_tried_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(polls, "REJECTED_RETRY_NS", 1)
-    monkeypatch.setattr(polls, "UNANSWERED_RETRY_NS", 1)
-    text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
-
-    async def main() -> None:
-        options = {"attempts": 1, "timeout": 0.3}
-        with served(tmp_path, text, {"a": 1, "b": 2}, **options) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                with device.inject(Silence(), addresses=[1]):
-                    await gateway.shows(VALUE, {"a": 1.0}.__eq__)
-                await gateway.shows(VALUE, {"a": 1.0, "b": 2.0}.__eq__)
-
-    asyncio.run(main())
-
-
-def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) -> None:
-    groups = {"all": {"every": 0.05, "repeat": 0.4, "dead_bands": {"speed": 5}}}
-
-    async def main() -> None:
-        with served(tmp_path, SPEED, {"speed": 70}, groups=groups) as (device, document):
-            async with run_gateway(tmp_path, document):
-                first = await events.until("gateway.device.value")
-                device["speed"] = 73  # within the dead band, so that it is no news
-                second = await events.until("gateway.device.value", count=2)
-                third = await events.until("gateway.device.value", count=3)
-        assert [each.measurements["value"] for each in (first, second, third)] == [70, 73, 73]
-        times = [each.measurements["system_time"] for each in (first, second, third)]
-        # They are due by when they were reported, which a busy machine does later than it reads.
-        for before, after in pairwise(times):
-            assert after - before >= 0.1e9, "each has the time at which it was read"
-
-    with capture("gateway.device.value") as events:
-        asyncio.run(main())
+    groups = {"all": {"every": 5}}
+    async with serve_device(tmp_path, text, {"a": 1, "b": 2}, groups=groups) as (device, document):
+        device.remove("holding_register", [1])
+        async with run_gateway(tmp_path, document) as gateway:
+            await gateway.wait_for_metric(VALUE, {"a": 1.0})
+            device.set_raw("holding_register", 1, 3)  # another module was added
+            await asyncio.sleep(595)
+            assert await gateway.metric(VALUE) == {"a": 1.0}
+            await asyncio.sleep(12)  # ten minutes, a tick and a poll have passed
+            assert await gateway.metric(VALUE) == {"a": 1.0, "b": 3.0}
 
 
 @pytest.mark.medium
-def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
+@virtual_time(timeout=7200)
+async def test_a_register_that_the_device_was_silent_about_is_tried_again(tmp_path: Path) -> None:
+    text = "holding_registers: {a: {address: 0, codec: uint16}, b: {address: 1, codec: uint16}}"
+    options = {"attempts": 1, "timeout": 0.3, "groups": {"all": {"every": 10}}}
+    async with serve_device(tmp_path, text, {"a": 1, "b": 2}, **options) as (device, document):
+        silence = device.inject(Silence(), addresses=[1])
+        async with run_gateway(tmp_path, document) as gateway:
+            with silence:
+                await asyncio.sleep(300)
+                assert await gateway.metric(VALUE) == {"a": 1.0}
+            await asyncio.sleep(3290)
+            assert await gateway.metric(VALUE) == {"a": 1.0}
+            await asyncio.sleep(30)  # an hour, a few ticks and a poll have passed
+            assert await gateway.metric(VALUE) == {"a": 1.0, "b": 2.0}
+
+
+@virtual_time
+async def test_a_value_that_does_not_change_is_reported_again(tmp_path: Path) -> None:
+    groups = {"all": {"every": 0.05, "repeat": 0.4, "dead_bands": {"speed": 5}}}
+
+    with capture("gateway.device.value") as events:
+        async with gateway_with_device(tmp_path, SPEED, {"speed": 70}, groups=groups) as (
+            _,
+            device,
+        ):
+            first = await events.until("gateway.device.value")
+            device["speed"] = 73  # within the dead band, so that it is no news
+            second = await events.until("gateway.device.value", count=2)
+            third = await events.until("gateway.device.value", count=3)
+        assert [each.measurements["value"] for each in (first, second, third)] == [70, 73, 73]
+        times = [each.measurements["system_time"] for each in (first, second, third)]
+        for before, after in pairwise(times):
+            assert 0.399e9 <= after - before <= 0.451e9, "the first poll after `repeat` reports it"
+
+
+@pytest.mark.medium
+@real_time
+async def test_a_collector_and_prometheus_get_the_same_values(tmp_path: Path) -> None:
     found: list[float] = []
-    arrived = threading.Event()
 
     def take(batch: Batch) -> None:
         values = [each for each in batch.metrics if each.name == "gateway.device.value"]
         found.extend(point.value for each in values for point in each.points)
-        if found:
-            arrived.set()
-
-    async def main(endpoint: str) -> None:
-        with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
-            otlp = {"endpoint": endpoint, "metric_interval": 0.1}
-            async with run_gateway(tmp_path, {**document, "otlp": otlp}) as gateway:
-                await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
-                # The series ends with the gateway, so it must have been exported before.
-                assert await asyncio.to_thread(arrived.wait, 120)
 
     with Receiver(take) as receiver:
-        asyncio.run(main(f"http://{receiver.http}"))
+        endpoint = f"http://{receiver.http}"
+        async with serve_device(tmp_path, SPEED, {"speed": 7}) as (_, document):
+            otlp = {"endpoint": endpoint, "metric_interval": 0.1}
+            async with run_gateway(tmp_path, {**document, "otlp": otlp}) as gateway:
+                await gateway.wait_for_metric(VALUE, {"speed": 7.0})
+                # The series ends with the gateway, so it must have been exported before.
+                await async_wait_until(lambda: found)
     assert {*found} == {7.0}
 
 
 @pytest.mark.slow
-def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
+@real_time
+async def test_a_device_that_is_away_makes_few_log_events(tmp_path: Path) -> None:
     logs: list[str] = []
 
-    async def main(endpoint: str) -> None:
-        with served(tmp_path, SPEED, {}) as (_, document), capture() as seen:
+    with (
+        Receiver(lambda batch: logs.extend(each.event_name for each in batch.logs)) as receiver,
+        capture() as seen,
+    ):
+        endpoint = f"http://{receiver.http}"
+        async with serve_device(tmp_path, SPEED, {}) as (_, document):
             document["devices"]["pump"]["address"] = f"tcp://127.0.0.1:{free_port()}"
             async with run_gateway(tmp_path, {**document, "otlp": {"endpoint": endpoint}}):
                 await seen.until("modboss.link.unreachable", count=5, timeout=WAIT_TIMEOUT_S)
-
-    with Receiver(lambda batch: logs.extend(each.event_name for each in batch.logs)) as receiver:
-        asyncio.run(main(f"http://{receiver.http}"))
     assert [each for each in logs if "failing" in each or "link" in each] == [
         "gateway.device.failing"
     ]
 
 
-@pytest.mark.medium
-def test_values_end_while_a_device_is_asked_for_too_long(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(polls, "MIN_STALE_AFTER_S", 1.0)
-
-    async def main() -> None:
-        with served(tmp_path, SPEED, {"speed": 7}, timeout=60) as (device, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
-                with device.inject(Delay(6)):
-                    await gateway.shows(VALUE, {}.__eq__)
-                    pump = (await gateway.state())["devices"]["pump"]
-                    assert "the gateway keeps requesting them" in pump["failure"]
-                await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
-                await gateway.shows("gateway_device_failing", {"pump": 0.0}.__eq__)
-
-    asyncio.run(main())
+@virtual_time
+async def test_values_end_while_a_device_is_asked_for_too_long(tmp_path: Path) -> None:
+    async with gateway_with_device(tmp_path, SPEED, {"speed": 7}, timeout=60) as (gateway, device):
+        with device.inject(Delay(20)):
+            await asyncio.sleep(9.5)
+            assert await gateway.metric(VALUE) == {"speed": 7.0}
+            await asyncio.sleep(3)  # ten seconds and two ticks have passed
+            assert await gateway.metric(VALUE) == {}
+            pump = (await gateway.health())["devices"]["pump"]
+            assert "the gateway keeps requesting them" in pump["failure"]
+        await gateway.wait_for_metric(VALUE, {"speed": 7.0})
+        await gateway.wait_for_metric("gateway_device_failing", {"pump": 0.0})
 
 
-def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
+@virtual_time
+async def test_a_gateway_that_was_stopped_for_a_while_blames_no_device(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     later = SimpleNamespace(**{**vars(time), "monotonic": lambda: time.monotonic() + 60})
 
-    async def main() -> None:
-        with served(tmp_path, SPEED, {"speed": 7}) as (_, document):
-            async with run_gateway(tmp_path, document) as gateway:
-                await gateway.shows(VALUE, {"speed": 7.0}.__eq__)
-                gateway.gateway._polls.tick()
-                monkeypatch.setattr(polls, "time", later)
-                gateway.gateway._polls.tick()
-                assert (await gateway.state())["devices"]["pump"]["state"] == "ok"
-
     with capture("gateway.device.failing") as events:
-        asyncio.run(main())
+        async with gateway_with_device(tmp_path, SPEED, {"speed": 7}) as (gateway, _):
+            await gateway.wait_for_metric(VALUE, {"speed": 7.0})
+            gateway.gateway._polls.tick()
+            monkeypatch.setattr(polls, "time", later)
+            gateway.gateway._polls.tick()
+            assert (await gateway.health())["devices"]["pump"]["state"] == "ok"
     assert not list(events)
 
 
@@ -478,21 +430,13 @@ def test_a_minute_in_which_many_readings_are_left_out_is_a_problem() -> None:
     assert line.problem is None
 
 
-@short_timeout
-@pytest.mark.slow
-def test_a_line_that_is_too_slow_for_its_readings_is_named(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(polls, "_OVERLOAD_WINDOW_S", 0.1)
-
-    async def main() -> None:
-        with served(tmp_path, SPEED, {"speed": 7}) as (device, document):
-            async with run_gateway(tmp_path, document):
-                with device.inject(Delay(0.5)):
-                    failing = await events.until("gateway.part.failing", metadata={"part": "line"})
-                await events.until("gateway.part.recovered", metadata={"part": "line"})
-        assert failing.metadata["about"] == document["devices"]["pump"]["address"]
-        assert "of the readings were skipped" in str(failing.metadata["failure"])
-
+@virtual_time
+async def test_a_line_that_is_too_slow_for_its_readings_is_named(tmp_path: Path) -> None:
+    groups, line = {"all": {"every": 1}}, {"part": "line"}
     with capture("gateway.part.*") as events:
-        asyncio.run(main())
+        async with gateway_with_device(tmp_path, SPEED, groups=groups) as (gateway, device):
+            with device.inject(Delay(2.5)):
+                failing = await events.until("gateway.part.failing", metadata=line, timeout=61)
+            await events.until("gateway.part.recovered", metadata=line, timeout=61)
+    assert failing.metadata["about"] == gateway.config["devices"]["pump"]["address"]
+    assert "of the readings were skipped" in str(failing.metadata["failure"])

@@ -6,7 +6,12 @@ from __future__ import annotations
 import pytest
 
 from tests.apps.demo.browser import Browser, Page
-from tests.apps.gateway.page.plants import fall_silent, fleet, plant, served
+from tests.apps.gateway.page.sample_plants import (
+    make_unresponsive,
+    sample_plant,
+    serve_plant,
+    with_cluster,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +62,10 @@ def views(page: Page) -> list[str]:
 
 @pytest.mark.parametrize("devices", [3, 8, 30, 300])
 def test_layout_does_not_overflow_and_text_is_legible(chromium: Browser, devices: int) -> None:
-    with served(fleet(plant(devices, trouble=True))) as url, chromium.page(url) as page:
+    with (
+        serve_plant(with_cluster(sample_plant(devices, trouble=True))) as url,
+        chromium.page(url) as page,
+    ):
         for view in views(page):
             page.do(view)
             page.wait(
@@ -75,7 +83,7 @@ def test_layout_does_not_overflow_and_text_is_legible(chromium: Browser, devices
 
 
 def test_a_page_without_its_gateway_fits_and_can_be_read(chromium: Browser) -> None:
-    with served(plant(30, trouble=True)) as url:
+    with serve_plant(sample_plant(30, trouble=True)) as url:
         page = chromium.page(url)
         page.wait("document.querySelector('#needs')")
     with page:
@@ -89,21 +97,21 @@ def test_a_page_without_its_gateway_fits_and_can_be_read(chromium: Browser) -> N
 
 
 def test_long_names_stay_in_their_place(chromium: Browser) -> None:
-    state = plant(12, trouble=True)
+    state = sample_plant(12, trouble=True)
     state["name"] = LONG
     for each in state["devices"]:
         each |= {"name": LONG + each["name"], "group": LONG, "schema": LONG, "by": LONG}
         for value in each["values"]:
             value |= {"name": LONG + value["name"], "unit": value["unit"] and "m3/h"}
         each["values"][-1]["value"] = LONG
-    fall_silent(state["devices"][0], state["now"], 300)
+    make_unresponsive(state["devices"][0], state["now"], 300)
     state["devices"][0]["failure"] = LONG * 3
     state["alarms"][0] |= {"device": state["devices"][1]["name"], "value": LONG}
     state["gateways"] = [{"name": LONG + each, "state": "running", "devices": 6} for each in "ab"]
     state["problems"] = [{"part": "mqtt", "about": LONG, "failure": LONG, "since": state["now"]}]
     state["clients"][0] |= {"device": LONG, "as": LONG}
     state["writes"][0] |= {"device": LONG, "value": LONG, "reason": LONG, "new": LONG}
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         for view in views(page):
             page.do(view)
             for width in (*WIDTHS, 320):

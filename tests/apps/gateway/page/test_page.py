@@ -10,16 +10,21 @@ from pathlib import Path
 import pytest
 
 from tests.apps.demo.browser import Browser
-from tests.apps.gateway import test_values
-from tests.apps.gateway.page.plants import SLOW, fall_silent, fleet, plant, served
-from tests.apps.gateway.test_page import shown
-from tests.support.gateway import run_gateway
+from tests.apps.gateway.page.sample_plants import (
+    SLOW_LINE_PROBLEM,
+    make_unresponsive,
+    sample_plant,
+    serve_plant,
+    with_cluster,
+)
+from tests.support.gateway import run_gateway, serve_device
+from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.slow
 
 
 def test_healthy_plant_needs_no_attention(chromium: Browser) -> None:
-    with served(plant(3)) as url, chromium.page(url) as page:
+    with serve_plant(sample_plant(3)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text("#verdict").split("\n") == [
             "All 3 devices are responding",
@@ -30,7 +35,8 @@ def test_healthy_plant_needs_no_attention(chromium: Browser) -> None:
         assert page.do("document.title") == "dairy north"
 
 
-def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: Path) -> None:
+@real_time
+async def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: Path) -> None:
     # The other tests have made-up plants, which could differ from what a gateway gives.
     schema = """input_registers:
       temp: {address: 0, codec: int16, unit: Cel}
@@ -47,17 +53,16 @@ def test_a_real_gateway_shows_a_device_with_a_text(chromium: Browser, tmp_path: 
             assert not re.search("undefined|NaN|null", page.text("body"))
             assert page.errors == []
 
-    async def main() -> None:
-        with test_values.served(tmp_path, schema, {"serial": "AB12"}) as (_, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, lambda state: state["devices"][0]["state"] == "ok")
-                await asyncio.to_thread(look, run.gateway.page_port)
-
-    asyncio.run(main())
+    async with (
+        serve_device(tmp_path, schema, {"serial": "AB12"}) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.wait_for_page(lambda state: state["devices"][0]["state"] == "ok")
+        await asyncio.to_thread(look, run.gateway.page_port)
 
 
 def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
-    with served(plant(30, trouble=True)) as url, chromium.page(url) as page:
+    with serve_plant(sample_plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1").split("\n") == ["1 alarm", "1 of 30 devices is not responding"]
         said = page.text("#needs")
@@ -75,10 +80,10 @@ def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
 
 
 def test_page_reports_a_full_disk_and_lost_readings(chromium: Browser) -> None:
-    state = plant(30, trouble=True)
+    state = sample_plant(30, trouble=True)
     [collector] = state["sending"]
     collector["unkept"] = "the disk is full"
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert "41,200 items are queued, and some may be lost: the disk is full." in page.text(
             "#needs"
@@ -96,7 +101,10 @@ def test_page_reports_a_full_disk_and_lost_readings(chromium: Browser) -> None:
         assert lost in page.text("#sending")
 
 
-def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path: Path) -> None:
+@real_time
+async def test_alarms_and_missing_values_of_a_real_gateway(
+    chromium: Browser, tmp_path: Path
+) -> None:
     schema = """input_registers:
       grid: {address: 0, codec: uint16, scale: 0.01, alarm_below: 49.98}
       faults: {address: 1, flags: {0: hot, 1: dry}, alarm_above: 0}
@@ -116,22 +124,21 @@ def test_alarms_and_missing_values_of_a_real_gateway(chromium: Browser, tmp_path
             assert "below its limit of 49.98" in page.text("#needs")
             assert "was" not in page.text("#devices")
 
-    async def main() -> None:
-        values = {"grid": 49.97, "faults": {"dry"}}
-        with test_values.served(tmp_path, schema, values) as (_, document):
-            async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
-                await shown(run.gateway, lambda state: len(state["alarms"]) == 2)
-                await asyncio.to_thread(look, run.gateway.page_port)
-
-    asyncio.run(main())
+    values = {"grid": 49.97, "faults": {"dry"}}
+    async with (
+        serve_device(tmp_path, schema, values) as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        await run.wait_for_page(lambda state: len(state["alarms"]) == 2)
+        await asyncio.to_thread(look, run.gateway.page_port)
 
 
 def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
-    state = plant(3)
+    state = sample_plant(3)
     state["devices"][0] |= {"doubt": "frequency is 500 Hz: a grid has 50 or 60 Hz", "doubted": 2}
     state["devices"][0]["doubted_since"] = state["now"]
     state["devices"][0]["values"][0]["implausible"] = True
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert "reports 2 implausible values" in page.text("#needs")
         assert "frequency is 500 Hz" in page.text("#needs")
@@ -141,20 +148,20 @@ def test_a_doubted_value_needs_attention(chromium: Browser) -> None:
 
 
 def test_a_silent_line_is_one_entry(chromium: Browser) -> None:
-    state = plant(30)
+    state = sample_plant(30)
     for each in state["devices"]:
         if each["group"] == "cold store":
-            fall_silent(each, state["now"], 17)
-    with served(state) as url, chromium.page(url) as page:
+            make_unresponsive(each, state["now"], 17)
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.count("#needs a") == 1
         assert "None of the 7 devices behind 10.0.4.12 is responding" in page.text("#needs")
 
 
 def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
-    state = plant(3)
-    fall_silent(state["devices"][0], state["now"], 60, "silent")
-    with served(state) as url, chromium.page(url) as page:
+    state = sample_plant(3)
+    make_unresponsive(state["devices"][0], state["now"], 60, "silent")
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text("h1") == "2 of 3 devices are responding, 1 is asleep"
         assert "asleep since" in page.text(".card")
@@ -162,8 +169,8 @@ def test_a_sleeping_inverter_is_no_trouble(chromium: Browser) -> None:
 
 
 def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
-    state = fleet(plant(6))
-    with served(state) as url, chromium.page(url) as page:
+    state = with_cluster(sample_plant(6))
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1") == "5 of 6 devices are responding, 1 unknown"
         assert re.fullmatch(
@@ -188,11 +195,11 @@ def test_a_fleet_says_who_reads_what_and_who_is_gone(chromium: Browser) -> None:
 
 
 def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
-    state = plant(3)
+    state = sample_plant(3)
     [collector] = state["sending"]
     other = {"name": "g2", "state": "mute", "devices": 0}
     state["gateways"].append(other)
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text("#verdict .under") == "No alarms."
         assert "g2 polls 0 devices, but is not reporting" in page.text(".gateways")
@@ -213,10 +220,10 @@ def test_good_news_needs_the_word_of_each_gateway(chromium: Browser) -> None:
 
 
 def test_a_device_differs_only_from_neighbours_that_agree(chromium: Browser) -> None:
-    state = plant(40)
+    state = sample_plant(40)
     meters = [each["values"][0] for each in state["devices"] if each["group"] == "energy"]
     meters[0]["value"] = 12.0
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert "meter-31 reports 12 kW power" in page.text("#needs")
         for number, each in enumerate(meters):
@@ -225,10 +232,10 @@ def test_a_device_differs_only_from_neighbours_that_agree(chromium: Browser) -> 
 
 
 def test_the_first_reading_and_no_device(chromium: Browser) -> None:
-    state = plant(30)
+    state = sample_plant(30)
     for each in state["devices"]:
         each |= {"state": "starting", "values": [], "age": None}
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#devices')")
         assert page.text("h1") == "Reading 30 devices for the first time"
         state["devices"] = []
@@ -238,7 +245,7 @@ def test_the_first_reading_and_no_device(chromium: Browser) -> None:
 
 
 def test_the_keyboard_is_enough(chromium: Browser) -> None:
-    with served(plant(30, trouble=True)) as url, chromium.page(url) as page:
+    with serve_plant(sample_plant(30, trouble=True)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         page.press("Tab", "Enter", "ArrowDown", "Enter")
         page.wait("document.querySelector('#subject')")
@@ -255,8 +262,8 @@ def test_the_keyboard_is_enough(chromium: Browser) -> None:
 
 
 def test_numbers_change_in_place(chromium: Browser) -> None:
-    state = plant(30, trouble=True)
-    with served(state) as url, chromium.page(url) as page:
+    state = sample_plant(30, trouble=True)
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.tile')")
         page.do("document.querySelector('.tile').focus()")
         page.do("window.tiles = () => [...document.querySelectorAll('.tile')]")
@@ -269,8 +276,8 @@ def test_numbers_change_in_place(chromium: Browser) -> None:
 
 
 def test_a_device_has_an_address(chromium: Browser) -> None:
-    state = plant(300)
-    with served(state) as url, chromium.page(f"{url}#device=boiler-7") as page:
+    state = sample_plant(300)
+    with serve_plant(state) as url, chromium.page(f"{url}#device=boiler-7") as page:
         page.wait("document.querySelector('.series')")
         assert page.text("#subject") == "boiler-7"
         assert page.count(".series") == 4
@@ -283,8 +290,8 @@ def test_a_device_has_an_address(chromium: Browser) -> None:
 
 
 def test_an_outage_is_said_and_ends_by_itself(chromium: Browser) -> None:
-    state = plant(3)
-    with served(state) as url:
+    state = sample_plant(3)
+    with serve_plant(state) as url:
         page = chromium.page(url)
         page.wait("document.querySelector('.live .card')")
     with page:
@@ -293,12 +300,12 @@ def test_an_outage_is_said_and_ends_by_itself(chromium: Browser) -> None:
         assert page.count(".card") == 3
         assert page.text("#lost").startswith("The gateway is not responding. Showing data from ")
         assert page.do("document.title") == "no response · dairy north"
-        with served(state, int(url.rpartition(":")[2].strip("/"))):
+        with serve_plant(state, int(url.rpartition(":")[2].strip("/"))):
             page.wait("document.querySelector('body.live')")
 
 
 def test_a_gateway_that_hangs_is_not_shown_as_live(chromium: Browser) -> None:
-    with served(plant(3)) as url, chromium.page(url) as page:
+    with serve_plant(sample_plant(3)) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.live .card')")
         # The page's timers run ten times as fast, and the browser holds each request back.
         page.do("((later) => { setTimeout = (work, time) => later(work, time / 10); })(setTimeout)")
@@ -314,14 +321,14 @@ def test_a_gateway_that_hangs_is_not_shown_as_live(chromium: Browser) -> None:
 
 
 def test_a_hint_names_the_cause_and_not_what_follows_from_it(chromium: Browser) -> None:
-    state = plant(30)
+    state = sample_plant(30)
     refusing, silent = state["devices"][0], state["devices"][10]
     for each in (refusing, silent):
-        fall_silent(each, state["now"], 17)
+        make_unresponsive(each, state["now"], 17)
     refusing |= {"refused": 4, "failure": "exception 4"}
     for line, busy in zip(state["lines"][1:], (0.9, 0.1, 0.1), strict=True):
-        line |= {"problem": SLOW, "busy": busy}
-    with served(state) as url, chromium.page(url) as page:
+        line |= {"problem": SLOW_LINE_PROBLEM, "busy": busy}
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         assert page.text("h1") == "2 of 30 devices return no values"
         whats = "[...document.querySelectorAll('.what')].map((each) => each.firstChild.data)"
@@ -334,11 +341,11 @@ def test_a_hint_names_the_cause_and_not_what_follows_from_it(chromium: Browser) 
 
 
 def test_hints_name_invalid_responses_and_timeouts(chromium: Browser) -> None:
-    state = plant(30)
-    fall_silent(state["devices"][0], state["now"], 17)
+    state = sample_plant(30)
+    make_unresponsive(state["devices"][0], state["now"], 17)
     state["devices"][0] |= {"refused": "invalid", "failure": "lower `max_batch_reads`"}
     state["lines"][1] |= {"problem": "50% were skipped, as timeouts took 30 s", "busy": 0.1}
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('#needs')")
         text = page.text("#needs")
     assert "boiler-1 sends invalid responses" in text
@@ -348,20 +355,20 @@ def test_hints_name_invalid_responses_and_timeouts(chromium: Browser) -> None:
 
 
 def test_texts_stay_texts(chromium: Browser) -> None:
-    state = plant(3)
+    state = sample_plant(3)
     state["devices"][0] |= {"name": "<img src=x onerror=alert(1)>", "group": "<b>hall</b>"}
-    with served(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.card')")
         assert page.text(".card b") == "<img src=x onerror=alert(1)>"
         assert page.errors == []
 
 
 def test_device_page_has_a_filter_an_axis_and_settings_last(chromium: Browser) -> None:
-    state = plant(12)
+    state = sample_plant(12)
     noise = {"unit": "Hz", "value": 50.02, "curve": [50.02, 49.99] * 36}
     state["devices"][0]["values"] += [{**noise, "name": f"grid_{each}"} for each in range(5)]
     state["devices"][0]["values"] += [{**noise, "name": "x", "label": "Limit", "secondary": True}]
-    with served(state) as url, chromium.page(f"{url}#device=boiler-1") as page:
+    with serve_plant(state) as url, chromium.page(f"{url}#device=boiler-1") as page:
         page.wait("document.querySelector('#secondary')")
         assert page.text("#secondary + .series b") == "Limit"
         assert len(re.findall(r"\d\d:\d\d", page.text("#axis"))) == 3
@@ -376,12 +383,12 @@ def test_device_page_has_a_filter_an_axis_and_settings_last(chromium: Browser) -
 
 
 def test_tiles_do_not_truncate_names(chromium: Browser) -> None:
-    state = plant(30)
+    state = sample_plant(30)
     for each in state["devices"]:
         each["name"] = f"huawei-smartlogger-building-north-{each['name']}"
         each["values"][0]["name"] = "WP_Heizkreis_Istwerte_kombiniert_Vorlauf_2"
-    fall_silent(state["devices"][0], state["now"], 17)
-    with served(state) as url, chromium.page(url) as page:
+    make_unresponsive(state["devices"][0], state["now"], 17)
+    with serve_plant(state) as url, chromium.page(url) as page:
         page.wait("document.querySelector('.tile')")
         names = "[...document.querySelectorAll('.tile .head b, .tile .name')]"
         assert page.do(f"{names}.filter((each) => each.scrollWidth > each.clientWidth).length") == 0

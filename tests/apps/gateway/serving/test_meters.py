@@ -5,18 +5,17 @@ from __future__ import annotations
 
 import asyncio
 import struct
+from contextlib import asynccontextmanager
 
 import pytest
-from pymodbus.client import AsyncModbusTcpClient
 
 from heliograph.modboss import AsyncDevice, Tcp
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
-from tests.markers import short_timeout
-from tests.support.gateway import run_gateway
+from tests.support.gateway import modbus_client, run_gateway
 from tests.support.ports import free_port
-from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
 
 VALUES = {
     "active_power_l1": 1500,
@@ -32,43 +31,39 @@ VALUES = {
 }
 
 
-def serve(tmp_path, source, values, *kinds, unit=30, **more):
-    """Let a gateway poll a device, and call a test with it and a port for each kind of meter."""
-
-    def run(test):
-        async def main():
-            ports = [free_port() for _ in kinds]
-            device = VirtualDevice(named_schema(source), values, unit=unit)
-            async with VirtualServer(device) as server:
-                entry = {
-                    "address": server.url,
-                    "unit": unit,
-                    "schema": source,
-                    "timeout": 0.2,
-                    "attempts": 1,
-                    "groups": {"all": {"every": 0.1}},
-                    "serve": [
-                        {"listen": f"127.0.0.1:{port}", "as": kind, **more}
-                        for port, kind in zip(ports, kinds, strict=True)
-                    ],
-                }
-                async with run_gateway(tmp_path, {"devices": {"meter": entry}}) as gateway:
-                    async with asyncio.timeout(WAIT_TIMEOUT_S):
-                        while gateway.gateway.state()["devices"]["meter"].get("state") != "ok":  # noqa: ASYNC110 - as users see it
-                            await asyncio.sleep(0.02)
-                    await test(device, *ports)
-
-        asyncio.run(main())
-
-    return run
+@asynccontextmanager
+async def emulated_meters(directory, source, values, *kinds, unit=30, device_timeout=0.2, **serve):
+    """Let a gateway poll a device, and yield the device and a port for each kind of meter."""
+    ports = [free_port() for _ in kinds]
+    device = VirtualDevice(named_schema(source), values, unit=unit)
+    async with VirtualServer(device) as server:
+        entry = {
+            "address": server.url,
+            "unit": unit,
+            "schema": source,
+            "timeout": device_timeout,
+            "attempts": 1,
+            "groups": {"all": {"every": 0.1}},
+            "serve": [
+                {"listen": f"127.0.0.1:{port}", "as": kind, **serve}
+                for port, kind in zip(ports, kinds, strict=True)
+            ],
+        }
+        async with run_gateway(directory, {"devices": {"meter": entry}}) as gateway:
+            await gateway.wait_for_device("meter")
+            yield device, *ports
 
 
-@short_timeout
-@pytest.mark.medium
-def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
+@virtual_time
+async def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
     kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213"
 
-    async def test(_, eastron, gavazzi, sunspec):
+    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30) as (
+        _,
+        eastron,
+        gavazzi,
+        sunspec,
+    ):
         wanted = {"active_power": 900, **VALUES}
         schemas = named_schema(kinds[0]), named_schema(kinds[1]), SunSpec
         for port, schema in zip((eastron, gavazzi, sunspec), schemas, strict=True):
@@ -80,51 +75,54 @@ def test_emulated_meters_serve_the_values_of_the_device(tmp_path):
         async with AsyncDevice(SunSpec, Tcp("127.0.0.1", sunspec)) as meter:
             assert (await meter.read("current")) == pytest.approx(3.9)
 
-    serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
-
-@short_timeout
-@pytest.mark.medium
-def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
-    async def test(_, eastron, gavazzi):
-        async with AsyncModbusTcpClient("127.0.0.1", port=gavazzi) as client:
+@virtual_time
+async def test_a_client_sees_what_kind_of_meter_it_is_and_what_it_lacks(tmp_path):
+    kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet"
+    async with emulated_meters(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30) as (
+        _,
+        eastron,
+        gavazzi,
+    ):
+        async with modbus_client(gavazzi) as client:
             assert (await client.read_holding_registers(0x0B)).registers == [1648]
             assert (await client.read_holding_registers(0xA000)).registers == [7]
             assert (await client.read_holding_registers(0x0A, count=2)).registers == [0, 0]
             assert (await client.read_holding_registers(0x9000)).exception_code == 2
             assert (await client.write_register(0xA000, 7)).exception_code == 1
-        async with AsyncModbusTcpClient("127.0.0.1", port=eastron) as client:
+        async with modbus_client(eastron) as client:
             found = await client.read_input_registers(18, count=2, device_id=7)
             assert str(struct.unpack(">f", struct.pack(">HH", *found.registers))[0]) == "nan"
 
-    kinds = "eastron/sdm630", "carlo-gavazzi/em24-ethernet"
-    serve(tmp_path, "victron/gx-grid-meter", VALUES, *kinds, fresh=30)(test)
 
-
-@short_timeout
-@pytest.mark.medium
-def test_single_phase_device_is_served_as_phase_one(tmp_path):
-    async def test(_, port):
-        async with AsyncDevice(named_schema("eastron/sdm630"), Tcp("127.0.0.1", port)) as meter:
-            found = await meter.read(["active_power_l1", "active_power_l2", "voltage_l1"])
-            assert [*found.values()] == [460, 0, 230]
-
+@virtual_time
+async def test_single_phase_device_is_served_as_phase_one(tmp_path):
     values = {"active_power": 460, "voltage": 230, "current": 2}
-    serve(tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, fresh=30)(test)
+    async with (
+        emulated_meters(tmp_path, "eastron/sdm120", values, "eastron/sdm630", unit=1, fresh=30) as (
+            _,
+            port,
+        ),
+        AsyncDevice(named_schema("eastron/sdm630"), Tcp("127.0.0.1", port)) as meter,
+    ):
+        found = await meter.read(["active_power_l1", "active_power_l2", "voltage_l1"])
+        assert [*found.values()] == [460, 0, 230]
 
 
-@short_timeout
-@pytest.mark.medium
-def test_an_old_value_is_not_given_out(tmp_path):
-    async def test(device, port):
-        async with AsyncModbusTcpClient("127.0.0.1", port=port) as client:
+@pytest.mark.parametrize(
+    ("device_timeout", "served_at", "refused_at"),
+    [(0.2, 0.1, 0.8), (60, 0.8, 1.05)],
+    ids=["poll fails", "poll hangs"],
+)
+@virtual_time
+async def test_an_old_value_is_not_given_out(tmp_path, device_timeout, served_at, refused_at):
+    meter = "victron/gx-grid-meter", VALUES, "eastron/sdm630"
+    async with (
+        emulated_meters(tmp_path, *meter, device_timeout=device_timeout, fresh=1) as (device, port),
+        modbus_client(port) as client,
+    ):
+        with device.inject(Silence()):
+            await asyncio.sleep(served_at)
             assert not (await client.read_input_registers(52, count=2)).isError()
-            with device.inject(Silence()):
-                async with asyncio.timeout(WAIT_TIMEOUT_S):
-                    while True:
-                        found = await client.read_input_registers(52, count=2)
-                        if found.isError():
-                            break
-                assert found.exception_code == 11
-
-    serve(tmp_path, "victron/gx-grid-meter", VALUES, "eastron/sdm630", fresh=1)(test)
+            await asyncio.sleep(refused_at - served_at)
+            assert (await client.read_input_registers(52, count=2)).exception_code == 11

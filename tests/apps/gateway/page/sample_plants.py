@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Made-up plants, in the form in which a gateway gives them to its page."""
+"""Builds sample data in the format of a gateway's `/state`, and serves it with the real page."""
 
 from __future__ import annotations
 
@@ -16,10 +16,13 @@ from heliograph.apps.gateway.page.gateway_page import files
 from heliograph.web.asgi import application
 from heliograph.web.routes import HEADERS, Response, WebRequest
 
-SLOW = "31% of the readings were skipped in the last minute; increase `every` for its devices"
-MINUTE = 60_000
-EVERY = 5 * MINUTE
-POINTS = 72
+SLOW_LINE_PROBLEM = (
+    "31% of the readings were skipped in the last minute; increase `every` for its devices"
+)
+MINUTE_MS = 60_000
+CURVE_STEP_MS = 5 * MINUTE_MS
+CURVE_POINTS = 72
+# Each hall's device type, and the name, unit, typical value and alarm limit of its main value.
 HALLS = {
     "boiler house": ("boiler", "flow_temp", "Cel", 68.0, 80.0),
     "cold store": ("chiller", "outlet_temp", "Cel", 2.4, 6.0),
@@ -28,24 +31,26 @@ HALLS = {
 }
 
 
-def curve(dice: random.Random, base: float) -> list[float]:
-    """Six hours that go up and down around a value."""
-    shift, walk, found = dice.random() * 6, 0.0, []
-    for index in range(POINTS):
-        walk = 0.9 * walk + dice.gauss(0, 0.01)
-        found.append(round(base * (1 + 0.02 * math.sin(index / 11 + shift) + walk), 2))
-    return found
+def _random_curve(rng: random.Random, base: float) -> list[float]:
+    """Return six hours of points that fluctuate around `base`."""
+    phase = rng.random() * 6
+    walk = 0.0
+    points = []
+    for index in range(CURVE_POINTS):
+        walk = 0.9 * walk + rng.gauss(0, 0.01)
+        points.append(round(base * (1 + 0.02 * math.sin(index / 11 + phase) + walk), 2))
+    return points
 
 
-def device(number: int, hall: str, dice: random.Random) -> dict[str, Any]:
-    """A device that answers, with four values."""
+def _sample_device(number: int, hall: str, rng: random.Random) -> dict[str, Any]:
+    """Return a responsive device with four values."""
     kind, name, unit, base, above = HALLS[hall]
-    main = {"name": name, "unit": unit, "curve": curve(dice, base)}
-    load = {"name": "load", "unit": "%", "curve": curve(dice, 55)}
+    main = {"name": name, "unit": unit, "curve": _random_curve(rng, base)}
+    load = {"name": "load", "unit": "%", "curve": _random_curve(rng, 55)}
     running = {
         "name": "running",
         "unit": "",
-        "curve": [float(dice.random() > 0.1)] * 40 + [1.0] * 32,
+        "curve": [float(rng.random() > 0.1)] * 40 + [1.0] * 32,
     }
     values: list[dict[str, Any]] = [
         {**main, "value": main["curve"][-1], **({"above": above} if above else {})},
@@ -62,7 +67,7 @@ def device(number: int, hall: str, dice: random.Random) -> dict[str, Any]:
         "every": 2,
         "state": "ok",
         "by": "g1",
-        "age": round(dice.random() * 2, 1),
+        "age": round(rng.random() * 2, 1),
         "requests": 30,
         "failed": 0,
         "p95": 14,
@@ -70,11 +75,18 @@ def device(number: int, hall: str, dice: random.Random) -> dict[str, Any]:
     }
 
 
-def fall_silent(each: dict[str, Any], now: int, minutes: int, state: str = "failing") -> None:
-    """Let a device have given no answer for so long."""
-    each |= {"state": state, "since": now - minutes * MINUTE, "age": minutes * 60, "failed": 30}
-    each["failure"] = "no response within 3 s"
-    each["tries"] = [
+def make_unresponsive(
+    device: dict[str, Any], now: int, minutes: int, state: str = "failing"
+) -> None:
+    """Change a device so that it has not responded for `minutes` before `now`, in milliseconds."""
+    device |= {
+        "state": state,
+        "since": now - minutes * MINUTE_MS,
+        "age": minutes * 60,
+        "failed": 30,
+    }
+    device["failure"] = "no response within 3 s"
+    device["tries"] = [
         {
             "at": now - 9000 + 3050 * index,
             "asked": "5 input registers from 0",
@@ -83,23 +95,26 @@ def fall_silent(each: dict[str, Any], now: int, minutes: int, state: str = "fail
         }
         for index in range(3)
     ]
-    for value in each["values"]:
+    for value in device["values"]:
         if value["curve"]:
             value["curve"][-minutes // 5 :] = [None] * -(-minutes // 5)
 
 
-def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
-    """A plant with so many devices; with `trouble`, one of each kind."""
-    dice, now = random.Random(7), int(time.time() * 1000)
+def sample_plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
+    """Return a plant with `count` devices. With `trouble`, it has one problem of each kind."""
+    rng = random.Random(7)
+    now = int(time.time() * 1000)
     halls = list(HALLS)
-    devices = [device(number + 1, halls[number * 4 // count], dice) for number in range(count)]
+    devices = [
+        _sample_device(number + 1, halls[number * 4 // count], rng) for number in range(count)
+    ]
     lines = [
         {
             "address": f"10.0.4.{11 + index}:502",
             "requests": 30 * count // 4,
             "failed": 0,
             "p95": 17,
-            "devices": sum(each["group"] == hall for each in devices),
+            "devices": sum(device["group"] == hall for device in devices),
             "busy": 0.08,
         }
         for index, hall in enumerate(halls)
@@ -108,12 +123,12 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         "now": now,
         "gateway": "g1",
         "version": "0.2.0",
-        "since": now - 9 * 60 * MINUTE,
+        "since": now - 9 * 60 * MINUTE_MS,
         "name": "dairy north",
         "open_to": "localhost only",
         "devices": devices,
         "lines": lines,
-        "curves": {"every": EVERY, "since": now - 9 * 60 * MINUTE},
+        "curves": {"every": CURVE_STEP_MS, "since": now - 9 * 60 * MINUTE_MS},
         "alarms": [],
         "problems": [],
         "gateways": [{"name": "g1", "state": "here", "devices": count}],
@@ -130,7 +145,7 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         ],
         "writes": [
             {
-                "at": now - 18 * MINUTE,
+                "at": now - 18 * MINUTE_MS,
                 "device": devices[0]["name"],
                 "value": "set_point",
                 "reason": "",
@@ -152,28 +167,30 @@ def plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         ],
     }
     if trouble:
-        _trouble(state)
+        _add_problems(state)
     return state
 
 
-def fleet(state: dict[str, Any]) -> dict[str, Any]:
-    """Let three gateways share a plant. The second is gone, and its device is not read yet."""
+def with_cluster(state: dict[str, Any]) -> dict[str, Any]:
+    """Share a plant among three gateways. The second is down, and nobody polls its device yet."""
     first, *others = state["devices"]
     first |= {"state": "elsewhere", "by": None}
-    for number, each in enumerate(others):
-        each["by"] = "g3@hall" if number % 2 else "g1@hall"
+    for number, device in enumerate(others):
+        device["by"] = "g3@hall" if number % 2 else "g1@hall"
     gateways = [
         {"name": "g1@hall", "state": "here", "devices": len(others[::2])},
         {"name": "g2@hall", "state": "gone", "since": state["now"], "took": [first["name"]]},
         {"name": "g3@hall", "state": "running", "devices": len(others[1::2])},
     ]
-    for each in (*state["sending"], *state["clients"], *state["writes"]):
-        each["gateway"] = "g1@hall"
+    for row in (*state["sending"], *state["clients"], *state["writes"]):
+        row["gateway"] = "g1@hall"
     return {**state, "gateways": gateways, "story": {"text": "g2 was killed.", "done": 0.5}}
 
 
-def _trouble(state: dict[str, Any]) -> None:
-    now, devices = state["now"], state["devices"]
+def _add_problems(state: dict[str, Any]) -> None:
+    """Add an alarm, an unresponsive device, a missing value, a slow line and a backlog."""
+    now = state["now"]
+    devices = state["devices"]
     hot = devices[1]["values"][0]
     hot["curve"][-6:] = [74.0, 76.0, 78.0, 80.5, 81.2, 82.4]
     hot |= {"value": 82.4, "alarm": True}
@@ -185,19 +202,19 @@ def _trouble(state: dict[str, Any]) -> None:
             "limit": 80,
             "now": 82.4,
             "unit": "Cel",
-            "since": now - 14 * MINUTE,
+            "since": now - 14 * MINUTE_MS,
         }
     ]
-    fall_silent(devices[len(devices) // 2 - 1], now, 69)
+    make_unresponsive(devices[len(devices) // 2 - 1], now, 69)
     lost = devices[-1]["values"][1]
     lost |= {
         "value": None,
         "missing": "the device reports that it has no value",
-        "since": now - 26 * MINUTE,
+        "since": now - 26 * MINUTE_MS,
     }
-    state["lines"][2] |= {"busy": 0.97, "p95": 840, "problem": SLOW}
+    state["lines"][2] |= {"busy": 0.97, "p95": 840, "problem": SLOW_LINE_PROBLEM}
     state["sending"][0] |= {
-        "away": now - 42 * MINUTE,
+        "away": now - 42 * MINUTE_MS,
         "error": "connection refused",
         "waiting": 41_200,
         "room": "29 days",
@@ -205,45 +222,47 @@ def _trouble(state: dict[str, Any]) -> None:
 
 
 @contextmanager
-def served(state: dict[str, Any], port: int = 0) -> Iterator[str]:
-    """Serve a plant and the gateway's real page; yield its address. It may change meanwhile."""
+def serve_plant(state: dict[str, Any], port: int = 0) -> Iterator[str]:
+    """Serve the gateway's page with `state`, which may change meanwhile, and yield its URL."""
 
-    def answered(data: object) -> Response:
+    def json_response(data: object) -> Response:
         return Response(json.dumps(data).encode(), "application/json", 200, HEADERS)
 
-    def without(each: dict[str, Any], *keys: str) -> dict[str, Any]:
-        return {key: value for key, value in each.items() if key not in keys}
+    def without(row: dict[str, Any], *keys: str) -> dict[str, Any]:
+        return {key: value for key, value in row.items() if key not in keys}
 
-    def latest(_: WebRequest) -> Response:
+    def get_state(_: WebRequest) -> Response:
         if state.get("story", {}).get("ended"):  # the demo's gateways have stopped
-            return answered({"story": state["story"]})
+            return json_response({"story": state["story"]})
         devices = [
             {
-                **without(each, "tries"),
-                "values": [without(value, "curve") for value in each["values"]],
+                **without(device, "tries"),
+                "values": [without(value, "curve") for value in device["values"]],
             }
-            for each in state["devices"]
+            for device in state["devices"]
         ]
-        return answered({**state, "devices": devices})
+        return json_response({**state, "devices": devices})
 
-    def curves(_: WebRequest) -> Response:
-        found = {
-            each["name"]: {value["name"]: value["curve"] for value in each["values"]}
-            for each in state["devices"]
+    def get_curves(_: WebRequest) -> Response:
+        curves = {
+            device["name"]: {value["name"]: value["curve"] for value in device["values"]}
+            for device in state["devices"]
         }
-        return answered({**state["curves"], "curves": found})
+        return json_response({**state["curves"], "curves": curves})
 
-    def one(request: WebRequest) -> Response:
+    def get_device(request: WebRequest) -> Response:
         name = request.query["name"]
-        found = next(each for each in state["devices"] if each["name"] == name)
-        values = [each if each["curve"] else without(each, "curve") for each in found["values"]]
-        return answered({**found, "values": values})
+        device = next(device for device in state["devices"] if device["name"] == name)
+        values = [
+            value if value["curve"] else without(value, "curve") for value in device["values"]
+        ]
+        return json_response({**device, "values": values})
 
     routes = {
         **files(),
-        "state": latest,
-        "curves": curves,
-        "device": one,
+        "state": get_state,
+        "curves": get_curves,
+        "device": get_device,
     }
     server = HttpServer(application(routes), "127.0.0.1", port)
     with in_thread(server, "plant"):
