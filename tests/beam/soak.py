@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`python -m tests.beam.soak` looks for lost events while an export, its collector and a node restart.
+"""Checks that no event is lost silently while an exporter, its collector and a node restart.
 
-Two nodes execute numbered events. `heliograph beam export` sends them to a collector, which writes
-down what arrives before it confirms it. In turn the export, the collector and one of the nodes are
-stopped or killed. In the end each event that was executed with a handler must have arrived, or be among
-those that the export has reported as dropped or missed. A killed node may lose what it had not sent.
+Run it with `python -m tests.beam.soak`. Two nodes emit numbered events, and `heliograph beam export`
+sends them to a collector, which records each request before it responds. The exporter, the collector
+and one of the nodes are stopped or killed in turn. Finally, each event that was emitted while a
+handler was attached must have arrived, or have been reported as dropped or missed. A killed node may
+lose the events that it had not sent yet.
 """
 
 from __future__ import annotations
@@ -27,39 +28,47 @@ from pathlib import Path
 from heliograph.apps.collect import Address, Batch, Receiver
 from heliograph.beam.node import FLOW_CONTROL_WINDOW
 from heliograph.store.inspection import inspect_buffer
-from tests.beam.conftest import ERLANG, Beam, Nodes, serve_epmd
+from tests.beam.erlang_nodes import ErlangNode, NodeLauncher, emitter_launcher
 from tests.support.ports import free_port
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
-HERE = Path(__file__).parent
-PATIENCE = 300.0  # only what is broken lasts so long
-EVENTS = 3  # for each number: a start, a stop, a step
-LATE = 20  # seconds in which a busy machine fetches the counts
-STATE = """
+SOAK_CATALOG = Path(__file__).with_name("soak.yaml")
+EVENTS_PER_NUMBER = 3  # a start, a stop and a step
+MAX_FETCH_DELAY_S = 20  # how long a busy machine may take to fetch a node's counters
+DISRUPTIONS = (
+    "kill the export",
+    "kill the node",
+    "kill the collector",
+    "stop the export",
+    "stop the collector",
+)
+RESOURCE_USAGE = """
     [garbage_collect(P) || P <- processes()],
     {erlang:system_info(atom_count), erlang:system_info(process_count), erlang:memory(total)}
 """
 
 
-def collect(port: int, path: Path) -> None:
-    """Write down what arrives, until the process ends."""
+def run_collector(port: int, path: Path) -> None:
+    """Append the data that arrives to `path`, until the process receives SIGTERM."""
 
     def write(batch: Batch) -> None:
         lines = [
-            [log.event_name, log.source.resource["service.instance.id"], each, log.time]
+            [log.event_name, log.source.resource["service.instance.id"], value, log.time]
             for log in batch.logs
-            for key, each in log.attributes.items()
+            for key, value in log.attributes.items()
             if key in {"soak.number", "beam.event.count"}
         ]
         lines += [
-            [each.name, each.source.resource["service.instance.id"], number, 0]
-            for each in batch.spans
-            if (number := each.attributes.get("soak.number")) is not None
+            [span.name, span.source.resource["service.instance.id"], number, 0]
+            for span in batch.spans
+            if (number := span.attributes.get("soak.number")) is not None
         ]
         lines += [
-            [each.name, each.source.resource["service.instance.id"], point.value, point.start]
-            for each in batch.metrics
-            for point in each.points
-            if each.name == "soak.steps"
+            [metric.name, metric.source.resource["service.instance.id"], point.value, point.start]
+            for metric in batch.metrics
+            for point in metric.points
+            if metric.name == "soak.steps"
         ]
         os.write(file, "".join(f"{json.dumps(line)}\n" for line in lines).encode())
 
@@ -70,194 +79,209 @@ def collect(port: int, path: Path) -> None:
 
 
 class Soak:
-    """The processes, and what is known of them.
+    """Runs the nodes, the exporter and the collector, and compares their counts.
 
     Args:
-        nodes: Starts nodes.
-        folder: Where everything is written.
-        rate: Numbers a second of each node.
+        launcher: Starts the nodes.
+        cleanup: Receives the callbacks that kill the exporter and the collector.
+        directory: Where to write all files.
+        rate: The numbers that each node emits per second.
     """
 
-    def __init__(self, nodes: Nodes, folder: Path, rate: int) -> None:
-        self.nodes, self.folder, self.rate = nodes, folder, rate
+    def __init__(
+        self, launcher: NodeLauncher, cleanup: ExitStack, directory: Path, rate: int
+    ) -> None:
+        self.launcher = launcher
+        self.cleanup = cleanup
+        self.directory = directory
+        self.rate = rate
         self.port = free_port()
-        self.done: Counter[str] = Counter()
-        self.counts: dict[str, list[Path]] = {"steady": [], "killed": []}
-        self.running = {name: self.start_node(name) for name in self.counts}
+        self.disruptions: Counter[str] = Counter()
+        self.counter_files: dict[str, list[Path]] = {"steady": [], "killed": []}
+        self.nodes = {name: self.start_node(name) for name in self.counter_files}
         common = f"cookie_file: cookie\nendpoint: http://127.0.0.1:{self.port}\nkeep: kept\n"
-        observed = f"{{catalogs: [soak.yaml], epmd_port: {nodes.epmd}}}"
-        names = ", ".join(f"{node.name}: {observed}" for node in self.running.values())
-        (folder / "nodes.yaml").write_text(f"{common}nodes: {{{names}}}\n")
-        shutil.copy(HERE / "soak.yaml", folder)
+        observed = f"{{catalogs: [soak.yaml], epmd_port: {launcher.epmd_port}}}"
+        names = ", ".join(f"{node.name}: {observed}" for node in self.nodes.values())
+        (directory / "nodes.yaml").write_text(f"{common}nodes: {{{names}}}\n")
+        shutil.copy(SOAK_CATALOG, directory)
         self.collector = self.start_collector()
-        self.export = self.start_export()
+        self.exporter = self.start_exporter()
 
-    def start_node(self, name: str) -> Beam:
-        known = self.counts[name]
-        first = struct.unpack(">4Q", known[-1].read_bytes())[0] if known else 1
-        node = self.nodes(name)
-        known.append(self.folder / f"{name}.{len(known)}")
-        started = node.do(f'register(soak, emitter:count("{known[-1]}", {first}, {self.rate}))')
+    def start_node(self, name: str) -> ErlangNode:
+        paths = self.counter_files[name]
+        first = struct.unpack(">4Q", paths[-1].read_bytes())[0] if paths else 1
+        node = self.launcher.start(name)
+        paths.append(self.directory / f"{name}.{len(paths)}")
+        started = node.evaluate(
+            f'register(soak, emitter:count("{paths[-1]}", {first}, {self.rate}))'
+        )
         assert started == "true", started
-        wait(lambda: known[-1].exists() and known[-1].stat().st_size > 0)
+        wait_until(lambda: paths[-1].exists() and paths[-1].stat().st_size > 0)
         return node
 
     def start_collector(self) -> subprocess.Popen[str]:
         command = [sys.executable, "-m", "tests.beam.soak", "--collect", str(self.port)]
         process = subprocess.Popen(
-            [*command, self.folder / "arrived"], stdout=subprocess.PIPE, text=True
+            [*command, self.directory / "arrived"], stdout=subprocess.PIPE, text=True
         )
-        self.nodes.stack.callback(end, process)
+        self.cleanup.callback(_kill, process)
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"
         return process
 
-    def start_export(self) -> subprocess.Popen[bytes]:
-        log = self.folder / "export.log"
-        known = log.read_text() if log.exists() else ""
+    def start_exporter(self) -> subprocess.Popen[bytes]:
+        log = self.directory / "export.log"
+        earlier_log = log.read_text() if log.exists() else ""
         with log.open("a") as errors:
             process = subprocess.Popen(
                 [sys.executable, "-m", "heliograph", "beam", "export", "--file", "nodes.yaml"],
                 stderr=errors,
-                cwd=self.folder,
+                cwd=self.directory,
             )
-        self.nodes.stack.callback(end, process)
-        wait(lambda: log.read_text()[len(known) :].count("is observed: soak") >= len(self.running))
+        self.cleanup.callback(_kill, process)
+        wait_until(
+            lambda: (
+                log.read_text()[len(earlier_log) :].count("is observed: soak") >= len(self.nodes)
+            )
+        )
         return process
 
-    def disturb(self, what: str) -> None:
-        """End one of the processes, and start it again."""
-        self.done[what] += 1
-        if what == "kill the node":
-            self.running["killed"].kill()
-            self.running["killed"] = self.start_node("killed")
+    def disrupt(self, disruption: str) -> None:
+        """Stop or kill one of the processes, and restart it."""
+        self.disruptions[disruption] += 1
+        if disruption == "kill the node":
+            self.nodes["killed"].kill()
+            self.nodes["killed"] = self.start_node("killed")
             return
-        verb, _, name = what.split()
-        old = self.export if name == "export" else self.collector
+        verb, _, name = disruption.split()
+        old = self.exporter if name == "export" else self.collector
         old.send_signal(signal.SIGKILL if verb == "kill" else signal.SIGTERM)
-        old.wait(PATIENCE)
+        old.wait(WAIT_TIMEOUT_S)
         if name == "export":
-            self.export = self.start_export()
+            self.exporter = self.start_exporter()
         else:
-            time.sleep(2)  # for the export to see
+            time.sleep(2)  # lets the exporter notice the outage
             self.collector = self.start_collector()
 
-    def end(self) -> None:
-        """Execute nothing more, and export until the collector has everything."""
-        for node in self.running.values():
-            node.do("soak ! stop")
+    def drain(self) -> None:
+        """Stop emitting events, and export until the disk buffers are empty."""
+        for node in self.nodes.values():
+            node.evaluate("soak ! stop")
         while True:
-            self.export.terminate()
-            self.export.wait(PATIENCE)
+            self.exporter.terminate()
+            self.exporter.wait(WAIT_TIMEOUT_S)
             stores = [
-                inspect_buffer(self.folder / "kept" / node.name) for node in self.running.values()
+                inspect_buffer(self.directory / "kept" / node.name) for node in self.nodes.values()
             ]
             if not any(
-                kept.items for store in stores for one in store for kept in one.waiting.values()
+                queue.items
+                for buffers in stores
+                for buffer in buffers
+                for queue in buffer.waiting.values()
             ):
                 return
-            self.export = self.start_export()
+            self.exporter = self.start_exporter()
             time.sleep(5)
 
-    def judge(self) -> bool:
-        """Print the counts; return whether they agree."""
-        text = (self.folder / "arrived").read_text().splitlines()
+    def check_counts(self) -> bool:
+        """Print the event counts, and return whether they agree."""
+        text = (self.directory / "arrived").read_text().splitlines()
         arrived = {tuple(json.loads(line)) for line in text}
-        sound = True
-        print(f"\n{', '.join(f'{what}: {count}' for what, count in self.done.items())}")
+        passed = True
+        print(
+            f"\n{', '.join(f'{disruption}: {count}' for disruption, count in self.disruptions.items())}"
+        )
         columns = "executed", "exported", "dropped", "missed", "unaccounted", "counted", "counter"
         print("{:<10}{:>12}{:>12}{:>12}{:>12}{:>12}{:>12}{:>12}".format("events", *columns))
-        for name, node in self.running.items():
-            of_node = [each for each in arrived if each[1] == node.name]
+        for name, node in self.nodes.items():
+            records = [record for record in arrived if record[1] == node.name]
             sums = Counter[str]()
-            for event, _, value, _ in of_node:
+            for event, _, value, _ in records:
                 sums[event] += value
-            logs = {each[2] for each in of_node if each[0] == "soak.step"}
-            spans = {each[2] for each in of_node if each[0] == "soak.task"}
-            totals: dict[int, int] = {}  # each life of the node has its own
-            for event, _, value, start in of_node:
+            logs = {record[2] for record in records if record[0] == "soak.step"}
+            spans = {record[2] for record in records if record[0] == "soak.task"}
+            totals: dict[int, int] = {}  # by start time, because a restart resets the counter
+            for event, _, value, start in records:
                 if event == "soak.steps":
                     totals[start] = max(value, totals.get(start, 0))
             total = sum(totals.values())
-            sure = unsure = counted = 0
-            for path in self.counts[name]:
-                _, one, other, more = struct.unpack(">4Q", path.read_bytes())
-                sure, unsure, counted = sure + one, unsure + other, counted + more
-            executed, exported = EVENTS * sure, len(logs) + 2 * len(spans)
+            certain = uncertain = counted = 0
+            for path in self.counter_files[name]:
+                counters = struct.unpack(">4Q", path.read_bytes())
+                certain += counters[1]
+                uncertain += counters[2]
+                counted += counters[3]
+            executed = EVENTS_PER_NUMBER * certain
+            exported = len(logs) + 2 * len(spans)
             reported = sums["beam.events.dropped"], sums["beam.events.missed"]
-            left = executed - exported - sum(reported)
-            kills = len(self.counts[name]) - 1
-            sound = sound and left <= EVENTS * unsure + kills * FLOW_CONTROL_WINDOW
-            # A killed node loses what it has counted since it was asked for the last time.
-            lost = kills * self.rate * LATE
-            sound = sound and counted - lost <= total <= counted + len(self.counts[name])
-            row = executed, exported, *reported, left, counted, total
+            unaccounted = executed - exported - sum(reported)
+            kills = len(self.counter_files[name]) - 1
+            passed = (
+                passed
+                and unaccounted <= EVENTS_PER_NUMBER * uncertain + kills * FLOW_CONTROL_WINDOW
+            )
+            # A killed node loses what it has counted since its counters were last fetched.
+            lost = kills * self.rate * MAX_FETCH_DELAY_S
+            passed = passed and counted - lost <= total <= counted + len(self.counter_files[name])
+            row = executed, exported, *reported, unaccounted, counted, total
             print("{:<10}{:>12,}{:>12,}{:>12,}{:>12,}{:>12,}{:>12,}{:>12,}".format(name, *row))
-        return sound
+        return passed
 
 
-def end(process: subprocess.Popen) -> None:
+def _kill(process: subprocess.Popen) -> None:
     """Kill a process if it still runs, and close its output."""
     process.kill()
     process.communicate()
 
 
-def wait(until) -> None:
-    """Wait until something holds."""
-    late = time.monotonic() + PATIENCE
-    while not until():
-        assert time.monotonic() < late, "it did not happen"
-        time.sleep(0.05)
+def run_soak(directory: Path, minutes: float, rate: int = 100, interval_s: float = 10.0) -> bool:
+    """Disrupt an exporter repeatedly, and return whether all events are accounted for.
 
+    It also returns False if the node that keeps running leaks atoms, processes or memory.
 
-def soak(folder: Path, minutes: float, rate: int = 100, pause: float = 10.0) -> bool:
-    """Disturb an export for so long; return whether no event was lost silently, and nothing leaks."""
-    with ExitStack() as stack:
-        sources = [ERLANG / "telemetry.erl", HERE / "emitter.erl"]
-        subprocess.run(["erlc", "-o", folder, *sources], check=True)
-        nodes = Nodes(
-            Path(shutil.which("erl") or "erl"),
-            stack.enter_context(serve_epmd("epmd")),
-            folder,
-            folder,
-        )
-        stack.enter_context(nodes.stack)
-        last = time.monotonic() + 60 * minutes
-        running = Soak(nodes, folder, rate)
-        steady = running.running["steady"]
-        states = []
-        for what in cycle(
-            ["kill the export", "kill the node", "kill the collector", "stop the export",
-             "stop the collector"]
-        ):  # fmt: skip
-            time.sleep(pause)
-            states.append([int(each) for each in steady.do(STATE)[1:-1].split(",")])
-            if time.monotonic() > last and len(states) > 5:
+    Args:
+        directory: Where to write all files.
+        minutes: The minimum duration. Each disruption happens at least once.
+        rate: The numbers that each node emits per second.
+        interval_s: The time between disruptions.
+    """
+    with emitter_launcher(directory) as launcher, ExitStack() as cleanup:
+        deadline = time.monotonic() + 60 * minutes
+        soak = Soak(launcher, cleanup, directory, rate)
+        steady = soak.nodes["steady"]
+        samples = []
+        for disruption in cycle(DISRUPTIONS):
+            time.sleep(interval_s)
+            usage = steady.evaluate(RESOURCE_USAGE)
+            samples.append([int(number) for number in usage[1:-1].split(",")])
+            if time.monotonic() > deadline and len(samples) > len(DISRUPTIONS):
                 break
-            running.disturb(what)
-        running.end()
-        sound = running.judge()
-    begun = states[1]  # Erlang loads more code when a connection ends for the first time
+            soak.disrupt(disruption)
+        soak.drain()
+        passed = soak.check_counts()
+    baseline = samples[1]  # Erlang loads more code when a connection closes for the first time
     print("\n{:<10}{:>12}{:>12}{:>12}".format("steady", "atoms", "processes", "bytes"))
-    print("{:<10}{:>12,}{:>12,}{:>12,}".format("begin", *begun))
-    print("{:<10}{:>12,}{:>12,}{:>12,}".format("end", *states[-1]))
-    atoms, processes, size = (new - old for old, new in zip(begun, states[-1], strict=True))
-    return sound and atoms <= 0 and processes <= 0 and size < 1 << 20
+    print("{:<10}{:>12,}{:>12,}{:>12,}".format("start", *baseline))
+    print("{:<10}{:>12,}{:>12,}{:>12,}".format("end", *samples[-1]))
+    atoms, processes, size = (new - old for old, new in zip(baseline, samples[-1], strict=True))
+    return passed and atoms <= 0 and processes <= 0 and size < 1 << 20
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.beam.soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=20)
-    parser.add_argument("--rate", type=int, default=100, help="numbers a second, three events each")
+    parser.add_argument(
+        "--rate", type=int, default=100, help="numbers per second, each with three events"
+    )
     parser.add_argument("--collect", nargs=2, help=argparse.SUPPRESS)
-    given = parser.parse_args()
-    if given.collect:
+    arguments = parser.parse_args()
+    if arguments.collect:
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
-        collect(int(given.collect[0]), Path(given.collect[1]))
+        run_collector(int(arguments.collect[0]), Path(arguments.collect[1]))
         return
-    with tempfile.TemporaryDirectory() as folder:
-        sound = soak(Path(folder), given.minutes, given.rate)
-    sys.exit(0 if sound else "Events are lost, or a node leaks.")
+    with tempfile.TemporaryDirectory() as directory:
+        passed = run_soak(Path(directory), arguments.minutes, arguments.rate)
+    sys.exit(0 if passed else "Events were lost, or a node leaks resources.")
 
 
 if __name__ == "__main__":

@@ -52,7 +52,7 @@ async def test_a_web_service_gets_its_traces(shop) -> None:
                 capture(telemetry=node.telemetry) as events,
                 catalog.enforce("report", telemetry=node.telemetry),
             ):
-                shop.do('web:request(<<"7">>), web:job(), web:call()')
+                shop.evaluate('web:request(<<"7">>), web:job(), web:call()')
                 await events.until("finch.request.stop", timeout=WAIT_TIMEOUT_S)
         bridge.shutdown()
 
@@ -97,7 +97,7 @@ async def test_a_transaction_without_a_table_and_a_wrapped_exception(shop) -> No
             catalog.enforce("report", telemetry=node.telemetry),
         ):
             async with node.events(catalog):
-                shop.do("web:failure()")
+                shop.evaluate("web:failure()")
                 failed = await events.until(
                     "phoenix.router_dispatch.exception", timeout=WAIT_TIMEOUT_S
                 )
@@ -127,7 +127,7 @@ async def test_sensitive_values_are_exported_on_request(shop) -> None:
         catalog = await node.catalog("oban", sensitive=True)
         async with node.events(catalog, sensitive=True):
             with capture(telemetry=node.telemetry) as events:
-                shop.do("web:job()")
+                shop.evaluate("web:job()")
                 failed = await events.until("oban.job.exception", timeout=WAIT_TIMEOUT_S)
 
     assert failed.metadata["job__args"] == {"to": "ada@shop.example"}

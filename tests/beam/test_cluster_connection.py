@@ -11,7 +11,7 @@ from heliograph.beam.tap import compiled_tap
 from heliograph.erlang import Atom, Pid, encode
 from heliograph.partisan import Node
 from heliograph.testing import capture
-from tests.beam.test_events import SHOP
+from tests.beam.erlang_nodes import SHOP_CATALOG
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = pytest.mark.anyio
@@ -69,7 +69,7 @@ async def test_a_node_is_observed_through_the_cluster() -> None:
                 await node._connection.call("no", "function")
             async with (
                 anyio.create_task_group() as tasks,
-                node.events(SHOP) as observation,
+                node.events(SHOP_CATALOG) as observation,
             ):
                 with capture(telemetry=node.telemetry) as events:
                     tasks.start_soon(played.work)
@@ -88,7 +88,7 @@ async def test_a_relay_and_a_member_that_end_are_reported() -> None:
         played = Played(shop)
         await member.sync_join("shop@127.0.0.1", shop.listen_addrs[0])
         with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
-            async with through(member, "shop@127.0.0.1") as node, node.events(SHOP):
+            async with through(member, "shop@127.0.0.1") as node, node.events(SHOP_CATALOG):
                 played.inbox.close()
                 await anyio.sleep_forever()
         with pytest.raises(UnreachableError, match="is no longer connected"):  # noqa: PT012

@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -22,9 +21,11 @@ from heliograph.catalog import ConfigError
 from heliograph.catalog import load as load_catalog
 from heliograph.cli.root import root
 from heliograph.store.inspection import inspect_buffer
-from tests.beam.conftest import COOKIE, EXAMPLE
-from tests.beam.test_harm import NONE_LEFT
+from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, BEAM_EXAMPLES, COOKIE
+from tests.support.http_client import http_get
+from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 SOAK = Path(__file__).parent / "soak.yaml"
 
@@ -38,10 +39,9 @@ class Running:
 
     def until(self, text: str, count: int = 1) -> str:
         """Wait until standard error has this text so often."""
-        while (said := self.errors.read_text()).count(text) < count:
-            assert self.process.poll() is None, said
-            time.sleep(0.02)
-        return said
+        read = self.errors.read_text
+        wait_until(lambda: read().count(text) >= count, process=self.process, describe=read)
+        return read()
 
     def documents(self) -> Iterator[dict]:
         """Lines of JSON, as they come."""
@@ -65,7 +65,7 @@ def start(shop, tmp_path: Path):
                     stdout=subprocess.PIPE,
                     stderr=written,
                     text=True,
-                    env={**os.environ, "ERL_EPMD_PORT": str(shop.epmd)},
+                    env={**os.environ, "ERL_EPMD_PORT": str(shop.epmd_port)},
                 )
             try:
                 yield Running(process, errors)
@@ -95,7 +95,7 @@ def test_watch_shows_events_as_they_happen(start, shop) -> None:
     )  # fmt: skip
     watching.until("events of shop@127.0.0.1")
 
-    shop.do(
+    shop.evaluate(
         'web:request(<<"7">>), telemetry:execute([shop, cart, emptied], #{items => 2}, #{who => 1})'
     )
 
@@ -112,7 +112,7 @@ def test_watch_shows_events_as_they_happen(start, shop) -> None:
         "route=/orders/:id",
     ]
     assert watching.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
@@ -122,16 +122,16 @@ def test_watch_shows_nothing_but_what_its_patterns_select(start, shop) -> None:
     )
     watching.until("Observing 1 events of shop@127.0.0.1")
 
-    shop.do("telemetry:execute([shop, cart, emptied], #{items => 2}, #{})")
+    shop.evaluate("telemetry:execute([shop, cart, emptied], #{items => 2}, #{})")
 
     assert "shop.cart.emptied" in watching.process.stdout.readline()
     assert watching.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.slow
 def test_watch_finds_events_that_nothing_declares_or_handles(start, shop) -> None:
-    shop.do("""
+    shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([shop, cart, emptied], #{items => 2}, #{}),
             timer:sleep(20), Run() end))
@@ -140,9 +140,9 @@ def test_watch_finds_events_that_nothing_declares_or_handles(start, shop) -> Non
 
     assert "shop.cart.emptied" in watching.process.stdout.readline()
 
-    shop.do("exit(whereis(customer), kill)")
+    shop.evaluate("exit(whereis(customer), kill)")
     assert watching.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
@@ -152,22 +152,22 @@ def test_watch_shows_events_that_begin_later(start, shop, patterns: list[str]) -
     watching = start("beam", "watch", shop.name, *cookie, *patterns)
     watching.until("events of shop@127.0.0.1")  # none of them is the shop's
 
-    shop.do("""
+    shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([shop, cart, emptied], #{items => 2}, #{}),
             timer:sleep(20), Run() end))
     """)
 
     assert "shop.cart.emptied" in watching.process.stdout.readline()
-    shop.do("exit(whereis(customer), kill)")
+    shop.evaluate("exit(whereis(customer), kill)")
     assert watching.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
-def test_export_survives_restarts_of_the_node(start, shop, nodes, collector) -> None:
+def test_export_survives_restarts_of_the_node(start, shop, start_node, collector) -> None:
     received, endpoint = collector
-    store = nodes("store")
+    store = start_node("store")
     exporting = start(
         "beam", "export", store.name, "--cookie-file", str(shop.cookie_file),
         "--endpoint", endpoint, "--catalog", "phoenix", "--catalog", "ecto",
@@ -176,7 +176,7 @@ def test_export_survives_restarts_of_the_node(start, shop, nodes, collector) -> 
     exporting.until("store@127.0.0.1 is observed: phoenix, ecto")
     # The second request never ends, and the third one's process does. Events wait for 3 ms to leave
     # together.
-    store.do("""
+    store.evaluate("""
         web:request(<<"1">>),
         telemetry:execute([phoenix, router_dispatch, start], #{}, #{route => <<"/stuck">>}),
         spawn(fun() ->
@@ -188,9 +188,9 @@ def test_export_survives_restarts_of_the_node(start, shop, nodes, collector) -> 
     store.kill()
     exporting.until("has closed the connection; retrying")
     gone = time.time_ns()
-    again = nodes("store")
+    again = start_node("store")
     exporting.until("is observed: phoenix", 2)
-    again.do('web:request(<<"2">>)')
+    again.evaluate('web:request(<<"2">>)')
     documents = []
     for each in received.documents():  # the restarted node cannot end it any more
         documents.append(each)
@@ -221,15 +221,15 @@ def test_export_survives_restarts_of_the_node(start, shop, nodes, collector) -> 
 
 
 @pytest.mark.slow
-def test_libraries_that_start_later_are_observed_then(start, shop, nodes) -> None:
-    young = nodes("young")
+def test_libraries_that_start_later_are_observed_then(start, shop, start_node) -> None:
+    young = start_node("young")
     exporting = start(
         "beam", "export", young.name, "--cookie-file", str(shop.cookie_file),
-        "--endpoint", "http://127.0.0.1:1",
+        "--endpoint", f"http://127.0.0.1:{free_port()}",
     )  # fmt: skip
     exporting.until("young@127.0.0.1 is observed: vm\n")
 
-    young.do("application:load({application, finch, [{vsn, []}]}), application:start(finch)")
+    young.evaluate("application:load({application, finch, [{vsn, []}]}), application:start(finch)")
 
     exporting.until("young@127.0.0.1 is observed: finch, vm\n")
 
@@ -243,7 +243,7 @@ def test_sensitive_values_are_exported_on_request(start, shop, collector, tmp_pa
     exporting = start("beam", "export", "--file", str(file))
     exporting.until("shop@127.0.0.1 is observed: phoenix")
 
-    shop.do('web:request(<<"7">>), web:failure()')
+    shop.evaluate('web:request(<<"7">>), web:failure()')
     assert exporting.end() == 0
     received.process.send_signal(signal.SIGINT)
 
@@ -255,10 +255,12 @@ def test_sensitive_values_are_exported_on_request(start, shop, collector, tmp_pa
 
 
 @pytest.mark.slow
-def test_a_file_is_read_again_and_health_is_answered(start, shop, nodes, tmp_path: Path) -> None:
-    nodes("late")
+def test_a_file_is_read_again_and_health_is_answered(
+    start, shop, start_node, tmp_path: Path
+) -> None:
+    start_node("late")
     file = tmp_path / "nodes.yaml"
-    common = f"cookie_file: {shop.cookie_file}\nhealth: 127.0.0.1:0\nendpoint: http://127.0.0.1:1\n"
+    common = f"cookie_file: {shop.cookie_file}\nhealth: 127.0.0.1:0\nendpoint: http://127.0.0.1:{free_port()}\n"
     file.write_text(f"{common}nodes: {{shop@127.0.0.1: {{catalogs: [ecto]}}}}")
     exporting = start("beam", "export", "--file", str(file))
     address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
@@ -274,24 +276,24 @@ def test_a_file_is_read_again_and_health_is_answered(start, shop, nodes, tmp_pat
     exporting.until("late@127.0.0.1 is observed: finch")
     exporting.until("has no node 'gone'")
 
-    with urllib.request.urlopen(f"{address}/health", timeout=WAIT_TIMEOUT_S) as answer:
-        state = json.load(answer)
+    state = json.loads(http_get(f"{address}/health"))
     assert state["ready"]
     assert {name: each["connected"] for name, each in state["nodes"].items()} == {
         "late@127.0.0.1": True,
         "gone@127.0.0.1": False,
     }
     assert exporting.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
-def test_two_exporters_of_a_node_say_so_and_a_replica_can_wait(start, nodes, tmp_path) -> None:
-    till = nodes("till")
+def test_two_exporters_of_a_node_say_so_and_a_replica_can_wait(start, start_node, tmp_path) -> None:
+    till = start_node("till")
 
     def export(*arguments: str) -> Running:
         cookie = "--cookie-file", str(till.cookie_file)
-        return start("beam", "export", till.name, *cookie, "--catalog", "finch", *arguments)
+        options = "--catalog", "finch", "--endpoint", f"http://127.0.0.1:{free_port()}"
+        return start("beam", "export", till.name, *cookie, *options, *arguments)
 
     replica = export("--standby")
     replica.until("is observed: finch")
@@ -318,12 +320,12 @@ def test_a_gateway_exports_the_events_of_nodes_beside_its_devices(start, shop, c
     gateway = start("gateway", str(file))
     gateway.until("shop@127.0.0.1 is observed: finch")
 
-    shop.do("web:call()")
+    shop.evaluate("web:call()")
 
     spans = (each for each in received.documents() if each["kind"] == "span")
     assert {next(spans)["name"] for _ in range(2)} == {"finch.request", "finch.recv"}
     assert gateway.end() == 0
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.slow
@@ -331,15 +333,12 @@ def test_a_killed_export_leaves_its_spans_to_the_next(start, shop, collector, tm
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
     text = f"keep: kept\nnodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
-    file.write_text(f"endpoint: http://127.0.0.1:1\n{text}")
+    file.write_text(f"endpoint: http://127.0.0.1:{free_port()}\n{text}")
     exporting = start("beam", "export", "--file", str(file))
     exporting.until("shop@127.0.0.1 is observed: finch")
-    shop.do("web:call()")
-    while (
-        sum(each.waiting["traces"].items for each in inspect_buffer(tmp_path / "kept" / shop.name))
-        < 2
-    ):
-        time.sleep(0.02)
+    shop.evaluate("web:call()")
+    kept = tmp_path / "kept" / shop.name
+    wait_until(lambda: sum(each.waiting["traces"].items for each in inspect_buffer(kept)) >= 2)
     exporting.process.kill()
 
     file.write_text(f"endpoint: {endpoint}\n{text}")
@@ -367,14 +366,13 @@ def test_unexported_events_of_a_killed_exporter_are_reported(
     exporting = start("beam", "export", "--file", str(file))
     address = exporting.until("listening on ").partition("listening on ")[2].split()[0]
     exporting.until("is observed: soak")
-    shop.do(step.format("[1, 2, 3]"))
-    while _executed(address, shop.name) < 3:
-        time.sleep(0.02)
+    shop.evaluate(step.format("[1, 2, 3]"))
+    wait_until(lambda: _executed(address, shop.name) >= 3)
     exporting.process.kill()
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
     again = start("beam", "export", "--file", str(file))
     again.until("is observed: soak")
-    shop.do(step.format("[4]"))
+    shop.evaluate(step.format("[4]"))
     assert again.end() == 0
     received.process.send_signal(signal.SIGINT)
 
@@ -387,8 +385,8 @@ def test_unexported_events_of_a_killed_exporter_are_reported(
 
 
 def _executed(address: str, node: str) -> int:
-    with urllib.request.urlopen(f"{address}/health", timeout=WAIT_TIMEOUT_S) as answer:
-        return json.load(answer)["nodes"][node].get("events", {}).get("executed", 0)
+    state = json.loads(http_get(f"{address}/health"))
+    return state["nodes"][node].get("events", {}).get("executed", 0)
 
 
 @pytest.mark.thorough
@@ -397,7 +395,7 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
     catalog.write_text(
         "{catalog: shop, version: 1.0.0, brief: A shop, events: {shop.till.opened: {brief: Open}}}"
     )
-    shop.do("""
+    shop.evaluate("""
         register(customer, spawn(fun() -> (fun Run() ->
             telemetry:execute([shop, cart, emptied], #{}), telemetry:execute([shop, repo, query], #{}),
             telemetry:execute([shop, till, opened], #{}), timer:sleep(20), Run() end)() end))
@@ -410,7 +408,7 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
         document = json.loads(out)
         if len(document["events"]) == 3:
             break
-    shop.do("exit(whereis(customer), kill)")
+    shop.evaluate("exit(whereis(customer), kill)")
 
     assert list(document) == ["version", "command", "node", "events"]
     events = {each.pop("name"): each for each in document["events"]}
@@ -420,12 +418,12 @@ def test_events_lists_what_a_node_executes(start, shop, tmp_path) -> None:
         "shop.repo.query": {"handlers": 0, "catalog": "ecto"},
         "shop.till.opened": {"handlers": 0, "catalog": "shop"},
     }
-    assert shop.do("erlang:trace_info({telemetry, execute, 3}, traced)") == "{traced,false}"
+    assert shop.evaluate("erlang:trace_info({telemetry, execute, 3}, traced)") == "{traced,false}"
 
 
 @pytest.mark.slow  # it looks for names first
 def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: Path) -> None:
-    shop.do("""
+    shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([till, checkout, start], #{}, #{item => tea, customer => <<"Ada">>, order => #{'__struct__' => 'Elixir.Till.Order'}}),
             telemetry:execute([till, checkout, stop], #{duration => 7000}, #{item => tea, result => {error, <<"a secret">>}}),
@@ -442,7 +440,7 @@ def test_draft_writes_the_catalog_of_a_nodes_own_events(start, shop, tmp_path: P
         "--output", str(folder),
     )  # fmt: skip
     assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
-    shop.do("exit(whereis(customer), kill)")
+    shop.evaluate("exit(whereis(customer), kill)")
 
     [path] = folder.iterdir()
     catalog = load_catalog(path)
@@ -478,13 +476,13 @@ def test_a_draft_has_events_that_begin_while_it_watches(start, shop, tmp_path: P
         "beam", "draft", shop.name, *cookie, "--seconds", "4", "--output", str(tmp_path / "new")
     )
     drafting.until("Watching them")
-    shop.do("""
+    shop.evaluate("""
         register(customer, spawn(fun Run() ->
             telemetry:execute([till, 'gate-2'], #{cash => 2}, #{}),
             timer:sleep(20), Run() end))
     """)
     assert drafting.process.wait(WAIT_TIMEOUT_S) == 0
-    shop.do("exit(whereis(customer), kill)")
+    shop.evaluate("exit(whereis(customer), kill)")
 
     text = (tmp_path / "new" / "till.yaml").read_text()
     assert '"till.gate-2": till.gate_2' in text
@@ -568,14 +566,14 @@ def test_the_default_file_is_sound_and_a_faulty_one_is_located(tmp_path: Path) -
 
 @pytest.mark.thorough
 def test_the_example_prints_what_is_slow(shop) -> None:
-    program = [sys.executable, EXAMPLE / "slow_checkouts.py", shop.name]
-    environment = {"HELIOGRAPH_BEAM_COOKIE": COOKIE, "ERL_EPMD_PORT": str(shop.epmd)}
+    program = [sys.executable, BEAM_EXAMPLES / "slow_checkouts.py", shop.name]
+    environment = {"HELIOGRAPH_BEAM_COOKIE": COOKIE, "ERL_EPMD_PORT": str(shop.epmd_port)}
     with subprocess.Popen(
         program, stdout=subprocess.PIPE, text=True, env={**os.environ, **environment}
     ) as process:
         try:
             assert process.stdout.readline() == "observing shop@127.0.0.1\n"
-            shop.do('shop:checkout(<<"rum">>, 1), shop:checkout(<<"tea">>, 120)')
+            shop.evaluate('shop:checkout(<<"rum">>, 1), shop:checkout(<<"tea">>, 120)')
             line = process.stdout.readline()
             while line.startswith("rum took"):  # on a busy machine it is slow, too
                 assert line != "rum took 0.0 s\n"

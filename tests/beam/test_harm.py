@@ -20,17 +20,14 @@ from heliograph.beam import (
 )
 from heliograph.beam.distribution import distribution_connection
 from heliograph.testing import capture
+from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, SHOP_CATALOG
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.anyio
 
-SHOP = Path(__file__).parent / "shop.yaml"
 # Those that hand on events. Each is also attached to an event of its own.
 HANDLERS = "length([Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])])"
-NONE_LEFT = (
-    "(fun Wait(N) -> case [Relay || #{config := {_, _, Relay, _}} <- telemetry:list_handlers([])] of [] -> gone; _ when N > 0 ->"
-    " timer:sleep(5), Wait(N - 1); _ -> there end end)(4000)"
-)
 
 OBSERVER = f"""
 import sys, anyio
@@ -38,7 +35,7 @@ from heliograph import beam
 
 async def main():
     async with beam.connect(sys.argv[1], cookie_file=sys.argv[2], epmd_port=int(sys.argv[3])) as node:
-        async with node.events([{str(SHOP)!r}]):
+        async with node.events([{str(SHOP_CATALOG)!r}]):
             print("observing", flush=True)
             await anyio.sleep_forever()
 
@@ -49,14 +46,21 @@ anyio.run(main)
 @pytest.fixture
 def observer(shop):
     """Another process that observes the node."""
-    command = [sys.executable, "-c", OBSERVER, shop.name, str(shop.cookie_file), str(shop.epmd)]
+    command = [
+        sys.executable,
+        "-c",
+        OBSERVER,
+        shop.name,
+        str(shop.cookie_file),
+        str(shop.epmd_port),
+    ]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout.readline() == "observing\n"
             yield process
         finally:
             process.kill()
-            assert shop.do(NONE_LEFT) == "gone"
+            assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 async def test_handlers_and_relays_are_gone_after_the_block(shop) -> None:
@@ -65,27 +69,27 @@ async def test_handlers_and_relays_are_gone_after_the_block(shop) -> None:
                 lists:prefix("heliograph", atom_to_list(M))])
     """
     async with shop.connect() as node:
-        async with node.events([SHOP]), node.events([SHOP], "shop.order.*"):
-            assert int(shop.do(HANDLERS)) == 10
-            assert int(shop.do(relays)) == 2
-        assert int(shop.do(HANDLERS)) == 0
-        assert int(shop.do(relays)) == 0
+        async with node.events([SHOP_CATALOG]), node.events([SHOP_CATALOG], "shop.order.*"):
+            assert int(shop.evaluate(HANDLERS)) == 10
+            assert int(shop.evaluate(relays)) == 2
+        assert int(shop.evaluate(HANDLERS)) == 0
+        assert int(shop.evaluate(relays)) == 0
 
 
 @pytest.mark.medium
 def test_the_handlers_are_gone_after_the_observer_was_killed(shop, observer) -> None:
-    assert int(shop.do(HANDLERS)) == 8
+    assert int(shop.evaluate(HANDLERS)) == 8
 
     observer.kill()
 
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
 
 @pytest.mark.thorough
 def test_an_observer_that_reads_nothing_suspends_no_process(shop, observer) -> None:
     observer.send_signal(signal.SIGSTOP)
 
-    seen = shop.do("""
+    seen = shop.evaluate("""
         [#{id := {heliograph, Relay}} | _] = telemetry:list_handlers([]),
         Memory = fun() -> [garbage_collect(P) || P <- processes()], erlang:memory(total) end,
         Run = fun() ->
@@ -115,7 +119,7 @@ async def test_a_large_value_costs_neither_its_process_nor_the_node(shop, tmp_pa
         # What a process does is counted in reductions, whatever else the machine does.
         work, memory = json.loads(
             await anyio.to_thread.run_sync(
-                shop.do,
+                shop.evaluate,
                 """
                 [#{id := {heliograph, Relay}}] = telemetry:list_handlers([any, event]),
                 Work = fun() -> element(2, process_info(self(), reductions)) end,
@@ -135,18 +139,18 @@ async def test_a_large_value_costs_neither_its_process_nor_the_node(shop, tmp_pa
 
 
 async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
-    async with shop.connect() as node, node.events([SHOP]) as observation:
+    async with shop.connect() as node, node.events([SHOP_CATALOG]) as observation:
         with capture(telemetry=node.telemetry) as events:
             assert observation.unseen is None
             # As when `telemetry` restarts: an application goes on executing events.
-            shop.do("""
+            shop.evaluate("""
                 ets:delete_all_objects(telemetry),
                 register(customer, spawn(fun Run() ->
                     telemetry:execute([shop, order, placed], #{total => 1}, #{}), timer:sleep(5), Run() end))
             """)
             await events.until("shop.order.placed", timeout=WAIT_TIMEOUT_S)
             seen = await events.until("beam.node.unseen", timeout=WAIT_TIMEOUT_S)
-            shop.do("exit(whereis(customer), kill)")
+            shop.evaluate("exit(whereis(customer), kill)")
 
     since, until = observation.unseen
     assert until - since == seen.measurements["duration"]
@@ -155,27 +159,27 @@ async def test_handlers_that_are_gone_are_attached_again(shop) -> None:
 
 @pytest.mark.medium
 async def test_a_replica_waits_for_an_exporter_whose_handlers_are_gone(shop) -> None:
-    shop.do("register(heliograph_exporter, spawn(fun() -> receive stop -> ok end end))")
+    shop.evaluate("register(heliograph_exporter, spawn(fun() -> receive stop -> ok end end))")
     try:
         async with shop.connect() as node:
             with pytest.raises(ObservedError, match="is observed by another exporter"):
-                async with node.events([SHOP], progress=Progress(), standby=True):
+                async with node.events([SHOP_CATALOG], progress=Progress(), standby=True):
                     pass
     finally:
-        shop.do("heliograph_exporter ! stop")
+        shop.evaluate("heliograph_exporter ! stop")
 
 
 async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
-    async with shop.connect() as node, node.events([SHOP], credit=10) as observation:
+    async with shop.connect() as node, node.events([SHOP_CATALOG], credit=10) as observation:
         with capture(telemetry=node.telemetry) as events:
             # Nothing is read here while this waits for the answer.
-            shop.do("""
+            shop.evaluate("""
                 [telemetry:execute([shop, order, placed], #{total => N}, #{}) || N <- lists:seq(1, 1000)]
             """)
             await events.until("beam.events.dropped", timeout=WAIT_TIMEOUT_S)
             # The drops may be reported before the events that had credit, so it may not be back yet.
             await anyio.to_thread.run_sync(
-                shop.do,
+                shop.evaluate,
                 """
                 [#{config := {_, Credit, _, _}}] = telemetry:list_handlers([shop, order, placed]),
                 (fun Wait() -> atomics:get(Credit, 1) > 0 orelse (timer:sleep(5) =:= ok andalso Wait()) end)(),
@@ -189,10 +193,10 @@ async def test_events_beyond_the_credit_are_dropped_and_reported(shop) -> None:
 
 async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
     async with shop.connect() as node:
-        async with node.events([SHOP]) as observation:
+        async with node.events([SHOP_CATALOG]) as observation:
             with capture(telemetry=node.telemetry) as events:
                 # It counts the events after which there is still a handler.
-                shop.do("""
+                shop.evaluate("""
                     register(customer, spawn(fun() -> (fun Run(N) ->
                         telemetry:execute([shop, order, placed], #{total => N}, #{}),
                         case telemetry:list_handlers([]) of
@@ -200,27 +204,27 @@ async def test_events_captured_before_the_stop_are_delivered(shop) -> None:
                             _ -> Run(N + 1) end end)(0) end))
                 """)
                 await events.until("shop.order.placed", count=3, timeout=WAIT_TIMEOUT_S)
-        taken = int(shop.do("customer ! {count, self()}, receive {counted, N} -> N end"))
+        taken = int(shop.evaluate("customer ! {count, self()}, receive {counted, N} -> N end"))
 
     assert taken <= observation.counts.total() <= taken + 1
 
 
 async def test_a_relay_that_was_killed_ends_the_observation_and_its_handler(shop) -> None:
     with pytest.raises(ObserveError, match="exited"):  # noqa: PT012
-        async with shop.connect() as node, node.events([SHOP]):
-            shop.do("""
+        async with shop.connect() as node, node.events([SHOP_CATALOG]):
+            shop.evaluate("""
                 [#{id := {heliograph, Relay}} | _] = telemetry:list_handlers([]), exit(Relay, kill)
             """)
             await anyio.sleep_forever()
 
-    assert int(shop.do(HANDLERS)) == 0
+    assert int(shop.evaluate(HANDLERS)) == 0
 
 
 @pytest.mark.medium
-async def test_a_node_that_ends_is_reported(nodes) -> None:
-    shop = nodes()
+async def test_a_node_that_ends_is_reported(start_node) -> None:
+    shop = start_node()
     with pytest.raises(UnreachableError, match="closed the connection"):  # noqa: PT012
-        async with shop.connect() as node, node.events([SHOP]):
+        async with shop.connect() as node, node.events([SHOP_CATALOG]):
             shop.kill()
             killed = anyio.current_time()
             await anyio.sleep_forever()
@@ -230,9 +234,9 @@ async def test_a_node_that_ends_is_reported(nodes) -> None:
 
 
 @pytest.mark.slow
-async def test_a_quiet_connection_stays(nodes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_quiet_connection_stays(start_node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The node cuts a peer that has not answered four of its ticks."""
-    quiet, ticks = nodes("", "-kernel", "net_ticktime", "2"), []
+    quiet, ticks = start_node("", "-kernel", "net_ticktime", "2"), []
     arrived = distribution_connection.Link._handle_frame
 
     async def noted(link: distribution_connection.Link, payload: bytes) -> None:
@@ -241,11 +245,9 @@ async def test_a_quiet_connection_stays(nodes, monkeypatch: pytest.MonkeyPatch) 
             ticks.append(payload)
 
     monkeypatch.setattr(distribution_connection.Link, "_handle_frame", noted)
-    async with quiet.connect() as node, node.events([SHOP]):
-        with anyio.fail_after(WAIT_TIMEOUT_S):
-            while len(ticks) < 6:  # noqa: ASYNC110 - a tick is no event
-                await anyio.sleep(0.01)
-        assert quiet.do("length(nodes(hidden))") == "1"
+    async with quiet.connect() as node, node.events([SHOP_CATALOG]):
+        await async_wait_until(lambda: len(ticks) >= 6)
+        assert quiet.evaluate("length(nodes(hidden))") == "1"
 
 
 async def test_a_node_may_be_silent_for_as_long_as_it_says(
@@ -272,7 +274,7 @@ async def test_calls_and_pings_towards_the_observer_are_answered(shop) -> None:
     """A ping that gets no `pong` ends the connection; without any answer it would not return."""
 
     async def ask(expressions: str) -> str:
-        return await anyio.to_thread.run_sync(shop.do, expressions)
+        return await anyio.to_thread.run_sync(shop.evaluate, expressions)
 
     with pytest.raises(UnreachableError):  # noqa: PT012 - what ends the block is in it
         async with shop.connect():
@@ -284,8 +286,8 @@ async def test_calls_and_pings_towards_the_observer_are_answered(shop) -> None:
 
 async def test_connecting_again_makes_no_new_atom(shop) -> None:
     async def once() -> int:
-        async with shop.connect() as node, node.events([SHOP]):
-            return int(shop.do("erlang:system_info(atom_count)"))
+        async with shop.connect() as node, node.events([SHOP_CATALOG]):
+            return int(shop.evaluate("erlang:system_info(atom_count)"))
 
     await once()
     first = await once()
@@ -298,18 +300,18 @@ async def test_unhandled_events_of_a_killed_observer_are_reported_to_the_next(
     shop, observer
 ) -> None:
     """It holds still, and has credit for 1,000 events; the node counts the others as dropped."""
-    async with shop.connect() as node, node.events([SHOP]):
+    async with shop.connect() as node, node.events([SHOP_CATALOG]):
         pass  # takes what other tests have left
     observer.send_signal(signal.SIGSTOP)
-    shop.do(
+    shop.evaluate(
         "[telemetry:execute([shop, order, placed], #{total => N}, #{}) || N <- lists:seq(1, 1500)]"
     )
     observer.kill()
-    assert shop.do(NONE_LEFT) == "gone"
+    assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
 
     async with shop.connect() as node:
         with capture(telemetry=node.telemetry) as events:
-            async with node.events([SHOP]), node.events([SHOP]):
+            async with node.events([SHOP_CATALOG]), node.events([SHOP_CATALOG]):
                 pass
 
     assert 1000 <= events.one("beam.events.missed").measurements["events"] <= 1500
@@ -328,15 +330,15 @@ async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> 
         with pytest.raises(UnreachableError):  # noqa: PT012
             async with shop.connect() as node:
                 with capture(telemetry=node.telemetry) as events:
-                    async with node.events([SHOP], progress=progress):
-                        shop.do(orders)
-                        await anyio.to_thread.run_sync(shop.do, cut)
+                    async with node.events([SHOP_CATALOG], progress=progress):
+                        shop.evaluate(orders)
+                        await anyio.to_thread.run_sync(shop.evaluate, cut)
                         await anyio.sleep_forever()
-        assert shop.do(NONE_LEFT) == "gone"
+        assert shop.evaluate(AWAIT_HANDLER_REMOVAL) == "gone"
         missed = [each for each in events if each.event == "beam.events.missed"]
         return sum(each.measurements["events"] for each in missed)
 
-    async with shop.connect() as node, node.events([SHOP]):
+    async with shop.connect() as node, node.events([SHOP_CATALOG]):
         pass  # takes what other tests have left
     exporter, next_process = Progress(), Progress()
     exporter.exported = next_process.exported = lambda: 0
@@ -345,5 +347,5 @@ async def test_unexported_events_are_reported_to_the_next_process_only(shop) -> 
     assert await observe(exporter, order) == 0
     assert await observe(exporter, "ok") == 0
     assert await observe(next_process, "ok") == 3
-    async with shop.connect() as node, node.events([SHOP]):
+    async with shop.connect() as node, node.events([SHOP_CATALOG]):
         pass

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import signal
+from functools import partial
 from pathlib import Path
 
 import anyio
@@ -14,6 +15,7 @@ from heliograph.beam import Progress, node_metrics
 from heliograph.catalog import load
 from heliograph.testing import capture
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.anyio
 
@@ -47,7 +49,7 @@ async def test_the_node_counts_what_finds_no_room(shop) -> None:
         async with node.events([SALES], credit=0) as observation:
             # The end of a sale need not repeat what its start has said.
             await anyio.to_thread.run_sync(
-                shop.do,
+                shop.evaluate,
                 """
                 Sale = fun(Item, N) ->
                     telemetry:execute([sales, sale, start], #{}, #{item => Item, till => left}),
@@ -91,11 +93,11 @@ async def test_the_next_observer_has_the_counts_of_the_time_between(shop) -> Non
         async with shop.connect() as node:
             aggregate = counting(node.telemetry)
             async with node.events([SALES]):
-                shop.do(item)
+                shop.evaluate(item)
         return aggregate
 
     first = await observe()
-    shop.do(item)
+    shop.evaluate(item)
     second = await observe()
 
     assert collected(first)["sales.items"] == {"tea": 1}
@@ -110,37 +112,35 @@ async def test_a_lost_connection_counts_nothing_twice(shop) -> None:
     aggregate = counting(telemetry)
     for _ in range(2):
         async with shop.connect(telemetry=telemetry) as node, node.events([SALES]):
-            shop.do("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
+            shop.evaluate("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
 
     assert collected(aggregate)["sales.items"] == {"tea": 2}
 
 
-async def test_the_last_counts_come_when_telemetry_ends(nodes, monkeypatch) -> None:
+async def test_the_last_counts_come_when_telemetry_ends(start_node, monkeypatch) -> None:
     """A node that is stopped ends its applications first; it may be gone before the next fetch."""
     monkeypatch.setattr(node_metrics, "_MIN_POLL_INTERVAL_S", 1000.0)
     monkeypatch.setattr(node_metrics, "_MAX_POLL_INTERVAL_S", 1000.0)
-    beam = nodes()
+    beam = start_node()
     async with beam.connect() as node:
         aggregate = counting(node.telemetry)
         async with node.events([SALES]):
-            beam.do("""
+            beam.evaluate("""
                 telemetry:execute([sales, item], #{pieces => 1}, #{item => tea}),
                 exit(whereis(telemetry_handler_table), kill)
             """)
-            with anyio.fail_after(WAIT_TIMEOUT_S):
-                while collected(aggregate).get("sales.items") != {"tea": 1}:  # noqa: ASYNC110
-                    await anyio.sleep(0.01)
+            await async_wait_until(lambda: collected(aggregate).get("sales.items") == {"tea": 1})
 
 
 @pytest.mark.medium
-async def test_the_totals_of_a_node_that_was_restarted_are_still_exported(nodes) -> None:
+async def test_the_totals_of_a_node_that_was_restarted_are_still_exported(start_node) -> None:
     telemetry = Telemetry()
     aggregate = counting(telemetry)
     for items in (3, 1):
-        beam = nodes("restarted")
+        beam = start_node("restarted")
         async with beam.connect(telemetry=telemetry) as node, node.events([SALES]):
             item = "telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})"
-            beam.do(f"[{item} || _ <- lists:seq(1, {items})]")
+            beam.evaluate(f"[{item} || _ <- lists:seq(1, {items})]")
         beam.kill()
 
     ended = {each.name: each.points for each in aggregate.ended()}
@@ -148,10 +148,10 @@ async def test_the_totals_of_a_node_that_was_restarted_are_still_exported(nodes)
     assert collected(aggregate)["sales.items"] == {"tea": 1}
 
 
-async def test_nodes_that_share_a_dispatcher_are_counted_together(shop, nodes) -> None:
+async def test_nodes_that_share_a_dispatcher_are_counted_together(shop, start_node) -> None:
     telemetry = Telemetry()
     aggregate = counting(telemetry)
-    other = nodes()
+    other = start_node()
     async with (
         shop.connect(telemetry=telemetry) as one,
         other.connect(telemetry=telemetry) as two,
@@ -160,7 +160,7 @@ async def test_nodes_that_share_a_dispatcher_are_counted_together(shop, nodes) -
     ):
         with capture(telemetry=telemetry) as events:
             for each in (shop, other):
-                each.do("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
+                each.evaluate("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
             await events.until("sales.item", count=2, timeout=WAIT_TIMEOUT_S)
 
     assert collected(aggregate)["sales.items"] == {"tea": 2}
@@ -175,21 +175,21 @@ async def test_differences_are_exported_once(shop) -> None:
         async with shop.connect() as node:
             aggregate = counting(node.telemetry)
             async with node.events([SALES], progress=progress):
-                shop.do(item)
-                with anyio.fail_after(WAIT_TIMEOUT_S):
-                    while not (exported := collected(aggregate, temporality="delta")):  # noqa: ASYNC110
-                        await anyio.sleep(0.05)
+                shop.evaluate(item)
+                exported = await async_wait_until(
+                    partial(collected, aggregate, temporality="delta")
+                )
                 found.append(exported["sales.items"])
-        shop.do(item)
+        shop.evaluate(item)
 
     assert found == [{"tea": 1}, {"tea": 2}]
 
 
-async def test_the_counts_come_on_after_a_node_stood_still(nodes, monkeypatch) -> None:
+async def test_the_counts_come_on_after_a_node_stood_still(start_node, monkeypatch) -> None:
     # As if the node had stood still for hours, and not for a tenth of a second.
     monkeypatch.setattr(node_metrics, "_INTERVAL_PER_FETCH_TIME", 1e5)
     monkeypatch.setattr(node_metrics, "_MAX_POLL_INTERVAL_S", 0.01)
-    beam = nodes()
+    beam = start_node()
     async with beam.connect() as node:
         aggregate = counting(node.telemetry)
         async with node.events([SALES]):
@@ -197,10 +197,10 @@ async def test_the_counts_come_on_after_a_node_stood_still(nodes, monkeypatch) -
             await anyio.sleep(0.1)
             beam.process.send_signal(signal.SIGCONT)
             for number in (1, 2):
-                beam.do("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
-                with anyio.fail_after(WAIT_TIMEOUT_S):
-                    while collected(aggregate).get("sales.items") != {"tea": number}:  # noqa: ASYNC110
-                        await anyio.sleep(0.01)
+                beam.evaluate("telemetry:execute([sales, item], #{pieces => 1}, #{item => tea})")
+                await async_wait_until(
+                    lambda n=number: collected(aggregate).get("sales.items") == {"tea": n}
+                )
 
 
 @pytest.mark.medium
@@ -209,7 +209,7 @@ async def test_series_beyond_the_limit_are_one(shop) -> None:
         orders = metrics.counter("orders", event="sales.item", tags=["item"], cardinality_limit=2)
         with metrics.Aggregate([orders], telemetry=node.telemetry) as aggregate:
             async with node.events([SALES], credit=0):
-                shop.do("""
+                shop.evaluate("""
                     [telemetry:execute([sales, item], #{}, #{item => integer_to_binary(N rem 5)}) || N <- lists:seq(1, 100)]
                 """)
             [found] = collected(aggregate).values()

@@ -24,7 +24,7 @@ from heliograph.beam.received_events import EventReceiver
 from heliograph.catalog import load
 from heliograph.erlang import Atom, decode_next, encode
 from heliograph.erlang.errors import DecodeError
-from tests.beam.test_events import SHOP
+from tests.beam.erlang_nodes import SHOP_CATALOG
 
 TERMS = st.recursive(
     st.integers()
@@ -82,7 +82,7 @@ def test_every_control_message_gets_an_answer_or_none(term: object) -> None:
 @pytest.mark.thorough
 @given(TERMS, TERMS, TERMS, TERMS, st.booleans())
 def test_an_event_of_nonsense_is_executed_or_counted(a, b, c, d, nearly: bool) -> None:
-    catalog = load(SHOP)
+    catalog = load(SHOP_CATALOG)
     plan = Plan(catalog, catalog.select("**"), {"shop.whole": "shop.payment"})
     intake = EventReceiver(plan, Telemetry())
     count = len(plan.routes)

@@ -8,7 +8,7 @@ import pytest
 from heliograph.beam import ObserveError, RemoteCallError
 from heliograph.beam.tap import compiled_tap, load_tap
 from heliograph.erlang import Atom
-from tests.beam.compile_tap import FOLDER, compile_tap
+from tests.beam.compile_tap import PACKAGE_DIRECTORY, compile_tap
 
 
 def chunks(code: bytes) -> dict[bytes, bytes]:
@@ -34,7 +34,7 @@ def test_the_code_is_what_its_source_gives(foreign_tool) -> None:
 
 def test_the_source_matches_no_binaries() -> None:
     """Erlang/OTP 29 does not load what older compilers make of that."""
-    assert "<<" not in FOLDER.joinpath("heliograph_tap.erl").read_text("utf-8")
+    assert "<<" not in PACKAGE_DIRECTORY.joinpath("heliograph_tap.erl").read_text("utf-8")
 
 
 @pytest.mark.anyio
