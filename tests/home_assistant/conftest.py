@@ -1,9 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""These tests run where Home Assistant is installed: in the root of `make test-on`."""
+"""Only collects these tests where Home Assistant is installed: in the chroot of `make test-on`."""
 
-import os
+from tests.home_assistant.client import HOME_ASSISTANT_PYTHON
 
-# Its interpreter. It needs packages at exact versions, so it has an environment of its own.
-PYTHON = os.environ.get("HELIOGRAPH_HOME_ASSISTANT")
-
-collect_ignore_glob = [] if PYTHON else ["test_*.py"]
+collect_ignore_glob = [] if HOME_ASSISTANT_PYTHON else ["test_*.py"]

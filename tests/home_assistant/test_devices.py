@@ -5,17 +5,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from unicodedata import normalize
 
 import pytest
-from websockets.sync.client import connect
 
 from heliograph.apps.gateway.mqtt import publisher
 from heliograph.apps.gateway.mqtt.device_classes import UNITS_BY_CLASS
@@ -23,97 +21,20 @@ from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Total
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
-from tests.home_assistant.conftest import PYTHON
+from tests.home_assistant.client import HOME_ASSISTANT_PYTHON, HomeAssistant, run_home_assistant
 from tests.support.gateway import run_gateway
 from tests.support.mqtt import Broker, Subscriber
-from tests.support.ports import free_port
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device
-from tests.support.timeouts import WAIT_TIMEOUT_S
-
-
-class Home:
-    """A running Home Assistant, and its interface."""
-
-    def __init__(self, process: subprocess.Popen[str], socket: Any, token: str, url: str) -> None:
-        self.process = process
-        self.socket = socket
-        self.token = token
-        self.url = url
-        self.count = 0
-        self.socket.recv()
-        self.socket.send(json.dumps({"type": "auth", "access_token": self.token}))
-        assert json.loads(self.socket.recv())["type"] == "auth_ok"
-
-    def ask(self, command: str, **arguments: Any) -> Any:
-        self.count += 1
-        self.socket.send(json.dumps({"id": self.count, "type": command, **arguments}))
-        answer = json.loads(self.socket.recv(WAIT_TIMEOUT_S))
-        assert answer["success"], answer
-        return answer["result"]
-
-    def until(self, wanted: Callable[[dict[str, Any]], Any]) -> Any:
-        """Wait until the states of all entities are as wanted."""
-        end = time.monotonic() + WAIT_TIMEOUT_S
-        while True:
-            states = {each["entity_id"]: each for each in self.ask("get_states")}
-            try:
-                if found := wanted(states):
-                    return found
-            except (KeyError, ValueError):  # it is not there yet
-                pass
-            shown = {name: each["state"] for name, each in states.items()}
-            assert time.monotonic() < end, shown
-            time.sleep(0.2)
-
-    def live(self, entity: str, hour: int, first: float, last: float) -> None:
-        """Let the hour that begins then be as if it had run in it."""
-        self.process.stdin.write(f"{entity} {hour} {first} {last}\n")
-        self.process.stdin.flush()
-        assert self.process.stdout.readline() == "lived\n"
 
 
 @pytest.fixture
-def broker(foreign_tool: Any, tmp_path: Path) -> Iterator[Broker]:
-    made = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path)
-    yield made
-    made.stop()
-
-
-@pytest.fixture
-def home(tmp_path: Path, broker: Broker) -> Iterator[Home]:
-    with started(tmp_path, broker) as made:
-        yield made
-
-
-@contextmanager
-def started(tmp_path: Path, broker: Broker) -> Iterator[Home]:
-    """Run a new Home Assistant."""
-    folder, port = tmp_path / f"home-{time.monotonic_ns()}", free_port()
-    folder.mkdir()
-    server = Path(__file__).with_name("server.py")
-    command = [PYTHON, server, folder, str(port), str(broker.port)]
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    with subprocess.Popen(command, text=True, **pipes) as process:
-        end = time.monotonic() + WAIT_TIMEOUT_S
-        while not (folder / "token").exists():
-            assert process.poll() is None
-            assert time.monotonic() < end
-            time.sleep(0.1)
-        # If its port is taken, it opens this one on all addresses.
-        with pytest.raises(ConnectionRefusedError):
-            socket.create_connection(("127.0.0.1", 8123))
-        url, token = f"http://127.0.0.1:{port}", (folder / "token").read_text()
-        with connect(f"ws{url.removeprefix('http')}/api/websocket") as channel:
-            made = Home(process, channel, token, url)
-            if made.ask("get_config")["version"] > "2026":
-                # Else it goes back to port 8123, on all addresses, after five minutes.
-                made.ask("http/config/promote")
-            yield made
-        process.stdin.close()
+def home(tmp_path: Path, broker: Broker) -> Iterator[HomeAssistant]:
+    with run_home_assistant(tmp_path, broker) as home:
+        yield home
 
 
 def test_devices_of_three_makers_stand_there_with_their_values(
-    tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     meter = VirtualDevice(
@@ -133,8 +54,8 @@ def test_devices_of_three_makers_stand_there_with_their_values(
                 and float(states["sensor.inverter_active_power"]["state"]) == 1500
             )
 
-        home.until(wanted)
-        named = {each["name"]: each for each in home.ask("config/device_registry/list")}
+        home.wait_for_states(wanted)
+        named = {each["name"]: each for each in home.call("config/device_registry/list")}
         assert (named["meter"]["manufacturer"], named["meter"]["model"]) == (
             "Eastron",
             "Eastron SDM630",
@@ -162,14 +83,14 @@ def test_devices_of_three_makers_stand_there_with_their_values(
                 await asyncio.to_thread(follow)
             gone = "sensor.meter_voltage_l1"
             await asyncio.to_thread(
-                home.until, lambda states: states[gone]["state"] == "unavailable"
+                home.wait_for_states, lambda states: states[gone]["state"] == "unavailable"
             )
 
     asyncio.run(main())
 
 
 def test_values_are_set_there_and_missed_hours_filled_in(
-    tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     (tmp_path / "pump.yaml").write_text(
@@ -184,21 +105,21 @@ def test_values_are_set_there_and_missed_hours_filled_in(
     energy = "sensor.pump_energy"
 
     def follow() -> None:
-        home.until(lambda states: float(states["number.pump_limit"]["state"]) == 5000)
+        home.wait_for_states(lambda states: float(states["number.pump_limit"]["state"]) == 5000)
         for entity, service, data in (
             ("number.pump_limit", "set_value", {"value": 3000}),
             ("select.pump_level", "select_option", {"option": "high"}),
             ("switch.pump_valve", "turn_on", {}),
         ):
-            home.ask(
+            home.call(
                 "call_service",
                 domain=entity.partition(".")[0],
                 service=service,
                 service_data={"entity_id": entity, **data},
             )
-        home.until(lambda states: float(states["number.pump_limit"]["state"]) == 3000)
-        home.until(lambda states: states["select.pump_level"]["state"] == "high")
-        home.until(lambda states: states["switch.pump_valve"]["state"] == "on")
+        home.wait_for_states(lambda states: float(states["number.pump_limit"]["state"]) == 3000)
+        home.wait_for_states(lambda states: states["select.pump_level"]["state"] == "high")
+        home.wait_for_states(lambda states: states["switch.pump_valve"]["state"] == "on")
 
     async def main() -> None:
         with VirtualServer(pump) as server:
@@ -215,8 +136,8 @@ def test_values_are_set_there_and_missed_hours_filled_in(
     asyncio.run(main())
     # Not the latest hour: if Home Assistant has looked at its last minutes, it leaves the hour out.
     hours = [(int(time.time()) // 3600 - ago) * 3600 for ago in range(8, 1, -1)]
-    home.live(energy, hours[0], 100_000, 101_000)  # it was off for four hours
-    home.live(energy, hours[5], 140_000, 141_000)
+    home.simulate_hour(energy, hours[0], 100_000, 101_000)  # it was off for four hours
+    home.simulate_hour(energy, hours[5], 140_000, 141_000)
     missed = MissedHours(home.url, home.token, tmp_path / "hours", lambda: now)
     now = {"heliograph_pump_energy": Total(101, "")}  # before the user added the unit
     missed.record_hour(hours[1])
@@ -224,10 +145,12 @@ def test_values_are_set_there_and_missed_hours_filled_in(
         now = {"heliograph_pump_energy": Total(101_000 + 9750 * number, "Wh")}
         missed.record_hour(hour)
     assert asyncio.run(missed.fill()) == 4
-    home.live(energy, hours[6], 142_000, 143_000)  # also waits until the import has been stored
+    home.simulate_hour(
+        energy, hours[6], 142_000, 143_000
+    )  # also waits until the import has been stored
     assert asyncio.run(missed.fill()) == 0
 
-    answer = home.ask(
+    answer = home.call(
         "recorder/statistics_during_period",
         start_time=time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(hours[0] - 3600)),
         statistic_ids=[energy],
@@ -310,13 +233,13 @@ ABOUT = {
 }
 
 
-def until(home: Home, wanted: dict[str, str]) -> dict[str, Any]:
+def wait_for_pump(home: HomeAssistant, wanted: dict[str, str]) -> dict[str, Any]:
     """Wait until the pump has these entities, with these states, and no others."""
 
     def ours(states: dict[str, Any]) -> dict[str, str]:
         return {name: each["state"] for name, each in states.items() if ".pump_" in name}
 
-    return home.until(lambda states: ours(states) == wanted and states)
+    return home.wait_for_states(lambda states: ours(states) == wanted and states)
 
 
 def test_values_appear_once_and_match_the_device_file(
@@ -337,12 +260,14 @@ def test_values_appear_once_and_match_the_device_file(
             with ExitStack() as stack:
                 async with run_gateway(tmp_path, document):
                     # It starts when the gateway has sent all values, none of which changes.
-                    with closing(Subscriber(broker)) as heard:
+                    with Subscriber(broker) as subscriber:
                         described = "homeassistant/device/heliograph_pump/config"
                         for topic in (described, "heliograph/pump/state"):
-                            await asyncio.to_thread(heard.until, topic)
-                    home = await asyncio.to_thread(stack.enter_context, started(tmp_path, broker))
-                    states = await asyncio.to_thread(until, home, SHOWN)
+                            await asyncio.to_thread(subscriber.wait_for, topic)
+                    home = await asyncio.to_thread(
+                        stack.enter_context, run_home_assistant(tmp_path, broker)
+                    )
+                    states = await asyncio.to_thread(wait_for_pump, home, SHOWN)
                     for name, about in ABOUT.items():
                         attributes = states[name]["attributes"]
                         assert {key: attributes.get(key) for key in about} == about, name
@@ -355,17 +280,17 @@ def test_values_appear_once_and_match_the_device_file(
                             name: "unknown" if name.partition("pump_")[2] in lost else state
                             for name, state in SHOWN.items()
                         }
-                        await asyncio.to_thread(until, home, unknown)
+                        await asyncio.to_thread(wait_for_pump, home, unknown)
                         # The broker forgets everything, and the gateway tells it again.
                         broker.stop()
                         broker.start()
-                        await asyncio.to_thread(until, home, unknown)
+                        await asyncio.to_thread(wait_for_pump, home, unknown)
 
     asyncio.run(main())
 
 
 def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
-    tmp_path: Path, broker: Broker, home: Home, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, broker: Broker, home: HomeAssistant, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(publisher, "_DISCOVERY_DELAY_S", 0.5)
     rows = "holding_registers: {{speed: {{address: 0, codec: uint16, mode: rw}}, {}: 1}}"
@@ -374,7 +299,7 @@ def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
     pump = VirtualDevice(Schema.from_file(tmp_path / "before.yaml"), {"speed": 7, "power": 9})
 
     def registered() -> set[str]:
-        found = home.ask("config/entity_registry/list")
+        found = home.call("config/entity_registry/list")
         return {each["entity_id"] for each in found if each["platform"] == "mqtt"}
 
     async def main() -> None:
@@ -386,15 +311,17 @@ def test_a_value_that_changes_its_kind_or_goes_leaves_nothing(
             }
             async with run_gateway(tmp_path, document):
                 wanted = {"sensor.pump_speed": "7", "sensor.pump_power": "9"}
-                await asyncio.to_thread(until, home, wanted)
+                await asyncio.to_thread(wait_for_pump, home, wanted)
             device |= {"schema": "after.yaml", "writes": {"speed": {}}}
             async with run_gateway(tmp_path, document):
                 wanted = {"number.pump_speed": "7", "sensor.pump_load": "9"}
-                await asyncio.to_thread(until, home, wanted)
+                await asyncio.to_thread(wait_for_pump, home, wanted)
                 assert registered() == {*wanted}
             document["devices"] = {"motor": device}
             async with run_gateway(tmp_path, document):
-                await asyncio.to_thread(home.until, lambda states: states["number.motor_speed"])
+                await asyncio.to_thread(
+                    home.wait_for_states, lambda states: states["number.motor_speed"]
+                )
                 assert registered() == {"number.motor_speed", "sensor.motor_load"}
 
     asyncio.run(main())
@@ -407,7 +334,9 @@ def test_units_fit_their_classes() -> None:
         "found = {str(name): [*map(str, units)] for name, units in DEVICE_CLASS_UNITS.items()};"
         "print(json.dumps(found))"
     )
-    answer = subprocess.run([PYTHON, "-c", code], capture_output=True, text=True, check=True)
+    answer = subprocess.run(
+        [HOME_ASSISTANT_PYTHON, "-c", code], capture_output=True, text=True, check=True
+    )
     known = json.loads(answer.stdout)
 
     # Later versions spell the micro sign as a Greek mu, and accept both.
