@@ -23,6 +23,7 @@ import trustme
 
 from heliograph.apps.collect import Batch, Receiver
 from heliograph.apps.doctor import Finding, device_checks, examine, gateway_checks
+from heliograph.apps.gateway import load
 from heliograph.cli import ExitCode
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import profile
@@ -31,10 +32,11 @@ from heliograph.partisan import Node
 from heliograph.partisan.addresses import parse_address
 from heliograph.store import Keep, Store
 from tests.apps.gateway.fleet import Fleet
-from tests.markers import short_timeout
 from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.virtual_time import virtual_time
+from tests.support.waiting import wait_until
 
 __all__ = ["run_cli", "run_cli_json", "workdir"]
 
@@ -77,8 +79,10 @@ def look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Look:
     """Examine a gateway's file of these sections; by topic, what was found last."""
     for name in ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_HEADERS"):
         monkeypatch.delenv(name, raising=False)
+    # Scanning the installed packages is slow, and `TestCommand` already covers it.
+    monkeypatch.setattr("heliograph.apps.doctor.examination._check_libraries", list)
 
-    def look(*, timeout: float = 5.0, **sections: Any) -> dict[str, Finding]:
+    def look(*, timeout: float = WAIT_TIMEOUT_S, **sections: Any) -> dict[str, Finding]:
         file = tmp_path / "gateway.yaml"
         file.write_text(json.dumps({"devices": {}, **sections}))
         return {each.topic: each for each in examine(file, timeout=timeout)}
@@ -88,6 +92,17 @@ def look(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Look:
 
 def device(address: str) -> dict[str, Any]:
     return {"boiler": {"address": address, "schema": "boiler.yaml"}}
+
+
+async def check_boiler(directory: Path, address: str, *, timeout_s: float) -> Finding:
+    """Check one device on the running event loop, which `examine` can't do."""
+    (directory / "boiler.yaml").write_text(BOILER)
+    entry = {**device(address)["boiler"], "attempts": 1}
+    file = directory / "gateway.yaml"
+    file.write_text(json.dumps({"devices": {"boiler": entry}}))
+    findings = await gateway_checks.check_connectivity(load(file), timeout_s)
+    (finding,) = [finding for finding in findings if finding.topic == "device"]
+    return finding
 
 
 class TestDevices:
@@ -123,7 +138,6 @@ class TestDevices:
         assert (found.status, found.text.partition(":")[0]) == ("failed", "frequency is 500 Hz")
         assert "device file" in found.mend
 
-    @short_timeout
     @pytest.mark.medium
     def test_slow_device_is_checked_with_its_own_timeout(self, look: Look) -> None:
         meter = VirtualDevice(profile("eastron/sdm120").schema, {"voltage": 230, "frequency": 500})
@@ -161,32 +175,30 @@ class TestDevices:
         assert "illegal data address" in row.replace("_", " ")
         assert ("0 errors; 1 device not fully checked" in result.stderr) == (status == "absent")
 
-    @short_timeout
-    @pytest.mark.medium
-    def test_unresponsive_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
-        virtual, url = boiler
-
-        with virtual.inject(Silence()):
-            entry = {**device(url)["boiler"], "attempts": 1}
-            found = look(devices={"boiler": entry}, timeout=0.3)["device"]
+    @virtual_time
+    async def test_unresponsive_device(self, tmp_path: Path) -> None:
+        virtual = VirtualDevice(raw={"coil": {0: 1}})
+        async with VirtualServer(virtual) as server:
+            with virtual.inject(Silence()):
+                found = await check_boiler(tmp_path, server.url, timeout_s=0.3)
 
         assert (found.status, found.text) == ("failed", "no response within 0.3 s")
         assert "unit ID" in found.mend
 
-    @pytest.mark.medium
     @pytest.mark.parametrize(("wrong", "right"), [("tcp", "rtu+tcp"), ("rtu+tcp", "tcp")])
-    def test_a_serial_server_that_is_taken_for_another_kind(
-        self, look: Look, boiler: tuple[VirtualDevice, str], wrong: str, right: Any
+    @virtual_time
+    async def test_a_serial_server_that_is_taken_for_another_kind(
+        self, tmp_path: Path, wrong: str, right: Any
     ) -> None:
-        with VirtualServer(boiler[0], over=right) as server:
+        virtual = VirtualDevice(raw={"coil": {0: 1}})
+        async with VirtualServer(virtual, over=right) as server:
             address = f"127.0.0.1:{server.port}"
-            entry = {**device(f"{wrong}://{address}")["boiler"], "attempts": 1}
-            found = look(devices={"boiler": entry}, timeout=1)["device"]
+            found = await check_boiler(tmp_path, f"{wrong}://{address}", timeout_s=1)
 
         assert found.status == "failed"
         assert found.text == f"responds to {right}://, not to {wrong}://"
         assert found.mend == f"write its address as {right}://{address}"
-        assert {request.function for request in boiler[0].requests} == {1}
+        assert {request.function for request in virtual.requests} == {1}
 
     @pytest.mark.medium
     def test_unreachable_device(self, look: Look, boiler: tuple[VirtualDevice, str]) -> None:
@@ -204,26 +216,31 @@ class TestDevices:
 
         assert (found.status, found.text) == ("absent", "not checked, because no value is readable")
 
-    @short_timeout
     @pytest.mark.thorough
     def test_devices_of_a_running_gateway_are_not_read(self, tmp_path: Path) -> None:
         with Fleet(tmp_path, devices=1) as fleet:
-            once = {"schema": "boiler.yaml", "groups": {"default": {"every": 3600}}, "attempts": 1}
-            away = f"tcp://127.0.0.1:{free_port()}?timeout=0.2"
+            once = {
+                "schema": "boiler.yaml",
+                "groups": {"default": {"every": 3600}},
+                "attempts": 1,
+                "timeout": WAIT_TIMEOUT_S,
+            }
+            away = f"tcp://127.0.0.1:{free_port()}"
             at = f"127.0.0.1:{free_port()}"
             serve = {"serve": [{"listen": at}]}
+            name = "g1@127.0.0.1"
             document = {
                 "devices": {
                     "boiler": {"address": fleet.servers["boiler"].url, **once, **serve},
                     "away": {"address": away, **once},
                 },
-                "health": f"127.0.0.1:{free_port()}",
+                "health": f"127.0.0.1:{fleet.health_ports[name]}",
             }
-            gateway = fleet.begin("g1@127.0.0.1", document)
-            fleet.wait(lambda: bool(gateway.events("gateway.device.failing")), "failing")
-            fleet.plant["boiler"].wait_for_requests(1, timeout=WAIT_TIMEOUT_S)
+            fleet.start_gateway(name, document).wait_for_event("gateway.device.failing")
+            wait_until(lambda: fleet.get(name, "/readyz")[1]["devices"]["boiler"]["state"] == "ok")
 
-            findings = [each for each in examine(tmp_path / "g1.yaml") if each.topic == "device"]
+            report = examine(tmp_path / "g1.yaml", timeout=WAIT_TIMEOUT_S)
+            findings = [finding for finding in report if finding.topic == "device"]
 
             assert {each.subject.split()[0]: each.status for each in findings} == {
                 "boiler": "ok",
@@ -231,7 +248,7 @@ class TestDevices:
             }
             assert "gets no values: " in findings[1].text
             assert findings[0].text.endswith(f"other clients reach it at {at}")
-            assert len(fleet.plant["boiler"].requests) == 1  # the gateway's own
+            assert len(fleet.devices["boiler"].requests) == 1  # the gateway's own
 
     def test_other_programs_reach_one_only_at_the_gateway_that_reads_it(self) -> None:
         serve = [SimpleNamespace(listen="127.0.0.1:5020")]
@@ -342,7 +359,6 @@ class TestCluster:
         assert (found.status, found.text) == ("failed", "g3@127.0.0.1 listens there")
         assert found.mend == "correct its name or its address in cluster.seeds"
 
-    @short_timeout
     @pytest.mark.medium
     def test_a_peer_that_says_nothing(self, look: Look) -> None:
         with closing(socket.create_server(("127.0.0.1", 0))) as peer:
