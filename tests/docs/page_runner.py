@@ -16,13 +16,14 @@ from typing import Self
 
 import pytest
 
+from tests.support.ports import free_port
 from tests.support.processes import BIN, clean_environment
 
 CODE_BLOCK = re.compile(r"(?ms)^```(\w+)\n(.*?)^```$")
 """Matches a fenced block. The groups are its language and its contents."""
 FILE_NAME_COMMENT = re.compile(r"# ([\w/.-]+\.(?:csv|py|toml|yaml))")
 """Matches the first line of a block that shows a file."""
-UNREACHABLE_ENDPOINT = "http://127.0.0.1:9"
+UNREACHABLE_ENDPOINT = f"http://127.0.0.1:{free_port()}"
 """Keeps a page that exports from reaching a collector that happens to run on this machine."""
 
 # These commands install what the test environment already has, or have dedicated tests.

@@ -9,8 +9,9 @@ from pathlib import Path
 import heliograph
 from scripts import api_reference, exception_reference
 from scripts.api_pages import PAGES
+from tests.support.processes import REPOSITORY
 
-REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
+REFERENCE = REPOSITORY / "docs" / "reference"
 
 
 def outline(page: str) -> list[str]:

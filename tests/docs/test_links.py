@@ -10,14 +10,15 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
-FOLDERS = (ROOT, ROOT / "docs", ROOT / "examples")
+from tests.support.processes import REPOSITORY
+
+FOLDERS = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
 PAGES = sorted(
     {
-        *ROOT.glob("*.md"),
+        *REPOSITORY.glob("*.md"),
         *(path for folder in FOLDERS[1:] for path in folder.rglob("*.md")),
     }
-    - set((ROOT / "docs" / "_build").rglob("*"))
+    - set((REPOSITORY / "docs" / "_build").rglob("*"))
 )
 BLOCK = re.compile(r"(?ms)^(`{3,}).*?^\1$")
 CODE = re.compile(r"`[^`\n]+`")
@@ -26,7 +27,7 @@ LINK = re.compile(r"(!?)\[((?:[^\[\]]|\[[^\]]*\])*)\]\(([^)\s]*)\)")
 DIRECTIVE = re.compile(r"(?m)^(?:`{3,}|:{3,})\{\w")
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
 def test_every_link_has_text_and_a_target(page):
     assert broken(page) == []
 
@@ -49,17 +50,17 @@ def test_broken_links_are_found(tmp_path):
 
 def test_every_page_is_in_an_index():
     missing = [
-        str(page.relative_to(ROOT))
+        str(page.relative_to(REPOSITORY))
         for page in PAGES
-        if page.is_relative_to(ROOT / "docs")
-        and page != ROOT / "docs" / "index.md"
+        if page.is_relative_to(REPOSITORY / "docs")
+        and page != REPOSITORY / "docs" / "index.md"
         and page not in listed(index_of(page))
     ]
 
     assert missing == [], "link them in docs/index.md"
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(REPOSITORY)))
 def test_pages_are_readable_without_the_site(page):
     assert DIRECTIVE.findall(page.read_text(encoding="utf-8")) == [], "write it in plain Markdown"
 
@@ -89,7 +90,7 @@ def prose(page):
 def index_of(page):
     """Return the index in the page's directory if there is one, or else the manual's."""
     local = page.parent / "index.md"
-    return local if local != page and local.exists() else ROOT / "docs" / "index.md"
+    return local if local != page and local.exists() else REPOSITORY / "docs" / "index.md"
 
 
 def listed(index):

@@ -6,13 +6,13 @@ from __future__ import annotations
 import re
 import shlex
 import subprocess
-import time
 
 import pytest
 
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.ports import free_port
 from tests.support.processes import REPOSITORY
+from tests.support.waiting import wait_until
 
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 
@@ -33,8 +33,7 @@ class Site(PageRunner):
         super().write(name, text)
 
     def edit(self, block):
-        for said, real in self.addresses.items():
-            block = block.replace(said, real)
+        block = self.to_actual_addresses(block)
         super().edit(block)
         path = self.directory / "gateway.yaml"
         for said in ADDRESS.findall(block):
@@ -51,15 +50,21 @@ class Site(PageRunner):
             self.end()
             self.gateway = self.start(command)
         else:
-            until = time.monotonic() + 30  # programs start slowly on a busy machine
-            while True:
-                try:
-                    return super().run_console_block(block)
-                except pytest.fail.Exception:
-                    if time.monotonic() > until:
-                        raise
-                    time.sleep(0.5)
-        return None
+            self.wait_for_documented_output(block)
+
+    def wait_for_documented_output(self, block):
+        """Repeat a block's commands until the background processes have started and polled."""
+        failures = []
+
+        def output_matches():
+            try:
+                PageRunner.run_console_block(self, block)
+            except pytest.fail.Exception as failure:
+                failures.append(failure)
+                return False
+            return True
+
+        wait_until(output_matches, interval=0.5, describe=lambda: failures[-1])
 
     def start(self, command):
         return subprocess.Popen(

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parents[2]
+from tests.support.processes import REPOSITORY
+
 NONSTANDARD = (
     r"lest|mend(?:s|ed|ing)?|also if|time-outs?|our choice|what waits|is away|becomes of"
     r"|our kind|all is well"
@@ -26,9 +27,9 @@ CODE = re.compile(r"\.mend\b|\bmend=|\bmend: |, mend\)|\"mend\"|`mend`")
 
 
 def texts() -> list[Path]:
-    source = ROOT / "src" / "heliograph"
+    source = REPOSITORY / "src" / "heliograph"
     found = [each for each in source.rglob("*") if each.suffix in {".py", ".js", ".html", ".css"}]
-    pages = [each for each in (ROOT / "docs").rglob("*.md") if "_build" not in each.parts]
+    pages = [each for each in (REPOSITORY / "docs").rglob("*.md") if "_build" not in each.parts]
     return [*found, *pages]
 
 
@@ -36,9 +37,9 @@ def texts() -> list[Path]:
 @pytest.mark.parametrize("part", NEVER)
 def test_texts_use_the_usual_words(part: str) -> None:
     findings = [
-        f"{path.relative_to(ROOT)}:{number}: {found[0]}"
+        f"{path.relative_to(REPOSITORY)}:{number}: {found[0]}"
         for path in texts()
-        if path.is_relative_to(ROOT / part)
+        if path.is_relative_to(REPOSITORY / part)
         for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
         if (found := NEVER[part].search(CODE.sub("", line)))
     ]
