@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
 from opentelemetry import context
 
 from tests.otel.bridge_harness import BridgeHarness
+from tests.support.exporting import running_app
 from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
 from tests.support.sdk_application import SdkApplication
 
@@ -55,3 +57,12 @@ def receiver() -> Iterator[ScriptedCollector]:
 def application() -> SdkApplication:
     """SDK providers that export to memory."""
     return SdkApplication()
+
+
+@pytest.fixture
+def redis_url(foreign_tool: Callable[[str, str], Path], tmp_path: Path) -> Iterator[str]:
+    """The URL of a running Redis server."""
+    executable = str(foreign_tool("redis-server", "redis-server"))
+    command = [executable, "--port", "{port}", "--bind", "127.0.0.1", "--save", ""]
+    with running_app(command, cwd=tmp_path) as server:
+        yield f"redis://127.0.0.1:{server.port}"

@@ -19,6 +19,7 @@ def test_a_server_delivers_each_request(
 ) -> None:
     command = SERVERS[kind].command.replace("shop:wsgi", "library_shop:wsgi")
     with running_shop(command, receiver, tmp_path) as server:
+        SERVERS[kind].wait_for_workers(server)
         for number in range(REQUEST_COUNT):
             assert server.request(f"/{number}") == "sold"
         assert count_received(receiver) == (0, 0, 0)

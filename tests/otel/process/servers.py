@@ -18,8 +18,11 @@ REQUEST_COUNT = int(os.environ.get("HELIOGRAPH_REQUESTS", "8"))
 UWSGI_NEEDS_LAZY_APPS = sys.version_info >= (3, 13)
 
 _UVICORN = "uvicorn shop:asgi --port {port}"
-_GUNICORN = "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 2"
-_UWSGI = "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 2 --die-on-term"
+_GUNICORN = "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 2 -c python:gunicorn_config"
+_UWSGI = (
+    "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 2 --die-on-term"
+    " --hook-accepting print:worker-is-ready"
+)
 
 
 class Server(NamedTuple):
@@ -28,6 +31,16 @@ class Server(NamedTuple):
     command: str
     asgi_workers: int = 0
     """The number of ASGI workers, each of which sells one more order when it shuts down."""
+
+    def wait_for_workers(self, app: RunningApp) -> None:
+        """Wait until all workers are ready, because one that is still starting misses SIGTERM.
+
+        The server would then wait up to a minute before it kills that worker.
+        """
+        if self.asgi_workers:
+            app.wait_for_output("Application startup complete", self.asgi_workers)
+        else:
+            app.wait_for_output("worker-is-ready", 2)
 
 
 SERVERS = {

@@ -10,7 +10,6 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -23,19 +22,10 @@ from tests.otel.process.servers import (
     running_shop,
     shop_variables,
 )
-from tests.support.exporting import PROCESS_TIMEOUT_S, run_script, running_app
+from tests.support.exporting import PROCESS_TIMEOUT_S, run_script
 from tests.support.scripted_collector import ScriptedCollector
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture
-def redis_url(foreign_tool: Callable[[str, str], Path], tmp_path: Path) -> Iterator[str]:
-    """The URL of a running Redis server."""
-    executable = str(foreign_tool("redis-server", "redis-server"))
-    command = [executable, "--port", "{port}", "--bind", "127.0.0.1", "--save", ""]
-    with running_app(command, cwd=tmp_path) as server:
-        yield f"redis://127.0.0.1:{server.port}"
 
 
 @pytest.mark.parametrize("kind", SERVERS)
@@ -44,10 +34,7 @@ def test_a_server_delivers_each_request(
 ) -> None:
     command, asgi_workers = SERVERS[kind]
     with running_shop(command, receiver, tmp_path) as server:
-        # A worker that is stopped before it has started sells nothing at shutdown.
-        server.wait_for_output("Application startup complete", asgi_workers)
-        if "--lazy-apps" in command:  # a worker that is still loading misses the signal
-            server.wait_for_output("WSGI app 0", 2)
+        SERVERS[kind].wait_for_workers(server)
         for number in range(REQUEST_COUNT):
             assert server.request(f"/{number}") == "sold"
         if REQUEST_COUNT < 100:  # more would fill a batch, which is sent immediately

@@ -98,8 +98,8 @@ def test_headers_are_taken_as_message_queues_give_them(headers: Any) -> None:
 
 
 @pytest.mark.thorough
-def test_a_trace_goes_on_over_a_redis_stream(redis: str, harness: BridgeHarness) -> None:
-    client, propagator = Redis.from_url(redis), OtelPropagator()
+def test_a_trace_goes_on_over_a_redis_stream(redis_url: str, harness: BridgeHarness) -> None:
+    client, propagator = Redis.from_url(redis_url), OtelPropagator()
     with harness.telemetry.span("bakery.bake"):
         headers: dict[str, str] = {}
         propagator.inject(headers)
