@@ -82,7 +82,8 @@ def wheel(sdist: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("installed")
-    run("-m", "pip", "install", "--quiet", "--no-index", "--no-deps", "--target", folder, wheel)
+    options = ("--quiet", "--no-index", "--no-deps", "--no-compile")
+    run("-m", "pip", "install", *options, "--target", folder, wheel)
     return folder
 
 
@@ -175,7 +176,7 @@ def test_the_container_has_what_a_gateway_with_a_broker_needs(wheel: Path, tmp_p
     run("-m", "venv", tmp_path / "image")
     python = tmp_path / "image/bin/python"
     pins = ("--constraint", PROJECT / "constraints.txt")
-    install = (python, "-m", "pip", "install", "--quiet", *pins, f"{wheel}{extras}")
+    install = (python, "-m", "pip", "install", "--quiet", "--no-compile", *pins, f"{wheel}{extras}")
     subprocess.run(install, check=True)
     file = tmp_path / "gateway.yaml"
     file.write_text("devices: {}\nmqtt: {broker: 'mqtt://127.0.0.1:9', home_assistant: true}\n")

@@ -24,11 +24,16 @@ heliograph.execute("shop.order.placed", {"count": 1})
 print(len(seen), "modboss.read" in load("modboss").spans, *headers)
 """
 
+# PyInstaller follows heliograph's optional imports into whatever is installed. An application like
+# this one wouldn't have these libraries, and analyzing them takes most of the time.
+UNUSED_LIBRARIES = ("django", "docutils", "flask", "numpy", "pygments", "redis", "werkzeug")
+
 
 @pytest.mark.slow
 def test_a_packed_program_finds_its_catalogs_and_exports(tmp_path):
     (tmp_path / "app.py").write_text(PROGRAM, "utf-8")
     pack = [sys.executable, "-m", "PyInstaller", "--onedir", "--log-level", "ERROR", "app.py"]
+    pack += [f"--exclude-module={name}" for name in UNUSED_LIBRARIES]
     subprocess.run(pack, check=True, cwd=tmp_path)
 
     found = run_process(tmp_path / "dist" / "app" / "app")
