@@ -145,9 +145,8 @@ def test_values_are_set_there_and_missed_hours_filled_in(
         now = {"heliograph_pump_energy": Total(101_000 + 9750 * number, "Wh")}
         missed.record_hour(hour)
     assert asyncio.run(missed.fill()) == 4
-    home.simulate_hour(
-        energy, hours[6], 142_000, 143_000
-    )  # also waits until the import has been stored
+    # This also waits until the import has been stored.
+    home.simulate_hour(energy, hours[6], 142_000, 143_000)
     assert asyncio.run(missed.fill()) == 0
 
     answer = home.call(

@@ -219,6 +219,7 @@ async def test_a_gateway_that_missed_the_end_of_an_alarm_asks_for_it(tmp_path: P
             await events.until("gateway.alarm.cleared", metadata={"gateway": other.gateway.name})
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_a_new_gateway_learns_an_alarm_from_before_a_restart(tmp_path: Path) -> None:
     with capture("gateway.alarm.raised") as events:

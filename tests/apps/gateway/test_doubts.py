@@ -6,6 +6,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
@@ -18,6 +20,7 @@ DOUBT = (
 )
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_a_doubt_is_an_event_in_the_state_and_on_the_page(tmp_path: Path) -> None:
     meter = profile("eastron/sdm120")

@@ -166,6 +166,7 @@ async def test_at_another_address_it_has_a_token_that_outlives_a_restart(
     assert (tmp_path / "gateway.page").stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_page_includes_devices_polled_by_another_gateway(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
